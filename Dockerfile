@@ -1,4 +1,4 @@
-# One image for every node. The base must have Python 3.11 or newer and pip.
+# The image of every node. The base image must have Python 3.11 or newer, and pip.
 ARG PYTHON_IMAGE=python:3.11-slim
 FROM ${PYTHON_IMAGE}
 WORKDIR /src
@@ -22,7 +22,7 @@ WORKDIR /var/lib/ottla
 VOLUME /var/lib/ottla
 ENV OTTLA_LOG_DIR=/var/lib/ottla
 EXPOSE 8080 9090 9092 9190
-# One slow answer of a busy host is none; a node that has ceased to serve is called unhealthy within 15 s.
+# One slow response of a busy host is tolerated. A node that stops serving is reported as unhealthy within 15 s.
 HEALTHCHECK --interval=4s --timeout=5s --start-period=30s --retries=2 CMD ["ottla-ready"]
 ENTRYPOINT ["ottla"]
 CMD ["server", "--config", "/etc/ottla/node.toml"]

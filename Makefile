@@ -8,16 +8,23 @@ FILE ?=
 ONLY ?=
 COUNT ?= 1000000
 TIMES ?= 10
+SECONDS ?= 600
+SEED ?=
 PURE := tests/wire tests/records tests/paper tests/kraft tests/cluster/coordination tests/cluster/groups
-# pytest-xdist's workers; two cores are what we design for.
-JOBS ?= 2
-TEST = $(BIN)/pytest -n $(JOBS) --dist worksteal -m "not slow"
+# pytest-xdist's workers: one more than there are usable cores, since tests also wait.
+JOBS ?= $(shell expr $$(nproc) + 1)
+# More of pytest's options for `make test` and `make test-all`.
+MORE ?=
+# Byte code is written even where the environment forbids it: else each worker compiles all tests anew.
+TEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(JOBS) --dist worksteal
 
-.PHONY: help setup demo test test-compat soak fuzz mutants lock lowest check proto wire docs bench compare clean
+.PHONY: help setup demo day test test-all test-compat soak fuzz mutants lock lowest check proto wire docs bench bench-against compare clean
 help:            ## what the verbs do
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /  make \1\t/' | expand -t 20
 
 setup: $(STAMP)  ## a virtual environment with Ottla (editable) and the development tools
+	@# A third of a command's start, where Python is told not to write bytecode (PYTHONDONTWRITEBYTECODE).
+	@$(BIN)/python -m compileall -q cluster kraft ottla records storage wire
 $(STAMP): pyproject.toml constraints.txt
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Ottla needs Python 3.11 or newer; $(PYTHON) is $$($(PYTHON) --version). Try: make PYTHON=python3.11 $(MAKECMDGOALS)"; exit 1; }
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
@@ -29,20 +36,26 @@ $(STAMP): pyproject.toml constraints.txt
 demo: setup      ## three nodes, a file streamed through, the leader killed; FILE=... to choose the file
 	@$(BIN)/ottla demo $(if $(FILE),--file "$(FILE)")
 
-test: setup      ## all tests but the slow ones; the pure rooms first, for a quick answer
-	$(TEST) $(PURE)
-	$(TEST) tests $(PURE:%=--ignore=%)
+day: setup       ## examples/shop for ten minutes, while everything fails; needs PostgreSQL; SECONDS=..., SEED=...
+	@$(BIN)/python -m tests.integration.day --seconds $(SECONDS) $(if $(SEED),--seed $(SEED))
 
-test-compat: setup  ## the slow tests: many kills of coordinators, and Apache Kafka itself where it can be had
-	$(BIN)/pytest -m slow tests
+test: setup      ## a sample of all tests: 5 minutes on two cores, less on more
+	OTTLA_SOAK=0.1 $(TEST) -m "not slow and not extended" --ignore=tests/tidy $(MORE) tests
 
-soak: setup      ## the full counts of what `make test` samples, for a night; TIMES=... as many histories
-	OTTLA_SOAK=$(TIMES) $(TEST) $(PURE) tests/storage tests/simulation
+test-all: setup  ## all tests: more than half an hour on two cores; what needs root, Docker or others skips without
+	$(TEST) -m "not slow" $(MORE) tests
+	$(MAKE) test-compat
+
+test-compat: setup  ## the last part of test-all: many kills of coordinators, clients in other languages, Apache Kafka
+	$(BIN)/pytest -m slow $(MORE) tests
+
+soak: setup      ## ten times the histories of `make test-all`, for a night; TIMES=... as many
+	OTTLA_SOAK=$(TIMES) $(TEST) -m "not slow" $(PURE) tests/storage tests/simulation
 	$(MAKE) fuzz
 	$(MAKE) mutants
 	$(MAKE) test-compat
 
-fuzz: setup      ## strangers' bytes to the Kafka door, and calls to the gRPC door; COUNT=... for how many inputs each
+fuzz: setup      ## random input for the Kafka and gRPC listeners; COUNT=... for how many inputs each
 	@$(INSTALL) --group fuzz
 	@$(BIN)/python -m tests.fuzz.run --count $(COUNT) $(if $(ONLY),--only "$(ONLY)")
 
@@ -74,6 +87,9 @@ docs: setup      ## generate what documents take from code: configuration, reque
 
 bench: setup     ## the figures of benchmarks/README.md
 	$(BIN)/python -m benchmarks.run
+
+bench-against: setup  ## this version and COMMIT=... in turn, ten pairs: the ratios, and whether any is too high
+	$(BIN)/python -m benchmarks.against $(COMMIT)
 
 compare: setup   ## the same client against Apache Kafka and against us, and the ratios
 	$(BIN)/python -m benchmarks.compare

@@ -1,6 +1,7 @@
-# Prometheus and Grafana beside the cluster of docker-compose.yml:
+# Adds Prometheus and Grafana to the cluster of docker-compose.yml:
 #   docker compose -f docker-compose.yml -f docker-compose.monitoring.yml up -d
-#   http://127.0.0.1:19490 Prometheus, its alerts included; http://127.0.0.1:19491 Grafana with the board "Ottla", no login
+# Prometheus, with alerts: http://127.0.0.1:19490
+# Grafana, with the dashboard "Ottla" and without a login: http://127.0.0.1:19491
 version: "3.4"
 
 services:

@@ -1,11 +1,11 @@
-# Three nodes that find each other by name. Nothing needs to be configured:
-#   on this machine   ottla topics list   (127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093, the default --bootstrap)
-#   in this network   ottla topics list --bootstrap node1:9090,node2:9090,node3:9090
-# Kafka clients: 127.0.0.1:19291,127.0.0.1:19292,127.0.0.1:19293 here, node1:9092,node2:9092,node3:9092 in this network.
-# For clients of other machines, this one's address, here or in a file .env:
-#   OTTLA_HOST=192.168.1.5 docker compose up -d      then 192.168.1.5:19091,... and 192.168.1.5:19291,...
-# There are no passwords yet: whoever reaches that address may read, write and delete everything.
-# Each node has two listeners of each kind, and tells clients the addresses of the one they came in by.
+# A cluster of three nodes, which needs no configuration. Bootstrap addresses:
+#                       on this machine                                   in the compose network
+#   SDK and commands    127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093   node1:9090,node2:9090,node3:9090
+#   Kafka clients       127.0.0.1:19291,127.0.0.1:19292,127.0.0.1:19293   node1:9092,node2:9092,node3:9092
+# For clients on other machines, set this machine's address in the environment or in a file .env:
+#   OTTLA_HOST=192.168.1.5 docker compose up -d
+# There is no authentication yet: every client that can reach that address can read, write and delete everything.
+# GRPC and KAFKA listeners are for the compose network, GRPC_HOST and KAFKA_HOST listeners for all other clients.
 version: "3.4"
 
 x-node: &node
@@ -16,7 +16,7 @@ x-node: &node
   restart: unless-stopped
   init: true
   stop_grace_period: 30s
-  # What a node has said: 50 MB at most.
+  # Keeps the last 50 MB of a node's log.
   logging:
     driver: json-file
     options: {max-size: 10m, max-file: "5"}
@@ -26,6 +26,12 @@ x-environment: &environment
   OTTLA_LISTENERS: HTTP://0.0.0.0:8080,GRPC://0.0.0.0:9090,GRPC_HOST://0.0.0.0:9091,KAFKA://0.0.0.0:9092,KAFKA_HOST://0.0.0.0:9093,PEER://0.0.0.0:9190
   OTTLA_DEFAULT_REPLICATION_FACTOR: "3"
   OTTLA_MIN_INSYNC_REPLICAS: "2"
+
+# The list of voters for additional nodes contains the old nodes and the new ones. Do not change the old nodes' list:
+# Docker would then recreate all of their containers at once.
+x-grown: &grown
+  <<: *environment
+  OTTLA_CONTROLLER_QUORUM_VOTERS: 1@node1:9190,2@node2:9190,3@node3:9190,4@node4:9190,5@node5:9190
 
 services:
   node1:
@@ -65,7 +71,37 @@ services:
       OTTLA_NODE_ID: "3"
       OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19093,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19293
 
+  # Two additional nodes: `docker compose up -d node4 node5`. The other nodes are not restarted.
+  node4:
+    <<: *node
+    profiles: [five]
+    hostname: node4
+    ports:
+      - ${OTTLA_HOST:-127.0.0.1}:19094:9091
+      - ${OTTLA_HOST:-127.0.0.1}:19294:9093
+      - ${OTTLA_HOST:-127.0.0.1}:19394:8080
+    volumes: ["data4:/var/lib/ottla"]
+    environment:
+      <<: *grown
+      OTTLA_NODE_ID: "4"
+      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19094,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19294
+  node5:
+    <<: *node
+    profiles: [five]
+    hostname: node5
+    ports:
+      - ${OTTLA_HOST:-127.0.0.1}:19095:9091
+      - ${OTTLA_HOST:-127.0.0.1}:19295:9093
+      - ${OTTLA_HOST:-127.0.0.1}:19395:8080
+    volumes: ["data5:/var/lib/ottla"]
+    environment:
+      <<: *grown
+      OTTLA_NODE_ID: "5"
+      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19095,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19295
+
 volumes:
   data1:
   data2:
   data3:
+  data4:
+  data5:

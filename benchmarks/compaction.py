@@ -1,7 +1,7 @@
-"""What a compaction costs the others: `python -m benchmarks.compaction`.
+"""Measures how a compaction affects producers: `python -m benchmarks.compaction`.
 
-A large log with many versions of each key is compacted on three nodes at once. Measured are the memory that it takes,
-and how long records of another topic wait for their acknowledgements meanwhile, in turns with as long without it.
+Three nodes compact a large log with many versions of each key at the same time. The benchmark measures the memory that
+this takes, and the latency of acknowledgements in another topic, in turns with and without a compaction.
 """
 
 import argparse
@@ -25,23 +25,21 @@ CHECK_MS = 500
 VALUE = bytes(1000)
 A_TURN = 1000
 RESET_PEAK = "5"
-"""See proc(5), clear_refs."""
+"""Resets the peak memory of a process (proc(5), clear_refs)."""
 
 
 class BigLog:
-    """A topic of one partition on all nodes, which is compacted from `begin` on."""
+    """A topic with one partition on all nodes, which is compacted after `begin`."""
 
     def __init__(self, cluster: LocalCluster, name: str) -> None:
         self._cluster = cluster
         self._name = name
 
     async def fill(self, records: int, keys: int) -> None:
-        """Each key comes over and over, in any order."""
+        """Write `records` records, each with one of `keys` keys at random."""
         rng = random.Random(1)
         async with Admin(self._cluster.bootstrap) as admin:
-            await admin.create_topic(
-                self._name, replication_factor=NODES, configs={"segment.bytes": str(64 << 20)}
-            )
+            await admin.create_topic(self._name, replication_factor=NODES, configs={"segment.bytes": str(64 << 20)})
         async with Producer(self._cluster.bootstrap) as producer:
             for start in range(0, records, A_TURN):
                 for _ in range(min(A_TURN, records - start)):
@@ -49,22 +47,21 @@ class BigLog:
                 await asyncio.sleep(0)
 
     async def begin(self) -> None:
-        """The nodes begin when they look at their logs next."""
+        """Enable compaction. The nodes begin at their next check of the log."""
         async with Admin(self._cluster.bootstrap) as admin:
             await admin.alter_topic_configs(self._name, set_={"cleanup.policy": "compact"})
         await asyncio.sleep(2 * CHECK_MS / 1000)
 
     def done(self) -> int:
-        """How many nodes have compacted theirs."""
+        """Return how many nodes have compacted the log."""
         told = (node.log.read_text(encoding="utf-8") for node in self._cluster.nodes)
         return sum(
-            any("compacted " in line and f"={self._name}-0" in line for line in each.splitlines())
-            for each in told
+            any("compacted " in line and f"={self._name}-0" in line for line in each.splitlines()) for each in told
         )
 
 
 class Memory:
-    """How much more the nodes have had at once than when this began, in MB; the one with most."""
+    """Measures how much the nodes' peak memory grows."""
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._folders = [Path(f"/proc/{processes.pid(node)}") for node in cluster.nodes]
@@ -73,7 +70,7 @@ class Memory:
         self._before = self._peaks()
 
     def more_mb(self) -> float:
-        """Up to now."""
+        """Return by how many MB the peak has grown since this object was created, on the node with most growth."""
         return max(now - then for now, then in zip(self._peaks(), self._before, strict=True))
 
     def _peaks(self) -> list[float]:
@@ -87,7 +84,7 @@ class Memory:
 def measure(
     cluster: LocalCluster, asked: argparse.Namespace
 ) -> tuple[Sequence[Mapping[str, Any]], Sequence[Mapping[str, Any]], float]:
-    """Acknowledgements without a compaction and beside one, and its memory."""
+    """Return the latencies without a compaction, those during one, and the memory that it takes, in MB."""
     bench = Bench(cluster, rounds=0)
     words = ("latency", "--seconds", str(asked.seconds), "--rate", str(asked.rate))
     alone, beside, more_mb = [], [], 0.0
@@ -100,13 +97,13 @@ def measure(
         began_s = time.perf_counter()
         found = bench.ottla(*words)
         if log.done():
-            raise SystemExit("a compaction was over before the measurement: ask for more records")
+            raise SystemExit("a compaction ended before the measurement: increase --records")
         beside.append(found)
         while log.done() < NODES:
             time.sleep(CHECK_MS / 1000)
         more_mb = max(more_mb, memory.more_mb())
         print(
-            f"p99 {alone[-1]['p99_ms']} ms alone, {found['p99_ms']} ms beside; compacted in "
+            f"p99 {alone[-1]['p99_ms']} ms alone, {found['p99_ms']} ms during the compaction, which took "
             f"{time.perf_counter() - began_s:.0f} s with {memory.more_mb():.0f} MB",
             file=sys.stderr,
             flush=True,
@@ -115,7 +112,7 @@ def measure(
 
 
 def main() -> None:
-    """On a cluster of its own."""
+    """Measure on a new cluster."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--records", type=int, default=400_000, help="of 1 KB, in each log")
     parser.add_argument("--keys", type=int, default=50_000)
@@ -134,7 +131,7 @@ def main() -> None:
             alone, beside, more_mb = measure(cluster, asked)
         finally:
             cluster.down()
-    for name, runs in (("alone", alone), ("beside a compaction", beside)):
+    for name, runs in (("alone", alone), ("during a compaction", beside)):
         middle = [statistics.median(run[key] for run in runs) for key in ("p50_ms", "p99_ms")]
         print(f"acknowledgements {name}: p50 {middle[0]:.2f} ms, p99 {middle[1]:.2f} ms")
     ratio = statistics.median(b["p99_ms"] / a["p99_ms"] for a, b in zip(alone, beside, strict=True))

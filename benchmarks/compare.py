@@ -1,8 +1,8 @@
-"""Ottla and Apache Kafka side by side: the same client, the same machine, one after the other, again and again.
+"""Compares Ottla with Apache Kafka, in turns, with the same client on the same machine.
 
-`make compare` (or `python -m benchmarks.compare --repeats 3`). Kafka comes from `../shared/tools/real-kafka`, the
-measuring stick is `../shared/tools/kbench.py`; without them there is nothing to compare with. What counts are the
-ratios within one run. Kafka keeps records in the page cache; ours are fsynced on all replicas before the ack.
+`make compare` (or `python -m benchmarks.compare --repeats 3`). `../shared/tools/real-kafka` starts Kafka, and
+`../shared/tools/kbench.py` measures; both are required. Only the ratios within one run count. Kafka acknowledges
+records in the page cache; Ottla first fsyncs them on all replicas.
 """
 
 import argparse
@@ -34,7 +34,7 @@ Facts = Mapping[str, Any]
 
 
 class Row(NamedTuple):
-    """One comparison. target: of ours divided by Kafka's; at_most: whether less is better."""
+    """One comparison. target: the wanted ratio of Ottla's value to Kafka's. at_most: whether lower is better."""
 
     name: str
     take: Callable[[Facts], float]
@@ -42,7 +42,7 @@ class Row(NamedTuple):
     at_most: bool
 
     def met(self, ratio: float) -> bool:
-        """Whether a ratio is what we want."""
+        """Return whether a ratio meets the target."""
         return ratio <= self.target if self.at_most else ratio >= self.target
 
 
@@ -58,26 +58,11 @@ def _of(*path: str) -> Callable[[Facts], float]:
 
 ROWS = (
     Row("produce 100 B, msg/s", _of("produce_100B", "msg_s"), 1.5, False),
-    Row(
-        "produce 100 B, broker CPU s per million",
-        _of("produce_100B", "broker_cpu_s_per_M"),
-        0.5,
-        True,
-    ),
+    Row("produce 100 B, broker CPU s per million", _of("produce_100B", "broker_cpu_s_per_M"), 0.5, True),
     Row("produce 1 KB, msg/s", _of("produce_1024B", "msg_s"), 2.0, False),
-    Row(
-        "produce 1 KB, broker CPU s per million",
-        _of("produce_1024B", "broker_cpu_s_per_M"),
-        0.4,
-        True,
-    ),
+    Row("produce 1 KB, broker CPU s per million", _of("produce_1024B", "broker_cpu_s_per_M"), 0.4, True),
     Row("produce 10 KB, MB/s", _of("produce_10240B", "MB_s"), 1.5, False),
-    Row(
-        "produce 10 KB, broker CPU s per million",
-        _of("produce_10240B", "broker_cpu_s_per_M"),
-        0.6,
-        True,
-    ),
+    Row("produce 10 KB, broker CPU s per million", _of("produce_10240B", "broker_cpu_s_per_M"), 0.6, True),
     Row("produce unbatched, msg/s", _of("produce_unbatched_100B", "msg_s"), 8.0, False),
     Row("consume 1 KB, msg/s", _of("consume_1024B", "msg_s"), 1.2, False),
     Row("ack at 200 msg/s, p50 ms", _of("latency", "ack_p50_ms"), 2.0, True),
@@ -86,21 +71,16 @@ ROWS = (
     Row("end to end at 200 msg/s, p99 ms", _of("latency", "e2e_p99_ms"), 1.5, True),
     Row("memory after the run, MB", _of("rss_end_MB"), 0.3, True),
 )
-"""The targets of acks are Kafka's own figures with fsync as ratios to those without: 1.9 / 0.95 and 12.5 / 7.2 ms."""
+"""The targets of acks are the ratios of Kafka's latencies with fsync to those without: 1.9 / 0.95 and 12.5 / 7.2 ms."""
 SINGLE = (
     Row("one node, RF 1, 1 KB, msg/s", _of("produce_1024B", "msg_s"), 1.2, False),
-    Row(
-        "one node, RF 1, 1 KB, broker CPU s per million",
-        _of("produce_1024B", "broker_cpu_s_per_M"),
-        0.6,
-        True,
-    ),
+    Row("one node, RF 1, 1 KB, broker CPU s per million", _of("produce_1024B", "broker_cpu_s_per_M"), 0.6, True),
 )
 
 
 @contextmanager
 def kafka(nodes: int) -> Iterator[tuple[str, str]]:
-    """Bootstrap addresses and process ids of Apache Kafka."""
+    """Run Apache Kafka. Yields its bootstrap addresses and process ids."""
     tool = str(TOOLS / "real-kafka")
     subprocess.run([tool, "down"], check=False, capture_output=True)
     subprocess.run([tool, "up", str(nodes)], check=True, capture_output=True)
@@ -113,7 +93,7 @@ def kafka(nodes: int) -> Iterator[tuple[str, str]]:
 
 @contextmanager
 def ours(nodes: int) -> Iterator[tuple[str, str]]:
-    """Bootstrap addresses and process ids of a local cluster."""
+    """Run a local cluster. Yields its bootstrap addresses and process ids."""
     with tempfile.TemporaryDirectory() as folder:
         base_port = free_base_port(nodes, random.Random())
         cluster = LocalCluster.init(Path(folder) / "cluster", nodes=nodes, base_port=base_port)
@@ -126,7 +106,7 @@ def ours(nodes: int) -> Iterator[tuple[str, str]]:
 
 
 def measure(bootstrap: str, pids: str, replicas: int, seconds: float) -> Facts:
-    """kbench's facts."""
+    """Run kbench.py and return its results."""
     done = subprocess.run(
         [
             sys.executable,
@@ -143,11 +123,11 @@ def measure(bootstrap: str, pids: str, replicas: int, seconds: float) -> Facts:
     return facts
 
 
-def compared(rows: tuple[Row, ...], theirs: list[Facts], mine: list[Facts]) -> list[dict[str, Any]]:
-    """Medians and the median of the ratios of neighbouring runs."""
+def compared(rows: tuple[Row, ...], theirs: list[Facts], own: list[Facts]) -> list[dict[str, Any]]:
+    """Return the medians of each row, and the median ratio of runs that followed each other."""
     found = []
     for row in rows:
-        pairs = [(row.take(a), row.take(b)) for a, b in zip(theirs, mine, strict=True)]
+        pairs = [(row.take(a), row.take(b)) for a, b in zip(theirs, own, strict=True)]
         ratio = statistics.median(b / a for a, b in pairs)
         found.append(
             {
@@ -164,7 +144,7 @@ def compared(rows: tuple[Row, ...], theirs: list[Facts], mine: list[Facts]) -> l
 
 
 def show(found: list[dict[str, Any]], console: Console) -> None:
-    """A table."""
+    """Print a table."""
     table = Table("", "Kafka", "Ottla", "ratio", "target", "")
     for each in found:
         sign = "<=" if each["at_most"] else ">="
@@ -180,21 +160,21 @@ def show(found: list[dict[str, Any]], console: Console) -> None:
 
 
 def main() -> None:
-    """Both, in turns."""
+    """Measure both in turns."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--repeats", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=5, help="of each measurement")
-    parser.add_argument("--single", action="store_true", help="one node without replicas, too")
+    parser.add_argument("--single", action="store_true", help="also compare one node without replicas")
     parser.add_argument("--json", type=Path, help="write all facts to this file")
     options = parser.parse_args()
     if not (TOOLS / "real-kafka").exists():
-        raise SystemExit(f"{TOOLS} is not there: nothing to compare with")
+        raise SystemExit(f"{TOOLS} does not exist: it is needed to run Kafka")
     console = Console(stderr=True)
     runs: dict[str, list[Facts]] = {"kafka": [], "ottla": [], "kafka1": [], "ottla1": []}
     kinds = [(NODES, "kafka", "ottla")] + ([(1, "kafka1", "ottla1")] if options.single else [])
     for repeat in range(options.repeats):
-        for nodes, theirs, mine in kinds:
-            for name, start in ((theirs, kafka), (mine, ours)):
+        for nodes, theirs, own in kinds:
+            for name, start in ((theirs, kafka), (own, ours)):
                 console.print(f"run {repeat + 1} of {options.repeats}: {name}, {nodes} nodes")
                 with start(nodes) as (bootstrap, pids):
                     runs[name].append(measure(bootstrap, pids, nodes, options.seconds))

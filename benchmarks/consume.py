@@ -1,6 +1,6 @@
-"""Consuming without the SDK: `python -m benchmarks.consume`.
+"""Measures `Consume` without the SDK: `python -m benchmarks.consume`.
 
-Three nodes as processes, and a topic that is full. One stream acknowledges each record, those of a message at once.
+One stream reads all records of a topic from three local nodes. It acknowledges the records of each message together.
 """
 
 import argparse
@@ -25,7 +25,7 @@ KEYS = 10_000
 
 
 async def fill(cluster: LocalCluster, records: int, partitions: int = 6) -> None:
-    """Make the topic, with so many records."""
+    """Create the topic and write records to it."""
     async with Admin(cluster.bootstrap) as admin:
         await admin.create_topic(TOPIC, partitions=partitions, replication_factor=3)
     async with Producer(cluster.bootstrap) as producer:
@@ -33,10 +33,8 @@ async def fill(cluster: LocalCluster, records: int, partitions: int = 6) -> None
             await producer.send(TOPIC, VALUE, key=b"%d" % (number % KEYS))
 
 
-async def consume(
-    address: str, group: str, records: int, order: "pb.DeliveryOrder.ValueType"
-) -> float:
-    """Records a second, from the first message until all acknowledgments are kept."""
+async def consume(address: str, group: str, records: int, order: "pb.DeliveryOrder.ValueType") -> float:
+    """Return the records per second, from the first message until all acknowledgements are confirmed."""
     async with grpc.aio.insecure_channel(address) as channel:
         call = rpc.MessagingServiceStub(channel).Consume()
         wanted = pb.Subscription(group=group, topics=[TOPIC], order=order)
@@ -55,7 +53,7 @@ async def consume(
 
 
 async def main(records: int, rounds: int) -> None:
-    """Measure both orders."""
+    """Measure both delivery orders."""
     with tempfile.TemporaryDirectory() as folder:
         made = LocalCluster.init(Path(folder) / "c", base_port=free_base_port(3, random.Random()))
         try:

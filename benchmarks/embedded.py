@@ -1,7 +1,7 @@
-"""How soon a replicated cluster is there inside a test's process, and how soon it has another leader.
+"""Measures how fast a replicated cluster starts inside a test's process, and how fast it elects another leader.
 
-`python -m benchmarks.embedded`. The client is librdkafka's, as in most tests. Where `../shared/tools/real-kafka` is,
-one node of Apache Kafka is started the same way, and the ratio of the two is printed.
+`python -m benchmarks.embedded`. The client is librdkafka, as in most tests. If `../shared/tools/real-kafka` exists, one
+node of Apache Kafka is measured, too, and the ratio is printed.
 """
 
 import argparse
@@ -18,15 +18,11 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 TOOL = Path(__file__).parents[2] / "shared" / "tools" / "real-kafka"
-QUIET: dict[str, str | int | float | bool] = {
-    "log_level": 0,
-    "reconnect.backoff.ms": 5,
-    "reconnect.backoff.max.ms": 20,
-}
+QUIET: dict[str, str | int | float | bool] = {"log_level": 0, "reconnect.backoff.ms": 5, "reconnect.backoff.max.ms": 20}
 
 
 def acknowledged(producer: confluent_kafka.Producer, topic: str) -> None:
-    """One record, on all in-sync replicas."""
+    """Produce one record, and wait until all in-sync replicas have it."""
     errors: list[object] = []
     producer.produce(topic, b"1", partition=0, on_delivery=lambda error, _: errors.append(error))
     producer.flush(60)
@@ -34,20 +30,20 @@ def acknowledged(producer: confluent_kafka.Producer, topic: str) -> None:
 
 
 def timed(work: Callable[[], object]) -> float:
-    """Seconds."""
+    """Return how many seconds the work takes."""
     began_s = time.perf_counter()
     work()
     return time.perf_counter() - began_s
 
 
 def memory_mb() -> float:
-    """Of this process now."""
+    """Return the present memory of this process in MB."""
     pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[1])
     return pages * resource.getpagesize() / 2**20
 
 
 def first_record() -> None:
-    """From nothing to an acknowledged record on three nodes."""
+    """Start three nodes and produce one record."""
     import ottla
 
     with ottla.Embedded(nodes=3) as cluster:
@@ -56,7 +52,7 @@ def first_record() -> None:
 
 
 def failovers(times: int) -> list[float]:
-    """From the death of a leader to the next acknowledged record."""
+    """Return the seconds from each kill of a leader to the next acknowledged record."""
     import ottla
 
     found = []
@@ -72,7 +68,7 @@ def failovers(times: int) -> list[float]:
 
 
 def kafka() -> None:
-    """The same with one node of Apache Kafka, in a process of its own."""
+    """Start one node of Apache Kafka and produce one record."""
     subprocess.run([str(TOOL), "up", "1"], check=True, capture_output=True)
     settings = {"bootstrap.servers": "127.0.0.1:29091", **QUIET}
     admin = AdminClient(settings)
@@ -91,9 +87,7 @@ def main() -> None:
     facts = {"import, CPU s": time.process_time() - before_s}
     facts["first cluster to first record, s"] = timed(first_record)
     facts["memory above the process, MB"] = memory_mb() - before_mb
-    facts["fresh cluster to first record, s (median)"] = statistics.median(
-        timed(first_record) for _ in range(repeats)
-    )
+    facts["fresh cluster to first record, s (median)"] = statistics.median(timed(first_record) for _ in range(repeats))
     facts["killed leader to next record, s (median)"] = statistics.median(failovers(repeats))
     if TOOL.exists():
         subprocess.run([str(TOOL), "down"], check=False, capture_output=True)
@@ -102,8 +96,7 @@ def main() -> None:
         finally:
             subprocess.run([str(TOOL), "down"], check=True, capture_output=True)
         facts["times sooner"] = (
-            facts["Apache Kafka, one node, to first record, s"]
-            / facts["fresh cluster to first record, s (median)"]
+            facts["Apache Kafka, one node, to first record, s"] / facts["fresh cluster to first record, s (median)"]
         )
     print(json.dumps({name: round(value, 3) for name, value in facts.items()}, indent=1))
 

@@ -1,7 +1,8 @@
-"""One key fails for minutes: `python -m benchmarks.failing_key`.
+"""Measures the effects of a key whose handler fails for minutes: `python -m benchmarks.failing_key`.
 
-A thousand records a second come, one of a hundred with the failing key. Measured are how many others are handled,
-before and meanwhile, the memory of the worker, and whether the key is handled in its order when it is well again.
+A thousand records arrive per second, one in a hundred with the failing key. The benchmark measures how many records of
+other keys are handled before and during the failures, and the memory of the worker. It checks that the failing key's
+records are handled in order afterwards.
 """
 
 import argparse
@@ -21,12 +22,12 @@ BAD = b"bad"
 VALUE = bytes(1000)
 SLICE_S = 0.05
 WARM_S = 10
-"""By then it has caught up with what came before it."""
+"""In this time, the worker catches up with the records that were sent before it started."""
 TOPIC = "orders"
 
 
 async def produce(bootstrap: str, seconds: float) -> None:
-    """At an even pace."""
+    """Send RATE records per second."""
     loop = asyncio.get_running_loop()
     async with Producer(bootstrap) as producer:
         began_s, sent = loop.time(), 0
@@ -39,7 +40,7 @@ async def produce(bootstrap: str, seconds: float) -> None:
 
 
 def memory_mb() -> float:
-    """Of this process, as it is now."""
+    """Return the present memory of this process in MB."""
     status = Path("/proc/self/status").read_text(encoding="ascii")
     return int(next(each for each in status.splitlines() if "VmRSS" in each).split()[1]) / 1024
 
@@ -51,15 +52,13 @@ class Worker:
         self._expected = expected
         self.well = asyncio.Event()
         self.app = App("billing", bootstrap=bootstrap)
-        self.app.listen(TOPIC, retry=Retry(attempts=10_000, backoff=Exponential("1s", "30s")))(
-            self.handle
-        )
+        self.app.listen(TOPIC, retry=Retry(attempts=10_000, backoff=Exponential("1s", "30s")))(self.handle)
         self.broken = False
         self.others = 0
         self.bad: list[tuple[int, int]] = []
 
     async def handle(self, message: Message) -> None:
-        """One order."""
+        """Handle one order."""
         if message.key != BAD:
             self.others += 1
         elif self.broken:
@@ -70,14 +69,14 @@ class Worker:
                 self.well.set()
 
     async def rate(self, seconds: float) -> float:
-        """Others that are handled a second."""
+        """Return how many records of other keys are handled per second."""
         before = self.others
         await asyncio.sleep(seconds)
         return (self.others - before) / seconds
 
 
 async def measure(bootstrap: str, asked: argparse.Namespace, expected: int) -> None:
-    """Prints what is promised, and what it is. expected: records of the failing key."""
+    """Print the figures. expected: the number of records with the failing key."""
     worker = Worker(bootstrap, expected)
     async with worker.app:
         await worker.rate(WARM_S)
@@ -87,34 +86,32 @@ async def measure(bootstrap: str, asked: argparse.Namespace, expected: int) -> N
         meanwhile = await worker.rate(asked.seconds)
         more_mb = memory_mb() - before_mb
         worker.broken = False
-        print(f"others: {before:.0f} records/s before, {meanwhile:.0f} meanwhile")
+        print(f"other keys: {before:.0f} records/s before, {meanwhile:.0f} during the failures")
         print(f"{meanwhile / before:.1%} of before; {more_mb:.1f} MB more", flush=True)
         async with asyncio.timeout(asked.seconds + 120):
             await worker.well.wait()
     assert worker.bad == sorted(worker.bad), "the key has lost its order"
-    print(f"the key is well again: {len(worker.bad)} records in their order")
+    print(f"the key works again: {len(worker.bad)} records in order")
 
 
 async def make_topic(bootstrap: str) -> None:
-    """For the orders."""
+    """Create the topic for the orders."""
     async with Admin(bootstrap) as admin:
         await admin.create_topic(TOPIC, partitions=4)
 
 
 def main() -> None:
-    """On a cluster of its own."""
+    """Measure on a new cluster."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--before", type=float, default=20)
-    parser.add_argument("--seconds", type=float, default=600, help="so long the key fails")
+    parser.add_argument("--seconds", type=float, default=600, help="how long the key fails")
     parser.add_argument("--produce", help=argparse.SUPPRESS)
     asked = parser.parse_args()
     if asked.produce:
         asyncio.run(produce(asked.produce, asked.seconds))
         return
     with tempfile.TemporaryDirectory(prefix="ottla-bench-") as folder:
-        cluster = LocalCluster.init(
-            Path(folder) / "cluster", base_port=free_base_port(3, random.Random())
-        )
+        cluster = LocalCluster.init(Path(folder) / "cluster", base_port=free_base_port(3, random.Random()))
         try:
             asyncio.run(cluster.up())
             asyncio.run(make_topic(cluster.bootstrap))

@@ -1,7 +1,7 @@
-"""Members of one group as bare connections: what a group costs the brokers, without what clients cost.
+"""Group members as bare connections, to measure what a group costs the brokers without the cost of the clients.
 
-Every member has its own connection to the coordinator and does what real clients do: heartbeats at its interval, from a
-random moment on, and everything else at once when it is told to.
+Every member has its own connection to the coordinator and behaves like a real client: it sends heartbeats at its
+interval, from a random moment on, and reacts to the coordinator's responses at once.
 """
 
 import asyncio
@@ -17,14 +17,11 @@ from ottla.wire.consumer_protocol import (
     PROTOCOL_TYPE,
     ConsumerProtocolAssignment,
     ConsumerProtocolSubscription,
-    Partitions,
+    SubscribedPartitions,
     read,
     write,
 )
-from ottla.wire.messages.consumer_group_heartbeat import (
-    ConsumerGroupHeartbeatRequest,
-    TopicPartitions,
-)
+from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, TopicPartitions
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest
 from ottla.wire.messages.heartbeat import HeartbeatRequest
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -39,11 +36,11 @@ SESSION_MS = 30_000
 REBALANCE_MS = 60_000
 RETRY_S = 0.1
 VERSION = 1
-"""Of the consumer protocol: with what a member owns."""
+"""The version of the consumer protocol; it has the partitions that a member owns."""
 
 
 class Connection:
-    """One request at a time."""
+    """A connection with one request at a time."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -51,11 +48,11 @@ class Connection:
 
     @classmethod
     async def to(cls, address: tuple[str, int]) -> "Connection":
-        """Raises OSError."""
+        """Connect to an address. Raises OSError."""
         return cls(*await asyncio.open_connection(*address))
 
     async def call(self, request: Request, version: int) -> Any:
-        """A request and its answer. Raises IncompleteReadError."""
+        """Send a request and return its response. Raises IncompleteReadError."""
         flexible = version >= request.FLEXIBLE
         head = HEAD.pack(request.API_KEY, version, 1, len(CLIENT)) + CLIENT
         body = head + (b"\0" if flexible else b"") + encode(request, version, flexible)
@@ -68,12 +65,12 @@ class Connection:
         return decode(response, version, version >= response.FLEXIBLE, memoryview(answer)[skip:])
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         self._writer.close()
 
 
 async def coordinator(bootstrap: tuple[str, int], group: str) -> tuple[str, int]:
-    """Where a group is coordinated, once it is."""
+    """Return the address of a group's coordinator, as soon as there is one."""
     connection = await Connection.to(bootstrap)
     try:
         while True:
@@ -86,11 +83,9 @@ async def coordinator(bootstrap: tuple[str, int], group: str) -> tuple[str, int]
 
 
 class Member:
-    """share: what it reads; epoch: the generation or epoch since which. Both are the newest that it was told."""
+    """One member. share: its assigned partitions. epoch: the generation or the member epoch of this assignment."""
 
-    def __init__(
-        self, group: str, topic: str, topic_id: uuid.UUID, partitions: int, heartbeat_s: float
-    ) -> None:
+    def __init__(self, group: str, topic: str, topic_id: uuid.UUID, partitions: int, heartbeat_s: float) -> None:
         self.group, self.topic, self.topic_id = group, topic, topic_id
         self.partitions, self.heartbeat_s = partitions, heartbeat_s
         self.share: frozenset[int] = frozenset()
@@ -98,7 +93,7 @@ class Member:
         self.rng = random.Random()
 
     async def run(self, address: tuple[str, int], leaving: asyncio.Event) -> None:
-        """Until it is told to leave."""
+        """Take part in the group until `leaving` is set."""
         connection = await Connection.to(address)
         try:
             await self._live(connection, leaving)
@@ -117,7 +112,7 @@ class Member:
 
 
 class ClassicMember(Member):
-    """Eager; whoever leads shares out in turn."""
+    """A member of the classic protocol, with eager rebalances. The group's leader assigns the partitions in turn."""
 
     member_id = ""
 
@@ -131,9 +126,7 @@ class ClassicMember(Member):
                 await connection.call(LeaveGroupRequest(group_id=self.group, members=gone), 4)
                 return
             wait_s = self.heartbeat_s
-            beat = HeartbeatRequest(
-                group_id=self.group, generation_id=self.epoch, member_id=self.member_id
-            )
+            beat = HeartbeatRequest(group_id=self.group, generation_id=self.epoch, member_id=self.member_id)
             if (await connection.call(beat, 3)).error_code:
                 await self._rejoin(connection)
 
@@ -167,16 +160,12 @@ class ClassicMember(Member):
         members = [each.member_id for each in joined.members]
         shares = tuple(
             SyncGroupRequestAssignment(
-                member_id=each,
-                assignment=self._written(range(number, self.partitions, len(members))),
+                member_id=each, assignment=self._written(range(number, self.partitions, len(members)))
             )
             for number, each in enumerate(members)
         )
         request = SyncGroupRequest(
-            group_id=self.group,
-            generation_id=joined.generation_id,
-            member_id=self.member_id,
-            assignments=shares,
+            group_id=self.group, generation_id=joined.generation_id, member_id=self.member_id, assignments=shares
         )
         synced = await connection.call(request, 3)
         if synced.error_code:
@@ -187,12 +176,12 @@ class ClassicMember(Member):
         return True
 
     def _written(self, numbers: range) -> bytes:
-        mine = Partitions(topic=self.topic, partitions=tuple(numbers))
-        return write(ConsumerProtocolAssignment(assigned_partitions=(mine,)), VERSION)
+        partitions_of_topic = SubscribedPartitions(topic=self.topic, partitions=tuple(numbers))
+        return write(ConsumerProtocolAssignment(assigned_partitions=(partitions_of_topic,)), VERSION)
 
 
 class NewMember(Member):
-    """KIP-848. What it is told to let go it lets go at once, and says so."""
+    """A member of the protocol of KIP-848. It releases revoked partitions at once."""
 
     async def _live(self, connection: Connection, leaving: asyncio.Event) -> None:
         member_id = str(uuid.uuid4())
@@ -201,16 +190,13 @@ class NewMember(Member):
             await self._pause(leaving, wait_s)
             if leaving.is_set():
                 await connection.call(
-                    ConsumerGroupHeartbeatRequest(
-                        group_id=self.group, member_id=member_id, member_epoch=-1
-                    ),
-                    1,
+                    ConsumerGroupHeartbeatRequest(group_id=self.group, member_id=member_id, member_epoch=-1), 1
                 )
                 return
             answer = await connection.call(self._beat(member_id, says_all), 1)
             assert not answer.error_code, answer
             changed = self._take(answer)
-            # The first beat is at a random moment, so that members do not march in step.
+            # The first heartbeat is at a random moment, so that the members' heartbeats are spread.
             first = says_all and not changed
             interval_s = min(self.heartbeat_s, answer.heartbeat_interval_ms / 1000)
             says_all, wait_s = changed, 0.0 if changed else interval_s
@@ -218,24 +204,22 @@ class NewMember(Member):
                 wait_s *= self.rng.random()
 
     def _beat(self, member_id: str, says_all: bool) -> ConsumerGroupHeartbeatRequest:
-        mine = TopicPartitions(topic_id=self.topic_id, partitions=tuple(sorted(self.share)))
+        partitions_of_topic = TopicPartitions(topic_id=self.topic_id, partitions=tuple(sorted(self.share)))
         return ConsumerGroupHeartbeatRequest(
             group_id=self.group,
             member_id=member_id,
             member_epoch=self.epoch,
             rebalance_timeout_ms=REBALANCE_MS if says_all else -1,
             subscribed_topic_names=(self.topic,) if says_all else None,
-            topic_partitions=((mine,) if self.share else ()) if says_all else None,
+            topic_partitions=((partitions_of_topic,) if self.share else ()) if says_all else None,
         )
 
     def _take(self, answer: Any) -> bool:
-        """Take in an answer; whether it changes what this member reads."""
+        """Apply a response. Returns whether it changes this member's partitions."""
         self.epoch = answer.member_epoch
         if answer.assignment is None:
             return False
-        told = frozenset(
-            one for each in answer.assignment.topic_partitions for one in each.partitions
-        )
+        told = frozenset(one for each in answer.assignment.topic_partitions for one in each.partitions)
         changed = told != self.share
         self.share = told
         return changed

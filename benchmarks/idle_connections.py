@@ -1,6 +1,6 @@
-"""Kafka clients that asked one thing and then nothing: `python -m benchmarks.idle_connections HOST PORT COUNT`.
+"""Opens Kafka connections that are idle after one request: `python -m benchmarks.idle_connections HOST PORT COUNT`.
 
-They stay until standard input ends. "open" is written once all are there.
+They stay open until standard input ends. "open" is printed once all are connected.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ VERSION = 12
 
 
 async def hold(host: str, port: int, count: int) -> None:
-    """Open them, and wait."""
+    """Open the connections, and keep them until standard input ends."""
     slots = asyncio.Semaphore(AT_ONCE)
 
     async def one() -> Connection:
@@ -31,7 +31,7 @@ async def hold(host: str, port: int, count: int) -> None:
 
 
 def main() -> None:
-    """Take as many files as the system lets us have."""
+    """Raise the limit of open files, and open the connections."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     host, port, count = sys.argv[1:]

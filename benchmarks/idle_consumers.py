@@ -1,8 +1,8 @@
-"""What consumers cost that have read everything: `python -m benchmarks.idle_consumers`.
+"""Measures the cost of consumers that have read everything: `python -m benchmarks.idle_consumers`.
 
-Each asks again as soon as it is told that there is nothing, twice a second. Measured are the nodes' processor time for
-such a poll, and how long a producer beside them waits for its acknowledgements: alone, beside as many clients of
-something that is no broker (they need processors, too), and beside the consumers, in turns.
+Each polls again after each empty response, twice per second. The benchmark measures the nodes' processor time per poll,
+and a producer's latency: alone, beside the consumers, and beside as many clients of a process that is not a broker. The
+last case shows the effect of the clients' own processor time.
 """
 
 import argparse
@@ -32,12 +32,12 @@ TOPIC = "quiet"
 NODES = 3
 SETTLE_S = 2.0
 LOWEST = 19
-"""Of Linux's priorities."""
+"""The lowest priority in Linux."""
 LIMITS = {"consumers": 30_000, "seconds": 120.0, "rate": 2_000, "repeats": 50}
 
 
 async def quiet_topic(cluster: LocalCluster) -> list[Leader]:
-    """A topic that nobody writes to, with one partition led by each node."""
+    """Create an empty topic of which each node leads one partition. Returns the leaders."""
     async with Admin(cluster.bootstrap) as admin:
         await admin.create_topic(TOPIC, partitions=NODES, replication_factor=NODES)
     host, port = str(cluster.nodes[0].kafka).rsplit(":", 1)
@@ -49,15 +49,12 @@ async def quiet_topic(cluster: LocalCluster) -> list[Leader]:
         connection.close()
     nodes = {each.node_id: (each.host, each.port) for each in found.brokers}
     topic = found.topics[0]
-    return [
-        Leader(*nodes[each.leader_id], str(topic.topic_id), each.partition_index, 0)
-        for each in topic.partitions
-    ]
+    return [Leader(*nodes[each.leader_id], str(topic.topic_id), each.partition_index, 0) for each in topic.partitions]
 
 
 def give_way(pid: int) -> None:
-    """Let a process have what others leave. Where Linux shares the processors among sessions first (autogroup), a
-    process' own niceness says nothing to those of other sessions.
+    """Give a process the lowest priority. If Linux first divides the processors among sessions (autogroup), a process's
+    own niceness has no effect on other sessions, so that of its session is set, too.
     """
     os.setpriority(os.PRIO_PROCESS, pid, LOWEST)
     group = Path(f"/proc/{pid}/autogroup")
@@ -66,7 +63,7 @@ def give_way(pid: int) -> None:
 
 
 class Helper:
-    """A process of benchmarks.pollers. It stands for other machines: nodes and producer have the processors first."""
+    """A process of benchmarks.pollers. It has the lowest priority, because real clients would run on other machines."""
 
     def __init__(self, asked: Mapping[str, Any]) -> None:
         self._process = subprocess.Popen(
@@ -80,7 +77,7 @@ class Helper:
         self.first = self.say(json.dumps(asked))
 
     def say(self, line: str) -> str:
-        """Its answer."""
+        """Send a line to the process, and return its answer."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write(line + "\n")
@@ -88,27 +85,20 @@ class Helper:
         return self._process.stdout.readline()
 
     def end(self) -> None:
-        """It ends with its input."""
+        """End the process by closing its input."""
         assert self._process.stdin is not None
         self._process.stdin.close()
         self._process.wait()
 
 
 @contextmanager
-def consumers(
-    leaders: list[Leader], asked: argparse.Namespace, *, broker: bool = True
-) -> Iterator[Helper]:
-    """All of them, going on evenly; with `broker` false they ask something that is none."""
+def consumers(leaders: list[Leader], asked: argparse.Namespace, *, broker: bool = True) -> Iterator[Helper]:
+    """Run the consumers. broker: if False, they poll a process that is not a broker."""
     stand_in = None if broker else Helper({"wait_ms": asked.wait_ms})
     if stand_in is not None:
         leaders = [each._replace(port=int(stand_in.first)) for each in leaders]
     pollers = Helper(
-        {
-            "leaders": leaders,
-            "count": asked.consumers,
-            "wait_ms": asked.wait_ms,
-            "sessions": asked.sessions,
-        }
+        {"leaders": leaders, "count": asked.consumers, "wait_ms": asked.wait_ms, "sessions": asked.sessions}
     )
     try:
         time.sleep(SETTLE_S)
@@ -120,7 +110,7 @@ def consumers(
 
 
 def cost_us(bench: Bench, leaders: list[Leader], asked: argparse.Namespace) -> float:
-    """Processor time of the nodes for one poll, above what they need when nobody is there."""
+    """Return the nodes' processor time per poll, in microseconds, without what they need when idle."""
     before_s = bench.cpu_s()
     time.sleep(asked.seconds)
     idle_s = bench.cpu_s() - before_s
@@ -135,7 +125,7 @@ def cost_us(bench: Bench, leaders: list[Leader], asked: argparse.Namespace) -> f
 def acknowledgements(
     bench: Bench, leaders: list[Leader], asked: argparse.Namespace
 ) -> Mapping[str, list[Mapping[str, float]]]:
-    """How long they took, by what was beside them."""
+    """Return the latencies of acknowledgements, by what ran beside the producer."""
     found: dict[str, list[Mapping[str, float]]] = {"nobody": [], "no broker": [], "consumers": []}
     words = ("latency", "--seconds", str(asked.seconds), "--rate", str(asked.rate))
     for _ in range(asked.repeats):
@@ -145,31 +135,25 @@ def acknowledgements(
                 found[name].append(bench.ottla(*words))
         for name, runs in found.items():
             last = runs[-1]
-            print(
-                f"{name}: p50 {last['p50_ms']} ms, p99 {last['p99_ms']} ms",
-                file=sys.stderr,
-                flush=True,
-            )
+            print(f"{name}: p50 {last['p50_ms']} ms, p99 {last['p99_ms']} ms", file=sys.stderr, flush=True)
     return found
 
 
 def main() -> None:
-    """All of it, on a cluster of its own."""
+    """Measure on a new cluster."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--consumers", type=int, default=5000)
     parser.add_argument("--wait-ms", type=int, default=500, help="how long a poll waits")
-    parser.add_argument("--sessions", action="store_true", help="as Java's clients ask")
+    parser.add_argument("--sessions", action="store_true", help="use fetch sessions, as Java clients do")
     parser.add_argument("--seconds", type=float, default=15, help="of each measurement")
     parser.add_argument("--rate", type=int, default=200, help="records a second")
-    parser.add_argument("--repeats", type=int, default=3, help="0: only what a poll costs")
+    parser.add_argument("--repeats", type=int, default=3, help="0: measure only the cost of a poll")
     asked = parser.parse_args()
     for name, most in LIMITS.items():
         if not 0 <= getattr(asked, name) <= most:
             parser.error(f"--{name} goes up to {most:,}")
     with tempfile.TemporaryDirectory(prefix="ottla-bench-") as folder:
-        cluster = LocalCluster.init(
-            Path(folder) / "cluster", base_port=free_base_port(NODES, random.Random())
-        )
+        cluster = LocalCluster.init(Path(folder) / "cluster", base_port=free_base_port(NODES, random.Random()))
         try:
             asyncio.run(cluster.up())
             leaders = asyncio.run(quiet_topic(cluster))

@@ -1,7 +1,7 @@
-"""What `Consume` streams cost that have nothing to do: `python -m benchmarks.idle_streams`.
+"""Measures the cost of idle `Consume` streams: `python -m benchmarks.idle_streams`.
 
-They are opened evenly over three nodes at a steady pace. Measured are the nodes' memory and processor time, how many
-streams a node ended, and how long a producer beside them waits for its acknowledgements.
+They are opened at a steady pace, evenly over three nodes. The benchmark measures the nodes' memory and processor time,
+how many streams the nodes end, and the latency of a producer at the same time.
 """
 
 import argparse
@@ -29,9 +29,9 @@ TOPIC = "idle"
 PARTITIONS = 6
 NODES = 3
 ROUNDS = 5
-"""Of each measurement."""
+"""The number of rounds of each measurement."""
 ON_A_CONNECTION = 90
-"""A node takes at most 100 calls at once on one."""
+"""The number of streams per connection. A node accepts at most 100 concurrent calls on each."""
 SETTLE_S = 300.0
 IDLE_S = 20.0
 """How long the nodes' processor time is measured."""
@@ -39,17 +39,17 @@ MOST = 30_000
 
 
 class Streams:
-    """Clients that subscribed and read what comes."""
+    """Clients that subscribe and read."""
 
     def __init__(self, cluster: LocalCluster, groups: int) -> None:
         self._addresses = [each.grpc for each in cluster.nodes]
         self._groups = groups
         self._channels: list[grpc.aio.Channel] = []
         self.ended: Counter[str] = Counter()
-        """By what the node said."""
+        """The number of streams that ended, by the node's error message."""
 
     async def hold(self, number: int) -> None:
-        """Keep one open until the node ends it."""
+        """Keep one stream open until the node ends it."""
         node, place = number % NODES, number // NODES
         connection = place // ON_A_CONNECTION * NODES + node
         while len(self._channels) <= connection:
@@ -62,35 +62,32 @@ class Streams:
             await call.write(pb.ConsumeRequest(subscribe=subscription))
             while await call.read() is not grpc.aio.EOF:
                 pass
-            self.ended["without a word"] += 1
+            self.ended["without an error"] += 1
         except grpc.aio.AioRpcError as error:
             self.ended[f"{error.code().name}: {error.details()}"] += 1
 
     async def close(self) -> None:
-        """All connections."""
+        """Close all connections."""
         for each in self._channels:
             await each.close()
 
 
 async def acknowledgements(bench: Bench, when: str, seconds: float) -> float:
-    """What a producer waits: the median of the rounds' p99, in milliseconds. Other machines disturb some rounds."""
+    """Return a producer's p99 latency in milliseconds: the median of several rounds, because other machines disturb
+    some.
+    """
     rounds: list[Mapping[str, Any]] = [
-        await asyncio.to_thread(bench.ottla, "latency", "--seconds", str(seconds / ROUNDS))
-        for _ in range(ROUNDS)
+        await asyncio.to_thread(bench.ottla, "latency", "--seconds", str(seconds / ROUNDS)) for _ in range(ROUNDS)
     ]
     p50_ms = median(float(each["p50_ms"]) for each in rounds)
     p99_ms = median(float(each["p99_ms"]) for each in rounds)
     each_ms = ", ".join(f"{each['p99_ms']:.1f}" for each in rounds)
-    print(
-        f"acknowledgements {when}: p50 {p50_ms:.1f} ms, p99 {p99_ms:.1f} ms ({each_ms})", flush=True
-    )
+    print(f"acknowledgements {when}: p50 {p50_ms:.1f} ms, p99 {p99_ms:.1f} ms ({each_ms})", flush=True)
     return p99_ms
 
 
-async def opened(
-    streams: Streams, group: asyncio.TaskGroup, asked: argparse.Namespace
-) -> list[asyncio.Task[None]]:
-    """All of them, at the pace that was asked for."""
+async def opened(streams: Streams, group: asyncio.TaskGroup, asked: argparse.Namespace) -> list[asyncio.Task[None]]:
+    """Open all streams at the requested pace, and return their tasks."""
     loop, tasks = asyncio.get_running_loop(), []
     began_s = loop.time()
     for number in range(asked.streams):
@@ -101,7 +98,7 @@ async def opened(
 
 
 async def joined(admin: Admin, streams: Streams, asked: argparse.Namespace) -> None:
-    """Wait until each is a member of its group."""
+    """Wait until each stream is a member of its group."""
     loop = asyncio.get_running_loop()
     began_s = loop.time()
     async with asyncio.timeout(SETTLE_S):
@@ -114,7 +111,7 @@ async def joined(admin: Admin, streams: Streams, asked: argparse.Namespace) -> N
 
 
 async def measure(cluster: LocalCluster, asked: argparse.Namespace) -> None:
-    """Before, while they are opened, and beside them."""
+    """Measure before the streams are opened, while they are open, and afterwards."""
     async with Admin(cluster.bootstrap) as admin:
         await admin.create_topic(TOPIC, partitions=PARTITIONS, replication_factor=NODES)
     bench = Bench(cluster, rounds=0)
@@ -128,9 +125,7 @@ async def measure(cluster: LocalCluster, asked: argparse.Namespace) -> None:
         await asyncio.sleep(IDLE_S)
         percent = (bench.cpu_s() - before_s) / IDLE_S * 100 / NODES
         each_kb = (bench.memory_mb() - before_mb) * 1024 * NODES / asked.streams
-        print(
-            f"{each_kb:.0f} KB each where it is most, {percent:.1f} % of a core a node", flush=True
-        )
+        print(f"{each_kb:.0f} KB per stream on the largest node, {percent:.1f} % of a core per node", flush=True)
         beside_ms = await acknowledgements(bench, "beside them", asked.seconds)
         print(f"ended by a node: {streams.ended.total()}")
         for words, count in streams.ended.most_common(3):
@@ -140,28 +135,26 @@ async def measure(cluster: LocalCluster, asked: argparse.Namespace) -> None:
     await streams.close()
     again_ms = await acknowledgements(bench, "alone again", asked.seconds)
     print(
-        f"beside them it takes {beside_ms / max(alone_ms, again_ms):.1f} to "
+        f"with the streams, p99 is {beside_ms / max(alone_ms, again_ms):.1f} to "
         f"{beside_ms / min(alone_ms, again_ms):.1f} times as long"
     )
 
 
 def main() -> None:
-    """All of it, on a cluster of its own."""
+    """Measure on a new cluster."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--streams", type=int, default=10_000)
     parser.add_argument("--groups", type=int, default=100)
-    parser.add_argument("--pace", type=int, default=300, help="opened a second")
+    parser.add_argument("--pace", type=int, default=300, help="streams opened per second")
     parser.add_argument("--seconds", type=float, default=50, help="of each measurement")
     asked = parser.parse_args()
     if not 0 < asked.streams <= MOST:
         parser.error(f"--streams goes up to {MOST:,}")
     with tempfile.TemporaryDirectory(prefix="ottla-bench-") as folder:
-        cluster = LocalCluster.init(
-            Path(folder) / "cluster", base_port=free_base_port(NODES, random.Random())
-        )
+        cluster = LocalCluster.init(Path(folder) / "cluster", base_port=free_base_port(NODES, random.Random()))
         try:
             asyncio.run(cluster.up())
-            # The streams' clients have the cores of the nodes: they are to take as little of them as they can.
+            # The clients run on the same cores as the nodes, so they should use little processor time.
             gc.disable()
             uvloop.run(measure(cluster, asked))
         finally:

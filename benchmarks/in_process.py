@@ -1,4 +1,4 @@
-"""A node in the process that measures it, so that each turn of its event loop can be looked at."""
+"""Runs a node in the process that measures it, so that each iteration of its event loop can be measured."""
 
 import asyncio
 import random
@@ -8,13 +8,13 @@ from contextlib import asynccontextmanager
 from typing import NamedTuple
 
 from ottla.cluster.event_loop.garbage import keep_pauses_short
-from ottla.cluster.node import Node
+from ottla.cluster.node.node import Node
 from ottla.cluster.settings.node_config import load
 from ottla.local.ports import free_base_port
 
 
 class Turns:
-    """Takes part in every turn of the loop and notes the longest, in seconds of this thread's processor time."""
+    """Measures the longest iteration of the event loop, in seconds of this thread's processor time."""
 
     def __init__(self) -> None:
         self.longest_s = 0.0
@@ -29,13 +29,13 @@ class Turns:
         self._handle = self._loop.call_soon(self._turn)
 
     def stop(self) -> float:
-        """The longest turn so far."""
+        """Stop, and return the longest iteration so far."""
         self._handle.cancel()
         return self.longest_s
 
 
-class Doors(NamedTuple):
-    """Where a node listens, at 127.0.0.1."""
+class Ports(NamedTuple):
+    """The ports on which a node listens at 127.0.0.1."""
 
     grpc: int
     http: int
@@ -43,16 +43,11 @@ class Doors(NamedTuple):
 
 
 @asynccontextmanager
-async def one_node(folder: str) -> AsyncIterator[Doors]:
-    """A cluster of one that serves."""
+async def one_node(folder: str) -> AsyncIterator[Ports]:
+    """Run a cluster of one node. Yields its ports once it serves."""
     port = free_base_port(1, random.Random())
-    doors = Doors(port + 1, port + 301, port + 201)
-    listeners = {
-        "GRPC": doors.grpc,
-        "HTTP": doors.http,
-        "KAFKA": doors.kafka,
-        "PEER": port + 101,
-    }
+    ports = Ports(port + 1, port + 301, port + 201)
+    listeners = {"GRPC": ports.grpc, "HTTP": ports.http, "KAFKA": ports.kafka, "PEER": port + 101}
     listening = ",".join(f"{name}://127.0.0.1:{each}" for name, each in listeners.items())
     settings = [
         "node.id=1",
@@ -64,7 +59,7 @@ async def one_node(folder: str) -> AsyncIterator[Doors]:
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
         await node.serving.wait()
-        # As a server does at its start.
+        # A server process does the same at its start.
         keep_pauses_short()
-        yield doors
+        yield ports
         node.stop()

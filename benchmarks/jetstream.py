@@ -1,10 +1,10 @@
-"""Beside NATS JetStream: `python -m benchmarks.jetstream --server nats-server`, with `nats-py` installed.
+"""Compares Ottla with NATS JetStream: `python -m benchmarks.jetstream --server nats-server`. This needs `nats-py`.
 
-Three nodes of each, three replicas, each write on the disk before it is confirmed. The same records of 1 KB are
-published by one client, a hundred at a time, and consumed by one that acknowledges each, a thousand out at most.
+Each has three nodes and three replicas, and syncs every write before it confirms it. One client publishes the same
+records of 1 KB, a hundred at a time. Another one consumes and acknowledges them, with at most a thousand outstanding.
 
-A stream of JetStream is one replicated log, as a partition is: a topic of one is its equal. One of six is measured,
-too.
+A JetStream stream is one replicated log, like a partition, so it is compared with a topic with one partition. A topic
+with six partitions is measured, too.
 """
 
 import argparse
@@ -37,7 +37,7 @@ cluster {{ name: bench, port: {own}, routes: [{routes}] }}
 
 @contextmanager
 def nats(server: str, folder: Path) -> Iterator[str]:
-    """Three servers; the address of the first."""
+    """Run three servers. Yields the address of the first."""
     base = free_base_port(2 * NODES, random.Random())
     routes = ", ".join(f'"nats://127.0.0.1:{base + NODES + each}"' for each in range(NODES))
     with ExitStack() as ending:
@@ -45,43 +45,31 @@ def nats(server: str, folder: Path) -> Iterator[str]:
             file = folder / f"n{number}.conf"
             home = folder / f"n{number}"
             file.write_text(
-                CONFIG.format(
-                    number=number,
-                    port=base + number,
-                    own=base + NODES + number,
-                    routes=routes,
-                    folder=home,
-                )
+                CONFIG.format(number=number, port=base + number, own=base + NODES + number, routes=routes, folder=home)
             )
-            process = subprocess.Popen(
-                [server, "-c", str(file), "-l", str(folder / f"n{number}.log")]
-            )
+            process = subprocess.Popen([server, "-c", str(file), "-l", str(folder / f"n{number}.log")])
             ending.callback(process.wait)
             ending.callback(process.terminate)
         yield f"nats://127.0.0.1:{base}"
 
 
 async def jetstream(address: str, records: int) -> tuple[float, float]:
-    """Records a second, published and consumed."""
+    """Return how many records JetStream publishes and consumes per second."""
     client: Any = import_module("nats")
     api: Any = import_module("nats.js.api")
     connection = await client.connect(address)
     stream: Any = connection.jetstream(timeout=30)
-    wanted = api.StreamConfig(
-        name=TOPIC, subjects=[f"{TOPIC}.>"], num_replicas=NODES, storage=api.StorageType.FILE
-    )
+    wanted = api.StreamConfig(name=TOPIC, subjects=[f"{TOPIC}.>"], num_replicas=NODES, storage=api.StorageType.FILE)
     while True:
         try:
             await stream.add_stream(wanted)
             break
         except client.errors.Error:
-            # Its cluster has not found itself yet.
+            # The cluster has not formed yet.
             await asyncio.sleep(0.2)
     began_s = time.perf_counter()
     for first in range(0, records, AT_ONCE):
-        await asyncio.gather(
-            *(stream.publish(f"{TOPIC}.{first + each}", VALUE) for each in range(AT_ONCE))
-        )
+        await asyncio.gather(*(stream.publish(f"{TOPIC}.{first + each}", VALUE) for each in range(AT_ONCE)))
     published_s = time.perf_counter() - began_s
     reader = await stream.pull_subscribe(f"{TOPIC}.>", "bench")
     began_s, taken = time.perf_counter(), 0
@@ -91,7 +79,7 @@ async def jetstream(address: str, records: int) -> tuple[float, float]:
             await each.ack()
         taken += len(messages)
     while (await reader.consumer_info()).num_ack_pending:
-        # Its answer takes a millisecond.
+        # No pause is needed: the response takes a millisecond.
         continue
     consumed_s = time.perf_counter() - began_s
     await connection.close()
@@ -99,7 +87,7 @@ async def jetstream(address: str, records: int) -> tuple[float, float]:
 
 
 async def ours(folder: Path, records: int, partitions: int) -> tuple[float, float]:
-    """The same."""
+    """Return how many records Ottla publishes and consumes per second."""
     cluster = LocalCluster.init(folder, base_port=free_base_port(NODES, random.Random()))
     try:
         await cluster.up()
@@ -113,13 +101,11 @@ async def ours(folder: Path, records: int, partitions: int) -> tuple[float, floa
 
 
 async def main(server: str, records: int) -> None:
-    """One after the other, so that each has the machine."""
+    """Measure one after the other, so that each has the whole machine."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         figures = {
-            f"Ottla, {partitions} partitions": await ours(
-                folder / str(partitions), records, partitions
-            )
+            f"Ottla, {partitions} partitions": await ours(folder / str(partitions), records, partitions)
             for partitions in (1, 6)
         }
         with nats(server, folder) as address:

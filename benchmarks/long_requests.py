@@ -1,7 +1,7 @@
-"""What one request that names 100,000 things costs everybody else: `python -m benchmarks.long_requests [NAME ...]`.
+"""Measures how long a request with 100,000 items blocks a node: `python -m benchmarks.long_requests [NAME ...]`.
 
-Every request of the Kafka protocol is sent once for each of its lists, with so many things in that list. Told is the
-longest turn of the node's event loop meanwhile, in processor time; 50 ms are wanted.
+The benchmark sends every request of the Kafka protocol once for each of its lists, with that many items in the list. It
+prints the processor time of the longest iteration of the node's event loop. The target is at most 50 ms.
 """
 
 import asyncio
@@ -28,19 +28,19 @@ from ottla.wire.schema import Field, Request
 COUNTS = (100_000, 50_000, 20_000)
 MOST_BYTES = 8_000_000
 """Longer requests are refused."""
-PATIENCE_S = 30.0
+MAX_WAIT_S = 30.0
 LEFT_OUT = {"ProduceRequest": "as long as records are"}
 AS_THEY_ARE = {"max_wait_ms", "min_bytes", "validate_only", "session_epoch", "replica_id"} | {
     "isolation_level",
     "generation_id_or_member_epoch",
 }
-"""Fields whose default asks for the usual thing."""
+"""Fields that keep their defaults."""
 
 Path = tuple[str, ...]
 
 
 def requests() -> Iterator[type[Request]]:
-    """All kinds that there are."""
+    """Return all request classes."""
     for module in pkgutil.iter_modules(ottla.wire.messages.__path__):
         found = import_module(f"{ottla.wire.messages.__name__}.{module.name}")
         for name, kind in inspect.getmembers(found, inspect.isclass):
@@ -49,7 +49,7 @@ def requests() -> Iterator[type[Request]]:
 
 
 def lists(kind: Any, version: int, above: Path = ()) -> Iterator[Path]:
-    """Where a message has lists."""
+    """Return the path of each list in a message."""
     for field in _fields(kind, version):
         if field.array:
             yield (*above, field.name)
@@ -58,7 +58,7 @@ def lists(kind: Any, version: int, above: Path = ()) -> Iterator[Path]:
 
 
 def made(kind: Any, version: int, long: Path, count: int, number: int = 0) -> Any:
-    """A message with `count` things in one list, and one in each other."""
+    """Return a message with `count` items in the list at `long`, and one item in each other list."""
     values: dict[str, Any] = {}
     for field in _fields(kind, version):
         if field.name in AS_THEY_ARE:
@@ -93,7 +93,7 @@ def _value(field: Field, number: int) -> Any:
 
 
 def frame(kind: type[Request], long: Path) -> tuple[bytes, int]:
-    """A request as it is sent, and how many things it names."""
+    """Return an encoded request, and the number of items in its long list."""
     version = kind.VERSIONS[1]
     flexible = version >= kind.FLEXIBLE
     head = HEAD.pack(kind.API_KEY, version, 1, len(CLIENT)) + CLIENT + (b"\0" if flexible else b"")
@@ -105,8 +105,8 @@ def frame(kind: type[Request], long: Path) -> tuple[bytes, int]:
 
 
 def ask(port: int, sent: bytes) -> None:
-    """Send it and read the answer to its end."""
-    with socket.create_connection(("127.0.0.1", port), PATIENCE_S) as connection:
+    """Send a request and read the whole response."""
+    with socket.create_connection(("127.0.0.1", port), MAX_WAIT_S) as connection:
         connection.sendall(sent)
         (left,) = struct.unpack(">i", connection.recv(4, socket.MSG_WAITALL))
         while left > 0 and (found := connection.recv(min(left, 1 << 20))):
@@ -114,7 +114,7 @@ def ask(port: int, sent: bytes) -> None:
 
 
 async def _main(folder: str, names: list[str]) -> None:
-    async with one_node(folder) as doors:
+    async with one_node(folder) as listeners:
         for kind in requests():
             name = kind.__name__.removesuffix("Request")
             if names and name not in names:
@@ -122,12 +122,10 @@ async def _main(folder: str, names: list[str]) -> None:
             for long in lists(kind, kind.VERSIONS[1]):
                 sent, count = await asyncio.to_thread(frame, kind, long)
                 turns = Turns()
-                # What takes longer than that goes on, and others have their turns.
+                # After the timeout, the next request is measured.
                 with suppress(TimeoutError):
-                    await asyncio.to_thread(ask, doors.kafka, sent)
-                print(
-                    f"{turns.stop() * 1000:6.0f} ms  {name} {'.'.join(long)}: {count:,}", flush=True
-                )
+                    await asyncio.to_thread(ask, listeners.kafka, sent)
+                print(f"{turns.stop() * 1000:6.0f} ms  {name} {'.'.join(long)}: {count:,}", flush=True)
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
-"""How long consumers without the SDK wait when something dies: `python -m benchmarks.next_record`.
+"""Measures how long consumers without the SDK wait after a failure: `python -m benchmarks.next_record`.
 
-Three nodes as processes, one partition, records all the time, and a consumer at each of two nodes. Killed is the
-partition's leader, or the node that the reading consumer talks to, or that consumer itself. Measured is the longest
-time without a record after it.
+Three local nodes have one partition with a steady stream of records, and two of them have a consumer. The benchmark
+kills the partition's leader, the node to which the reading consumer is connected, or that consumer itself. It measures
+the longest time without a record afterwards.
 """
 
 import argparse
@@ -27,27 +27,25 @@ from ottla.v1 import messaging_pb2_grpc as rpc
 TOPIC = "lives"
 PAUSE_S = 0.005
 AGAIN_S = 0.05
-"""Between two streams of a consumer."""
+"""The pause between two streams of a consumer."""
 WATCHED_S = 3.0
-"""After each death."""
+"""How long the records are observed after each kill."""
 CALM_S = 12.0
-"""Then all replicas are in sync, and all members known."""
+"""After this time, all replicas are in sync and all members have joined."""
 
 
 class Consumer:
-    """Has a stream at one node after the other."""
+    """A consumer that connects to the next node when its stream has ended."""
 
-    def __init__(
-        self, addresses: list[str], first: int, seen: list[tuple[float, "Consumer"]]
-    ) -> None:
+    def __init__(self, addresses: list[str], first: int, seen: list[tuple[float, "Consumer"]]) -> None:
         self._addresses = addresses
         self._seen = seen
         self.at = first
-        """The place of its node."""
+        """The index of its node."""
         self.begin()
 
     def begin(self) -> None:
-        """Live, for the first time or again."""
+        """Start, or start again after a kill."""
         self.life = asyncio.get_running_loop().create_task(self._run())
 
     async def _run(self) -> None:
@@ -58,9 +56,7 @@ class Consumer:
             self.at = (self.at + 1) % len(self._addresses)
             await asyncio.sleep(AGAIN_S)
 
-    async def _consume(
-        self, call: grpc.aio.StreamStreamCall[pb.ConsumeRequest, pb.ConsumeResponse]
-    ) -> None:
+    async def _consume(self, call: grpc.aio.StreamStreamCall[pb.ConsumeRequest, pb.ConsumeResponse]) -> None:
         await call.write(pb.ConsumeRequest(subscribe=pb.Subscription(group="g", topics=[TOPIC])))
         while isinstance(answer := await call.read(), pb.ConsumeResponse):
             if answer.records:
@@ -69,12 +65,10 @@ class Consumer:
 
 
 async def publish(addresses: list[str]) -> None:
-    """A record every few milliseconds, at any node, without waiting for the last one."""
+    """Publish a record every few milliseconds, to a random node, without waiting for earlier ones."""
     async with contextlib.AsyncExitStack() as open_ones, asyncio.TaskGroup() as tasks:
-        doors = [
-            rpc.MessagingServiceStub(
-                await open_ones.enter_async_context(grpc.aio.insecure_channel(each))
-            )
+        listeners = [
+            rpc.MessagingServiceStub(await open_ones.enter_async_context(grpc.aio.insecure_channel(each)))
             for each in addresses
         ]
         record = log_pb2.Record(value=bytes(100))
@@ -82,19 +76,15 @@ async def publish(addresses: list[str]) -> None:
 
         async def one() -> None:
             with contextlib.suppress(grpc.aio.AioRpcError):
-                await rng.choice(doors).Publish(
-                    pb.PublishRequest(topic=TOPIC, records=[record]), timeout=5
-                )
+                await rng.choice(listeners).Publish(pb.PublishRequest(topic=TOPIC, records=[record]), timeout=5)
 
         while True:
             tasks.create_task(one())
             await asyncio.sleep(PAUSE_S)
 
 
-async def without_a_record(
-    cluster: LocalCluster, what: str, seen: list[tuple[float, Consumer]]
-) -> float:
-    """Seconds, when the leader, the asked node, or the consumer is killed."""
+async def without_a_record(cluster: LocalCluster, what: str, seen: list[tuple[float, Consumer]]) -> float:
+    """Kill the leader, the consumer's node, or the consumer. Returns the longest time without a record, in seconds."""
     reader, killed = seen[-1][1], 0
     async with Admin(cluster.bootstrap) as admin:
         leader = (await admin.topics([TOPIC]))[0].partitions[0].leader_id
@@ -117,11 +107,9 @@ async def without_a_record(
 
 
 async def main(rounds: int) -> None:
-    """Each of the three, again and again."""
+    """Measure each kind of failure several times."""
     with tempfile.TemporaryDirectory(prefix="ottla-bench-") as folder:
-        cluster = LocalCluster.init(
-            Path(folder) / "c", base_port=free_base_port(3, random.Random())
-        )
+        cluster = LocalCluster.init(Path(folder) / "c", base_port=free_base_port(3, random.Random()))
         try:
             await cluster.up()
             async with Admin(cluster.bootstrap) as admin:

@@ -1,7 +1,8 @@
-"""Consumers that have read everything, as cheap as they can be: `python -m benchmarks.pollers` and JSON on its input.
+"""Runs cheap consumers that have read everything: `python -m benchmarks.pollers`, with JSON as input.
 
-Each is a connection that sends one Fetch after the other. With "listen" in place of "leaders" the process is what
-answers them: after as long as a broker would wait, and without being one. Both end when their input does.
+Each is a connection that sends one Fetch request after the other. Without "leaders" in the JSON, the process is a
+server for such consumers: it sends empty responses after the time that a broker would wait. The process ends when its
+input ends.
 """
 
 import json
@@ -24,7 +25,7 @@ from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 VERSION = 16
 PARTITION_BYTES = 1 << 20
 SESSION = struct.Struct(">ii")
-"""The session and its epoch: in a request that names no replica they follow on four numbers."""
+"""The session id and the session epoch. In a request, they follow four other fields."""
 SESSION_IN_REQUEST = 4 + HEAD.size + len(CLIENT) + 1 + 13
 SESSION_IN_ANSWER = 4 + 5 + 6
 LONGEST = 4096
@@ -32,7 +33,7 @@ EVENTS = 256
 
 
 class Leader(NamedTuple):
-    """Where a partition is to be read, from its end on."""
+    """A partition's leader, and the offset from which to read."""
 
     host: str
     port: int
@@ -42,17 +43,13 @@ class Leader(NamedTuple):
 
 
 def framed(body: bytes) -> bytearray:
-    """With its length in front."""
+    """Return a message with its length in front."""
     return bytearray(struct.pack(">i", len(body)) + body)
 
 
 def request(leader: Leader, wait_ms: int, epoch: int, *, named: bool = True) -> bytearray:
-    """A Fetch of one partition, or of what its session has."""
-    wanted = FetchPartition(
-        partition=leader.partition,
-        fetch_offset=leader.offset,
-        partition_max_bytes=PARTITION_BYTES,
-    )
+    """Return a Fetch request for one partition. named: if False, it requests the partitions of its session."""
+    wanted = FetchPartition(partition=leader.partition, fetch_offset=leader.offset, partition_max_bytes=PARTITION_BYTES)
     topic = FetchTopic(topic_id=UUID(leader.topic_id), partitions=(wanted,))
     body = FetchRequest(
         max_wait_ms=wait_ms,
@@ -66,7 +63,7 @@ def request(leader: Leader, wait_ms: int, epoch: int, *, named: bool = True) -> 
 
 
 class Poller:
-    """One consumer. sessions: whether it names its partition only once (KIP-227), as Java's does."""
+    """One consumer. sessions: whether it uses a fetch session (KIP-227), as Kafka's Java client does."""
 
     def __init__(self, leader: Leader, wait_ms: int, sessions: bool) -> None:
         self.socket = socket.create_connection((leader.host, leader.port))
@@ -77,10 +74,10 @@ class Poller:
         self.socket.sendall(self._whole)
 
     def answered(self) -> None:
-        """Ask again."""
+        """Read a response and send the next request."""
         answer = self.socket.recv(LONGEST)
         if not answer:
-            raise SystemExit("a broker hung up")
+            raise SystemExit("a broker closed the connection")
         if self._sessions:
             (session, _) = SESSION.unpack_from(answer + bytes(8), SESSION_IN_ANSWER)
             if session != self._session:
@@ -94,7 +91,9 @@ class Poller:
 
 
 def poll(leaders: list[Leader], count: int, wait_ms: int, sessions: bool) -> None:
-    """Until the input ends. They come over one wait, so that they go on evenly."""
+    """Run the consumers until the input ends. They start one by one during the first wait, which spreads their
+    requests.
+    """
     watched = select.epoll()
     pollers: dict[int, Poller] = {}
     watched.register(sys.stdin, select.EPOLLIN)
@@ -118,7 +117,7 @@ def poll(leaders: list[Leader], count: int, wait_ms: int, sessions: bool) -> Non
 
 
 def stand_in(wait_ms: int) -> None:
-    """Answer everybody with nothing, when it is time."""
+    """Answer each request with an empty response after `wait_ms`."""
     listener = socket.create_server(("127.0.0.1", 0), backlog=1024)
     empty = PartitionFetched(0, 0, 0, 0, memoryview(b""), last_stable_offset=0)
     pieces = encode_fetched([TopicFetched("", UUID(int=1), [empty])], VERSION)
@@ -150,7 +149,7 @@ def stand_in(wait_ms: int) -> None:
 
 
 def _asks(client: socket.socket) -> bool:
-    """Whether it has not gone."""
+    """Return whether the client has sent a request instead of closing the connection."""
     try:
         return bool(client.recv(LONGEST))
     except ConnectionError:
@@ -158,7 +157,7 @@ def _asks(client: socket.socket) -> bool:
 
 
 def main() -> None:
-    """Take as many files as the system lets us have."""
+    """Raise the limit of open files, and run the consumers or the server."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     asked: dict[str, Any] = json.loads(sys.stdin.readline())

@@ -1,7 +1,7 @@
-"""Publishing without the SDK: `python -m benchmarks.publish`.
+"""Measures publishing without the SDK: `python -m benchmarks.publish`.
 
-Three nodes as processes. One record of 1 KB at a time, in turn at the node that leads and at one that does not; and one
-client's stream, with one and with a hundred records a request.
+With three local nodes, the benchmark measures single records of 1 KB, sent in turn to the partition's leader and to
+another node, and one client's stream with one and with a hundred records per request.
 """
 
 import argparse
@@ -30,13 +30,13 @@ ONE, MANY = "one", "many"
 
 
 def request(topic: str, first: int, count: int) -> pb.PublishRequest:
-    """Of records with keys."""
+    """Return a request with `count` records, whose keys are numbers from `first` on."""
     records = [log_pb2.Record(key=b"%d" % (first + each), value=VALUE) for each in range(count)]
     return pb.PublishRequest(topic=topic, records=records, request_id=str(uuid4()))
 
 
 async def hop(cluster: LocalCluster, leader: int, calls: int) -> None:
-    """What it costs to ask another node than the leader."""
+    """Print the latency of requests to the leader and to another node."""
     other = next(each.node_id for each in cluster.nodes if each.node_id != leader)
     took_ms: dict[int, list[float]] = {leader: [], other: []}
     channels = {each: grpc.aio.insecure_channel(cluster.node(each).grpc) for each in took_ms}
@@ -49,13 +49,13 @@ async def hop(cluster: LocalCluster, leader: int, calls: int) -> None:
                 took_ms[each].append((time.perf_counter() - began_s) * 1000)
     for each, channel in channels.items():
         found = statistics.quantiles(took_ms[each], n=100)
-        what = "leads" if each == leader else "does not"
-        print(f"a node that {what}: p50 {found[49]:.2f} ms, p99 {found[98]:.2f} ms")
+        what = "the leader" if each == leader else "another node"
+        print(f"{what}: p50 {found[49]:.2f} ms, p99 {found[98]:.2f} ms")
         await channel.close()
 
 
 async def stream(address: str, seconds: float, count: int) -> None:
-    """As fast as one client goes. count: records a request."""
+    """Print the records per second of one client's stream. count: records per request."""
     ends_s = time.perf_counter() + seconds
 
     def requests() -> Iterator[pb.StreamPublishRequest]:
@@ -74,7 +74,7 @@ async def stream(address: str, seconds: float, count: int) -> None:
 
 
 async def publish_all(address: str, topic: str, records: int, at_once: int) -> float:
-    """Records a second, each a request of its own; so many are under way at a time."""
+    """Return the records per second with one record per request and `at_once` requests in flight."""
     async with grpc.aio.insecure_channel(address) as channel:
         call = rpc.MessagingServiceStub(channel).StreamPublish()
         began_s = time.perf_counter()

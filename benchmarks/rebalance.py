@@ -1,7 +1,7 @@
-"""How long a group of many members takes to rebalance, with either protocol: `python -m benchmarks.rebalance`.
+"""Measures how long a group of many members takes to rebalance, with either protocol: `python -m benchmarks.rebalance`.
 
-The clock runs from the moment at which members come or go until each has its part of what all have: everything is read,
-by one member each, and everybody knows the newest generation or epoch. With `--bootstrap` any broker is measured.
+The benchmark measures the time from the moment at which members join or leave until each partition is assigned to one
+member, and all members have the newest generation or epoch. With `--bootstrap`, any broker can be measured.
 """
 
 import argparse
@@ -20,13 +20,7 @@ from uuid import UUID
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks.group_members import (
-    ClassicMember,
-    Connection,
-    Member,
-    NewMember,
-    coordinator,
-)
+from benchmarks.group_members import ClassicMember, Connection, Member, NewMember, coordinator
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.wire.messages.create_topics import CreatableTopic, CreateTopicsRequest
@@ -39,7 +33,7 @@ SETTINGS = {"group.initial.rebalance.delay.ms": "0"}
 
 
 class Outcome(NamedTuple):
-    """Seconds until all have their parts: all come at once, one more comes, one goes."""
+    """The seconds until the group is stable after all members join at once, one more joins, and one leaves."""
 
     all_come_s: float
     one_comes_s: float
@@ -47,11 +41,9 @@ class Outcome(NamedTuple):
 
 
 class Crowd:
-    """The members of one group, and whether they have settled."""
+    """The members of one group."""
 
-    def __init__(
-        self, made: Callable[[], Member], address: tuple[str, int], tasks: asyncio.TaskGroup
-    ) -> None:
+    def __init__(self, made: Callable[[], Member], address: tuple[str, int], tasks: asyncio.TaskGroup) -> None:
         self._made = made
         self._address = address
         self._tasks = tasks
@@ -59,7 +51,7 @@ class Crowd:
         self._before = 0
 
     def come(self, count: int) -> None:
-        """So many at once."""
+        """Let members join at once."""
         self._remember()
         for _ in range(count):
             member, leaving = self._made(), asyncio.Event()
@@ -67,7 +59,7 @@ class Crowd:
             self._tasks.create_task(member.run(self._address, leaving))
 
     def go(self, count: int) -> None:
-        """Those that came last."""
+        """Let the members leave that joined last."""
         self._remember()
         for _ in range(count):
             self._members.pop()[1].set()
@@ -77,18 +69,18 @@ class Crowd:
 
     @property
     def settled(self) -> bool:
-        """Whether each partition is read by one member, all as many, all at one epoch, which is a new one."""
+        """Whether each partition is assigned to one member, evenly, and all members have the same new epoch."""
         members = [member for member, _ in self._members]
         epochs = {each.epoch for each in members}
         if len(epochs) > 1 or max(epochs) <= self._before:
             return False
-        shares = [len(each.share) for each in members]
+        sizes = [len(each.share) for each in members]
         read = frozenset[int]().union(*(each.share for each in members))
         everything = members[0].partitions
-        return len(read) == sum(shares) == everything and max(shares) - min(shares) <= 1
+        return len(read) == sum(sizes) == everything and max(sizes) - min(sizes) <= 1
 
     async def settle(self) -> float:
-        """Seconds from now. Raises TimeoutError."""
+        """Wait until the group is stable, and return how many seconds that took. Raises TimeoutError."""
         began = time.perf_counter()
         async with asyncio.timeout(LIMIT_S):
             while not self.settled:  # noqa: ASYNC110 - members tell nobody
@@ -96,17 +88,13 @@ class Crowd:
         return time.perf_counter() - began
 
 
-async def measure(
-    bootstrap: tuple[str, int], kind: str, count: int, partitions: int, heartbeat_s: float
-) -> Outcome:
-    """A group of its own, on a topic of its own."""
+async def measure(bootstrap: tuple[str, int], kind: str, count: int, partitions: int, heartbeat_s: float) -> Outcome:
+    """Measure a new group on a new topic."""
     name = f"rebalance-{time.time_ns()}"
     topic_id = await _topic(bootstrap, name, partitions)
     address = await coordinator(bootstrap, name)
     async with asyncio.TaskGroup() as tasks:
-        crowd = Crowd(
-            lambda: KINDS[kind](name, name, topic_id, partitions, heartbeat_s), address, tasks
-        )
+        crowd = Crowd(lambda: KINDS[kind](name, name, topic_id, partitions, heartbeat_s), address, tasks)
         crowd.come(count)
         all_come_s = await crowd.settle()
         crowd.come(1)
@@ -137,16 +125,14 @@ async def _topic(bootstrap: tuple[str, int], name: str, partitions: int) -> UUID
 
 @contextmanager
 def _brokers(bootstrap: str) -> Iterator[tuple[str, int]]:
-    """Those that are named, or a cluster of three of its own."""
+    """Yield the address of the given broker, or of a new cluster of three nodes."""
     if bootstrap:
         host, port = bootstrap.split(",", maxsplit=1)[0].rsplit(":", 1)
         yield host, int(port)
         return
     with tempfile.TemporaryDirectory(prefix="ottla-bench-") as folder:
         cluster = LocalCluster.init(
-            Path(folder) / "cluster",
-            base_port=free_base_port(3, random.Random()),
-            settings=SETTINGS,
+            Path(folder) / "cluster", base_port=free_base_port(3, random.Random()), settings=SETTINGS
         )
         try:
             asyncio.run(cluster.up())
@@ -157,13 +143,10 @@ def _brokers(bootstrap: str) -> Iterator[tuple[str, int]]:
 
 
 def show(rows: Sequence[tuple[str, float, list[Outcome]]]) -> None:
-    """A table for people: medians, and the worst."""
+    """Print a table with the medians and the maxima."""
     table = Table("protocol", "heartbeats", "all come", "one more comes", "one goes")
     for kind, heartbeat_s, outcomes in rows:
-        cells = (
-            f"{statistics.median(times):.2f} s (worst {max(times):.2f})"
-            for times in zip(*outcomes, strict=True)
-        )
+        cells = (f"{statistics.median(times):.2f} s (worst {max(times):.2f})" for times in zip(*outcomes, strict=True))
         table.add_row(kind, f"{heartbeat_s:g} s", *cells)
     Console().print(table)
 
@@ -184,9 +167,7 @@ def main() -> None:
         for kind in [asked.only] if asked.only else KINDS:
             for heartbeat_s in asked.heartbeat_s:
                 outcomes = [
-                    asyncio.run(
-                        measure(bootstrap, kind, asked.members, asked.partitions, heartbeat_s)
-                    )
+                    asyncio.run(measure(bootstrap, kind, asked.members, asked.partitions, heartbeat_s))
                     for _ in range(asked.repeats)
                 ]
                 rows.append((kind, heartbeat_s, outcomes))

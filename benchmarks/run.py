@@ -1,6 +1,6 @@
-"""All figures of benchmarks/README.md in one run, on a local cluster of its own: `make bench`.
+"""Measures the main figures of benchmarks/README.md in one run, on a new local cluster: `make bench`.
 
-The machine should be quiet. Figures of one run may be compared with each other and with the targets; machines differ.
+The machine should be idle. Compare figures only within one run and with the targets, because machines differ.
 """
 
 import argparse
@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from rich.console import Console
 from rich.table import Table
 
+from benchmarks.processor_time import cpu_s
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -26,13 +27,12 @@ from ottla.local.ports import free_base_port
 NODES = 3
 IDLE_SETTLE_S = 10
 IDLE_S = 30
-TICKS = os.sysconf("SC_CLK_TCK")
 PARTITIONS_FOR_MEMORY = 1000
 IDLE_CONNECTIONS = 10_000
 
 
 class Figure(NamedTuple):
-    """One row: what was measured, what came out, what was wanted."""
+    """One measured value and its target."""
 
     name: str
     value: float
@@ -54,7 +54,7 @@ class Bench:
         self._rounds = rounds
 
     def ottla(self, *words: str) -> Mapping[str, Any]:
-        """One `ottla bench` command's facts. Raises CalledProcessError."""
+        """Run an `ottla bench` command and return its results. Raises CalledProcessError."""
         done = subprocess.run(
             [sys.executable, "-m", "ottla", "bench", *words, "--json"],
             env={**os.environ, "OTTLA_BOOTSTRAP": self._cluster.bootstrap},
@@ -65,7 +65,7 @@ class Bench:
         return facts
 
     def memory_mb(self) -> float:
-        """The largest resident size of a node."""
+        """Return the memory of the largest node in MB."""
         sizes = []
         for node in self._cluster.nodes:
             status = Path(f"/proc/{processes.pid(node)}/status").read_text(encoding="ascii")
@@ -74,16 +74,11 @@ class Bench:
         return max(sizes)
 
     def cpu_s(self) -> float:
-        """Processor time of all nodes so far."""
-        total = 0
-        for node in self._cluster.nodes:
-            fields = Path(f"/proc/{processes.pid(node)}/stat").read_text(encoding="ascii")
-            user, system = fields.rpartition(")")[2].split()[11:13]
-            total += int(user) + int(system)
-        return total / TICKS
+        """Return the processor time of all nodes so far, in seconds."""
+        return cpu_s(processes.pid(node) for node in self._cluster.nodes)
 
     def idle(self) -> Iterator[Figure]:
-        """What it costs to do nothing."""
+        """Measure the memory and the processor time of idle nodes."""
         time.sleep(IDLE_SETTLE_S)
         before = self.cpu_s()
         time.sleep(IDLE_S)
@@ -92,50 +87,37 @@ class Bench:
         yield Figure("idle cluster of three", round(percent, 1), "% of a core", 3, at_most=True)
 
     def throughput(self) -> Iterator[Figure]:
-        """One client process, acks from all, fsync before each."""
+        """Measure one producer with acks=all."""
         for size, records, target in ((1024, 300_000, 40_000), (100, 1_000_000, 100_000)):
             facts = self.ottla("produce", "--size", str(size), "-n", str(records))
-            yield Figure(
-                f"produce {size} B", facts["records_per_s"], "records/s", target, at_most=False
-            )
+            yield Figure(f"produce {size} B", facts["records_per_s"], "records/s", target, at_most=False)
 
     def latency(self) -> Iterator[Figure]:
-        """Unary calls at a steady rate."""
+        """Measure the latency of unary calls at a steady rate."""
         facts = self.ottla("latency", "--seconds", "20")
         yield Figure("unary produce at 200/s, p50", facts["p50_ms"], "ms", 3, at_most=True)
         yield Figure("unary produce at 200/s, p99", facts["p99_ms"], "ms", 15, at_most=True)
 
     def failover(self) -> Iterator[Figure]:
-        """Leaders die, fall silent, and are stopped."""
+        """Measure the gaps after leaders were killed, paused and stopped."""
         for how, p50, worst in (("kill", 0.3, 1.0), ("pause", 2.0, None), ("stop", 0.2, 0.2)):
-            words = (
-                "--dir",
-                str(self._cluster.folder),
-                "--how",
-                how,
-                "--rounds",
-                str(self._rounds),
-            )
+            words = ("--dir", str(self._cluster.folder), "--how", how, "--rounds", str(self._rounds))
             facts = self.ottla("failover", *words)
             yield Figure(f"gap after {how}, p50", facts["gap_p50_s"], "s", p50, at_most=True)
             if worst is not None:
-                yield Figure(
-                    f"gap after {how}, worst", facts["gap_max_s"], "s", worst, at_most=True
-                )
+                yield Figure(f"gap after {how}, worst", facts["gap_max_s"], "s", worst, at_most=True)
             wrong = facts["failed"] + facts["lost"] + facts["duplicates"] + facts["out_of_order"]
             yield Figure(f"records failed or wrong after {how}", wrong, "", 0, at_most=True)
 
     def connections(self) -> Iterator[Figure]:
-        """What Kafka clients cost that are there and say nothing: all at one node."""
+        """Measure the cost of idle Kafka connections to one node."""
         kafka = self._cluster.nodes[0].kafka
         assert kafka is not None
         host, _, port = kafka.rpartition(":")
         quiet = self.ottla("latency", "--seconds", "20")["p99_ms"]
         before = self.memory_mb()
         many = [sys.executable, "-m", "benchmarks.idle_connections", host, port]
-        with subprocess.Popen(
-            [*many, str(IDLE_CONNECTIONS)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-        ) as clients:
+        with subprocess.Popen([*many, str(IDLE_CONNECTIONS)], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as clients:
             assert clients.stdin is not None
             assert clients.stdout is not None
             assert clients.stdout.readline() == b"open\n"
@@ -148,7 +130,7 @@ class Bench:
         yield Figure(f"p99 of unary produce with {name}", ratio, "times as long", 2, at_most=True)
 
     def partitions(self) -> Iterator[Figure]:
-        """Memory with many replicas; it comes last, the topic stays."""
+        """Measure the memory with many replicas. This runs last, because the topic is not deleted."""
         subprocess.run(
             [
                 *(sys.executable, "-m", "ottla", "topics", "create", "many"),
@@ -165,18 +147,16 @@ class Bench:
 
 @contextmanager
 def _cluster(folder: Path) -> Iterator[tuple[LocalCluster, float]]:
-    """A running cluster, and the seconds from its start to the first acknowledged record."""
+    """Run a cluster. Yields it, and the seconds from its start to the first acknowledged record."""
     import asyncio
 
     from ottla import Admin, Producer
 
-    cluster = LocalCluster.init(
-        folder, nodes=NODES, base_port=free_base_port(NODES, random.Random())
-    )
+    cluster = LocalCluster.init(folder, nodes=NODES, base_port=free_base_port(NODES, random.Random()))
 
     async def first_ack() -> float:
         began = time.perf_counter()
-        await cluster.up(wait=False)
+        cluster.start_stopped()
         await cluster.wait_serving([node.node_id for node in cluster.nodes])
         async with Admin(cluster.bootstrap) as admin, Producer(cluster.bootstrap) as producer:
             await admin.create_topic("first", partitions=1, replication_factor=NODES)
@@ -190,32 +170,24 @@ def _cluster(folder: Path) -> Iterator[tuple[LocalCluster, float]]:
 
 
 def show(figures: Sequence[Figure]) -> None:
-    """A table for people."""
+    """Print a table."""
     table = Table("figure", "measured", "target", "")
     for each in figures:
         sign = "<=" if each.at_most else ">="
-        table.add_row(
-            each.name,
-            f"{each.value:,} {each.unit}",
-            f"{sign} {each.target:,}",
-            "" if each.met else "MISS",
-        )
+        table.add_row(each.name, f"{each.value:,} {each.unit}", f"{sign} {each.target:,}", "" if each.met else "MISS")
     Console().print(table)
 
 
 def main() -> None:
-    """Measure all, or what is named."""
+    """Measure all figures, or only the given ones."""
     parser = argparse.ArgumentParser(description=__doc__)
     names = ("idle", "latency", "throughput", "connections", "failover", "partitions")
-    parser.add_argument("only", nargs="*", help=f"of {', '.join(names)}; by default all")
-    parser.add_argument("--rounds", type=int, default=20, help="deaths of each kind")
+    parser.add_argument("only", nargs="*", help=f"figures to measure: {', '.join(names)}; by default all")
+    parser.add_argument("--rounds", type=int, default=20, help="failures of each kind")
     parser.add_argument("--json", action="store_true")
     wanted = parser.parse_args()
     figures = []
-    with (
-        tempfile.TemporaryDirectory(prefix="ottla-bench-") as folder,
-        _cluster(Path(folder) / "cluster") as started,
-    ):
+    with tempfile.TemporaryDirectory(prefix="ottla-bench-") as folder, _cluster(Path(folder) / "cluster") as started:
         cluster, first_ack_s = started
         figures.append(Figure("start to first ack", round(first_ack_s, 2), "s", 2.5, at_most=True))
         bench = Bench(cluster, wanted.rounds)

@@ -1,9 +1,10 @@
-"""What watching costs: one counted request, and a scrape of 10,000 series, on a node in this process.
+"""Measures the cost of metrics: counting one request, and a scrape of 10,000 series.
 
     .venv/bin/python -m benchmarks.scrape
 
-The loop is held by one turn of it for as long as that turn's work takes: processor time is counted, so that a busy
-machine does not show. One node, one topic with so many partitions that `/metrics` has 10,000 series.
+A node runs in this process, with enough partitions for 10,000 series in `/metrics`. The benchmark measures the longest
+iteration of its event loop, because that blocks all requests. It counts processor time, so that a busy machine has no
+effect.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from pathlib import Path
 import uvloop
 
 from benchmarks.in_process import Turns, one_node
-from ottla.cluster.measures.counters import Requests, Traffic
+from ottla.cluster.counters import RequestDurations, Traffic
 
 PARTITIONS = 1_250
 SCRAPES = 20
@@ -28,7 +29,7 @@ PAGES = ("/metrics", "/metrics/cluster", "/public_metrics")
 
 
 def count_one() -> None:
-    """What a produce request with one partition adds to its way."""
+    """Count a produce request for one partition, as a node does."""
     began_ns = time.perf_counter_ns()
     counters = TRAFFIC.served("topic")
     counters.produces += 1
@@ -37,7 +38,7 @@ def count_one() -> None:
     REQUESTS.took("Produce", time.perf_counter_ns() - began_ns)
 
 
-TRAFFIC, REQUESTS = Traffic(), Requests()
+TRAFFIC, REQUESTS = Traffic(), RequestDurations()
 
 
 def _fetch(url: str) -> bytes:
@@ -49,7 +50,7 @@ def _fetch(url: str) -> bytes:
 async def _scrapes(address: str, page: str) -> None:
     longest, used, series = [], [], 0
     for number in range(2 * SCRAPES):
-        # An answer is shared for a second.
+        # A response is cached for a second.
         await asyncio.sleep(1.1)
         turns = Turns() if number % 2 else None
         before_s = time.process_time()
@@ -60,21 +61,21 @@ async def _scrapes(address: str, page: str) -> None:
             longest.append(turns.stop())
         series = sum(not line.startswith(b"#") for line in text.splitlines())
     sys.stdout.write(
-        f"{page}: {series} series, {statistics.median(used) * 1000:.0f} ms of processor time, the reader's too; "
-        f"longest turn of the loop: median {statistics.median(longest) * 1000:.2f} ms, worst "
+        f"{page}: {series} series, {statistics.median(used) * 1000:.0f} ms of processor time, with the reader's; "
+        f"longest iteration of the loop: median {statistics.median(longest) * 1000:.2f} ms, worst "
         f"{max(longest) * 1000:.2f} ms\n"
     )
 
 
 async def _main(folder: str) -> None:
-    async with one_node(folder) as doors:
+    async with one_node(folder) as listeners:
         words = ["topics", "create", "many", "--partitions", str(PARTITIONS)]
-        words += ["--bootstrap", f"127.0.0.1:{doors.grpc}"]
+        words += ["--bootstrap", f"127.0.0.1:{listeners.grpc}"]
         await asyncio.to_thread(subprocess.run, [sys.executable, "-m", "ottla", *words], check=True)
         gc.collect()
         gc.freeze()
         for page in PAGES:
-            await _scrapes(f"127.0.0.1:{doors.http}", page)
+            await _scrapes(f"127.0.0.1:{listeners.http}", page)
 
 
 if __name__ == "__main__":

@@ -1,11 +1,11 @@
-"""Refusals that only a broker can give."""
+"""Errors that only a broker returns."""
 
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 
 class NotLeaderOrFollowerError(OttlaError):
-    """This node does not lead the partition; the leader it knows is in the hint (-1: none)."""
+    """This node does not lead the partition. The error carries the leader that the node knows (-1: none)."""
 
     code = ErrorCode.NOT_LEADER_OR_FOLLOWER
     retriable = True
@@ -17,22 +17,24 @@ class NotLeaderOrFollowerError(OttlaError):
 
 
 class UnknownTopicOrPartitionError(OttlaError):
-    """No such topic or partition, as far as this node knows. Kafka calls it retriable: it may be on its way."""
+    """This node knows no such topic or partition. The error is retriable, as in Kafka: the metadata may still be on its
+    way.
+    """
 
     code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     retriable = True
 
 
 class InternalTopicError(OttlaError):
-    """A topic of the system's own, which no client writes to."""
+    """The request writes to an internal topic or deletes from it."""
 
     code = ErrorCode.INVALID_TOPIC_EXCEPTION
 
 
 class OffsetNotAvailableError(OttlaError):
-    """A new leader cannot say yet what the latest offset is: any answer could go back behind an earlier one (KIP-207).
+    """A new leader does not know the latest offset yet: its answer could be lower than an earlier one (KIP-207).
 
-    Kafka answers clients that do not know its newer code with this one.
+    Kafka sends this code to clients that do not know the newer OFFSET_NOT_AVAILABLE.
     """
 
     code = ErrorCode.LEADER_NOT_AVAILABLE
@@ -40,40 +42,42 @@ class OffsetNotAvailableError(OttlaError):
 
 
 class NotCaughtUpError(OttlaError):
-    """This node has just started and does not know what the others know."""
+    """This node has just started and has not caught up with the metadata log."""
 
     code = ErrorCode.BROKER_NOT_AVAILABLE
     retriable = True
 
 
 class UnknownLeaderEpochError(OttlaError):
-    """The caller knows a newer leader epoch than this node: this node is behind, try again."""
+    """The caller knows a newer leader epoch than this node. The node is behind; the caller should retry."""
 
     code = ErrorCode.UNKNOWN_LEADER_EPOCH
     retriable = True
 
 
 class NotEnoughReplicasError(OttlaError):
-    """Fewer in-sync replicas than `min.insync.replicas`: nothing was appended."""
+    """The partition has fewer in-sync replicas than `min.insync.replicas`; nothing was appended."""
 
     code = ErrorCode.NOT_ENOUGH_REPLICAS
     retriable = True
 
 
 class ReplicasTimedOutError(OttlaError):
-    """Appended, but not acknowledged by the in-sync replicas in time. It may still be committed."""
+    """The records were appended, but the in-sync replicas did not acknowledge them in time. They may still be
+    committed.
+    """
 
     code = ErrorCode.REQUEST_TIMED_OUT
     retriable = True
 
 
 class InvalidRequiredAcksError(InvalidRequestError):
-    """`acks` that Kafka does not know."""
+    """The request has a value of `acks` that Kafka does not define."""
 
     code = ErrorCode.INVALID_REQUIRED_ACKS
 
 
 class ConfigurationError(OttlaError):
-    """A node's own configuration is wrong."""
+    """The node's own configuration is invalid."""
 
     code = ErrorCode.INVALID_CONFIG

@@ -1,4 +1,4 @@
-# Envoy before the gRPC port of all nodes: see "Behind a load balancer" in grpc.md.
+# Envoy as a load balancer for all nodes: see "Behind a load balancer" in grpc.md.
 static_resources:
   listeners:
     - address: { socket_address: { address: 0.0.0.0, port_value: 9091 } }
@@ -15,7 +15,7 @@ static_resources:
                       domains: ["*"]
                       routes:
                         - match: { prefix: / }
-                          route: { cluster: ottla, timeout: 0s }  # a stream may last
+                          route: { cluster: ottla, timeout: 0s }  # streams have no time limit
                 http_filters:
                   - name: envoy.filters.http.router
                     typed_config:
@@ -24,7 +24,7 @@ static_resources:
     - name: ottla
       type: STATIC
       connect_timeout: 5s
-      circuit_breakers: { thresholds: [{ max_requests: 100000 }] }  # a stream is one; unsaid, it is 1,024
+      circuit_breakers: { thresholds: [{ max_requests: 100000 }] }  # each stream counts; the default is 1,024
       typed_extension_protocol_options:
         envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
           "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions

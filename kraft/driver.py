@@ -1,8 +1,8 @@
-"""The shell around a `RaftNode`: one task steps it and does what it says, another one waits for the disk.
+"""The I/O layer of a `RaftNode`: one task steps the node and performs its output, another one writes to the disk.
 
-While an fsync is on its way the node goes on stepping and sending what may go before it, so a slow disk neither
-silences a leader nor makes followers doubt it (etcd #7617). Messages that must wait for the disk are sent in order
-afterwards, and one fsync serves all steps that came meanwhile.
+During an fsync the node continues to step and to send the messages that need not wait for it. So a slow disk neither
+silences a leader nor makes followers start an election (etcd #7617). Messages that must wait for the disk are sent in
+order afterwards, and one fsync serves all steps made in the meantime.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.proposals import PendingReads, Proposals
 from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.raft.errors import NotLeaderError, ProposalRefusedError
-from ottla.kraft.raft.membership import Membership, MembershipChange
+from ottla.kraft.raft.membership import NOBODY, Membership, MembershipChange
 from ottla.kraft.raft.messages import AnyMessage, Entry, SnapshotMeta
 from ottla.kraft.raft.node import RaftNode
 from ottla.kraft.raft.ready import LeadershipFact, MembershipFact, Ready, Role
@@ -30,38 +30,38 @@ from ottla.node_log import get_logger
 
 log = get_logger("raft")
 
-# Raft repeats what matters: messages beyond this are dropped.
+# The maximum number of queued incoming messages. Further ones are dropped: Raft repeats those that matter.
 INBOX_MESSAGES = 4096
-# Messages taken in between two looks at the clock and the outboxes.
+# The number of messages processed before the clock and the outboxes are checked again.
 STEPS_PER_TURN = 256
 
 
 class RaftStorageError(OttlaError):
-    """The metadata log met an IO error: the node acknowledges nothing more and stops (bug S1)."""
+    """The metadata log had an I/O error: the node acknowledges nothing more and stops (bug S1)."""
 
     code = ErrorCode.KAFKA_STORAGE_ERROR
 
 
-class StateMachine(Protocol):
-    """What the log drives. All calls come from the driver's task, in the order of the log."""
+class MetadataStateMachine(Protocol):
+    """The state machine that the log is applied to. All calls come from the driver's task, in the order of the log."""
 
     def apply(self, entries: Sequence[Entry]) -> None:
-        """Take committed entries, of every kind and without gaps."""
+        """Apply committed entries, of every kind and without gaps."""
         ...
 
     def snapshot(self) -> bytes:
-        """The whole state after the last entry applied."""
+        """Return the whole state after the last applied entry."""
         ...
 
     def restore(self, data: bytes, index: int, term: int) -> None:
-        """Take this state, as of that entry, in place of the present one."""
+        """Replace the state with a snapshot as of this entry."""
         ...
 
 
 class RaftDriver:
-    """Runs this node's part of the consensus on its metadata log.
+    """Runs Raft for this node, on its metadata log.
 
-    Make it inside a running loop, then `run()` it; everything else is called from the same loop.
+    Create it inside a running event loop, then call `run()`; all other methods are called from the same loop.
     """
 
     def __init__(
@@ -69,13 +69,14 @@ class RaftDriver:
         config: RaftConfig,
         store: RaftStore,
         transport: RaftTransport,
-        machine: StateMachine,
-        initial_membership: Membership,
+        machine: MetadataStateMachine,
+        initial_membership: Membership = NOBODY,
         *,
         rng: Random,
         snapshot_log_bytes: int = 4 << 20,
     ) -> None:
-        """A snapshot is taken after `snapshot_log_bytes` of applied entries."""
+        """initial_membership: the members while the log names none. snapshot_log_bytes: a snapshot is
+        taken after this many bytes of applied entries."""
         self._loop = asyncio.get_running_loop()
         self._config = config
         self._store = store
@@ -83,15 +84,17 @@ class RaftDriver:
         self._transport = transport
         self._machine = machine
         self.on_leadership: Callbacks[LeadershipFact] = Callbacks()
-        """This node's role, or the leader it knows of, is another."""
+        """Runs when this node's role or the leader that it knows has changed."""
         self.on_membership: Callbacks[Membership] = Callbacks()
-        """The members are others: links should lead to these now, among them who is just leaving. Run at the start."""
+        """Runs at the start and when the members have changed, with all nodes to connect to. They include a member that
+        is being removed.
+        """
         self.on_shortage: Callbacks[bool] = Callbacks()
-        """Whether the disk has no room for the log: this node then hears of nothing new."""
+        """Runs with True when the disk has become too full for the log, so that this node accepts no new entries, and
+        with False when there is space again.
+        """
         self._snapshot_log_bytes = snapshot_log_bytes
-        self._node = RaftNode(
-            config, store.restored(), initial_membership, now_ms=self._now_ms(), rng=rng
-        )
+        self._node = RaftNode(config, store.restored(), initial_membership, now_ms=self._now_ms(), rng=rng)
         self._inbox: deque[AnyMessage] = deque()
         self._gone_peers: dict[int, None] = {}
         self._wake = asyncio.Event()
@@ -108,31 +111,29 @@ class RaftDriver:
         self._bytes_since_snapshot = 0
         self._membership: Membership | None = None
         self.dropped_messages = 0
-        """Arrived when the inbox was full."""
+        """The number of messages that arrived when the inbox was full."""
 
-    # What is asked of it.
-
-    def found(self, address: str) -> None:
-        """Begin a cluster of which this node, reached at `address`, is the only voter. Only with an empty log."""
-        self._node.found(address, self._now_ms())
+    def create_cluster(self, address: str) -> None:
+        """Bootstrap a cluster whose only voter is this node, reached at `address`. The log must be empty."""
+        self._node.create_cluster(address, self._now_ms())
         self._wake.set()
 
     @property
     def node_id(self) -> int:
-        """Of this node."""
+        """This node's id."""
         return self._config.node_id
 
     @property
     def node(self) -> RaftNode:
-        """To look at: role, term, leader, indexes, membership."""
+        """The consensus core, for reading: role, term, leader, indexes, membership."""
         return self._node
 
     def status(self) -> RaftStatus:
-        """Everything an operator wants to see; contact times are of `loop.time()` in milliseconds."""
+        """Return the state for operators; contact times are those of `loop.time()` in milliseconds."""
         return self._node.status()
 
     def receive(self, message: AnyMessage) -> None:
-        """A message has arrived. Dropped when too many wait."""
+        """Accept a message from another node. It is dropped when the inbox is full."""
         if len(self._inbox) >= INBOX_MESSAGES or self._stopping:
             self.dropped_messages += 1
             return
@@ -140,18 +141,19 @@ class RaftDriver:
         self._wake.set()
 
     def peer_unreachable(self, node_id: int) -> None:
-        """A peer's process was found gone (connection refused). A hint: nothing breaks when it is wrong.
+        """Note that a peer's process is gone (connection refused). This is a hint: a wrong one does no harm.
 
-        Repeat it while the process stays gone: a message that was still on its way takes it back.
+        Repeat the call while the process stays gone, because a message that was still in transit cancels the hint.
         """
         self._gone_peers[node_id] = None
         self._wake.set()
 
     def propose(self, commands: Sequence[bytes]) -> Awaitable[int]:
-        """Append commands next to each other, now; the result is the last one's index, once applied on this node.
+        """Append commands as consecutive entries. The awaitable returns the index of the last one once it is applied on
+        this node.
 
         Raises NotLeaderError, ProposalRefusedError, ProposalTooLargeError at once. The awaitable raises
-        NotLeaderError when another leader took over: the message tells whether the outcome is known.
+        NotLeaderError when another leader took over: the message says whether the outcome is known.
         """
         self._check_running()
         term, index = self._node.propose(commands, self._now_ms())
@@ -159,7 +161,7 @@ class RaftDriver:
         return self._proposals.park(term, index)
 
     def propose_membership(self, change: MembershipChange) -> Awaitable[int]:
-        """Change the members by one step; done when committed and applied here.
+        """Change the membership by one step. The result is available when the change is committed and applied here.
 
         Raises NotLeaderError, MembershipBusyError (try again), MembershipChangeError at once.
         """
@@ -169,9 +171,10 @@ class RaftDriver:
         return self._proposals.park(term, index)
 
     def read(self) -> Awaitable[int]:
-        """Done when everything committed before this call is applied here and this node still led after it.
+        """Begin a linearizable read. The awaitable completes when everything committed before this call is applied on
+        this node, and a majority has confirmed that it is still the leader.
 
-        Raises NotLeaderError, also while waiting.
+        Raises NotLeaderError, at once or from the awaitable.
         """
         self._check_running()
         read_id = self._node.request_read(self._now_ms())
@@ -179,7 +182,7 @@ class RaftDriver:
         return self._reads.park(read_id)
 
     def transfer_leadership(self, target: int | None = None) -> None:
-        """Hand leadership to a voter (None: the one that is furthest); given up after an election timeout.
+        """Transfer leadership to a voter (None: the most up-to-date one); aborted after an election timeout.
 
         Raises NotLeaderError, MembershipChangeError, ProposalRefusedError.
         """
@@ -199,20 +202,16 @@ class RaftDriver:
         return max(reached)[2] if reached else status.node_id
 
     def stop(self) -> None:
-        """Let `run` end; what is on its way to the disk still gets there."""
+        """End `run` after the writes that are already queued."""
         self._stopping = True
         self._wake.set()
 
     def _check_running(self) -> None:
         if self._stopping or self._stopped is not None:
-            raise NotLeaderError(
-                f"node {self._config.node_id} is stopped: {self._stopped or 'on its way down'}"
-            )
-
-    # What it does.
+            raise NotLeaderError(f"node {self._config.node_id} is stopped: {self._stopped or 'it is shutting down'}")
 
     async def run(self) -> None:
-        """Drive the node until `stop`. Raises RaftStorageError after an IO error: the process should end."""
+        """Drive the node until `stop`. Raises RaftStorageError after an I/O error: the process should then end."""
         error: Exception | None = None
         try:
             self._begin()
@@ -223,13 +222,11 @@ class RaftDriver:
         except* (OSError, OttlaError) as group:
             error = _first_of(group)
         finally:
-            self._stopped = "it was told to stop" if self._stopping else f"it has failed: {error}"
+            self._stopped = "it was stopped" if self._stopping else f"it failed: {error}"
             self._proposals.fail_all("this node stopped")
             self._reads.fail_all("this node stopped")
         if error is not None:
-            raise RaftStorageError(
-                f"node {self._config.node_id} stops, its metadata log failed: {error}"
-            ) from error
+            raise RaftStorageError(f"node {self._config.node_id} stops, its metadata log failed: {error}") from error
 
     def _begin(self) -> None:
         snapshot = self._store.snapshot
@@ -243,7 +240,7 @@ class RaftDriver:
             if more or self._inbox:
                 await asyncio.sleep(0)
                 continue
-            # A millisecond is counted when it is over.
+            # `_now_ms` rounds down, so wake up half a millisecond later: the deadline has then certainly passed.
             deadline = self._loop.call_at((self._next_deadline_ms() + 0.5) / 1000, self._wake.set)
             try:
                 await self._wake.wait()
@@ -256,7 +253,9 @@ class RaftDriver:
         return deadline_ms if self._give_up_at_ms is None else min(deadline_ms, self._give_up_at_ms)
 
     def _turn(self) -> bool:
-        """Take in what has come, let time pass, do what the node says. Returns whether more is to do at once."""
+        """Process incoming messages, advance the time, and perform the node's output. Returns whether there is more to
+        do at once.
+        """
         node, now_ms = self._node, self._now_ms()
         if self._writer.persisted_sequence > self._reported_sequence:
             self._reported_sequence = self._writer.persisted_sequence
@@ -265,7 +264,7 @@ class RaftDriver:
         for _ in range(min(len(self._inbox), STEPS_PER_TURN)):
             node.step(self._inbox.popleft(), now_ms)
         if not self._inbox:
-            # After the messages: what a dead leader has sent before its end must not take the hint back.
+            # Do this after the messages: what a leader sent before its process ended must not cancel the hint.
             for node_id in self._gone_peers:
                 node.peer_unreachable(node_id, now_ms)
             self._gone_peers.clear()
@@ -279,17 +278,21 @@ class RaftDriver:
         return ready.more
 
     def _shortages_changed(self, now_ms: int) -> None:
-        """A leader that cannot write answers nothing, and as long as its heartbeats are heard nobody else leads."""
+        """Transfer leadership away from a node that cannot write: its heartbeats would keep any other node from being
+        elected.
+        """
         before, self._shortages = self._shortages, self._writer.shortages
         if bool(before) is not bool(self._shortages):
             self.on_shortage.run(bool(self._shortages))
         if self._shortages and self._node.role is Role.LEADER:
             with suppress(ProposalRefusedError):
-                # It is being handed over already.
+                # A transfer is under way already.
                 self._node.transfer_leadership(self._furthest_voter(), now_ms)
 
     def _perform(self, ready: Ready) -> None:
-        """In the order of `kraft.raft.ready`: what may go early, to the disk, what waits for it, what applies."""
+        """Perform the output in the order of `kraft.raft.ready`: early messages, writes, messages that wait for them,
+        applies.
+        """
         for message in ready.send:
             self._transport.send(message)
         for chunk in ready.chunks_to_send:
@@ -317,8 +320,6 @@ class RaftDriver:
             for message in self._late.popleft()[1]:
                 self._transport.send(message)
 
-    # The state machine.
-
     def _apply(self, entries: Sequence[Entry]) -> None:
         self._machine.apply(entries)
         self._node.applied(entries[-1].index)
@@ -335,7 +336,7 @@ class RaftDriver:
         self._bytes_since_snapshot = 0
 
     def take_snapshot(self) -> None:
-        """Write a snapshot of what is applied now, and let the log behind it go. One at a time."""
+        """Write a snapshot of the applied state, and then compact the log. One snapshot is written at a time."""
         if self._writer.saving_snapshot or not self._node.applied_index:
             return
         index, term, membership = self._node.snapshot_position()
@@ -346,11 +347,9 @@ class RaftDriver:
         self._writer.save_snapshot(describe(index, term, membership, data), data, self._saved)
 
     def _saved(self, snapshot: SnapshotMeta) -> int:
-        """The snapshot is durable. Returns where the log may begin."""
+        """Note that a snapshot is durable. Returns the new first index of the log."""
         self._node.compact(snapshot)
         return self._node.first_index
-
-    # Telling others.
 
     def _tell(self, ready: Ready) -> None:
         for fact in ready.facts:
@@ -382,17 +381,15 @@ class RaftDriver:
         self.on_leadership.run(fact)
 
     def _give_up_in_time(self, now_ms: int) -> None:
-        """Proposals of a lost leadership mostly find out what became of them; not for ever, though."""
+        """Fail the proposals whose outcome is unknown two election timeouts after this node has lost leadership."""
         if self._give_up_at_ms is not None and now_ms >= self._give_up_at_ms:
             self._give_up_at_ms = None
-            self._proposals.fail_all("this node does not lead any more")
+            self._proposals.fail_all("this node is no longer the leader")
 
     def _tell_membership(self) -> None:
         if self._node.reached != self._membership:
             self._membership = self._node.reached
             self.on_membership.run(self._membership)
-
-    # Time.
 
     def _now_ms(self) -> int:
         return int(self._loop.time() * 1000)

@@ -1,4 +1,4 @@
-"""The newest metadata of a node: the state machine of the metadata log, on every node."""
+"""A node's latest metadata: the state machine of the metadata log, on every node."""
 
 import asyncio
 from collections.abc import Sequence
@@ -14,19 +14,27 @@ from ottla.node_log import get_logger
 log = get_logger("metadata")
 
 
+def replay_entry(delta: MetadataDelta, entry: Entry) -> None:
+    """Replay a log entry of any kind into the delta."""
+    if entry.kind is EntryKind.COMMAND:
+        delta.replay_all(records.decode(entry.data))
+    elif entry.kind is EntryKind.NOOP:
+        delta.begin_term(entry.data, entry.index)
+
+
 class Metadata(Protocol):
-    """Shows metadata. They are another object each time they have changed."""
+    """Gives access to the metadata. Each change produces a new image object."""
 
     @property
     def image(self) -> MetadataImage:
-        """The metadata of now."""
+        """The latest metadata image."""
         ...
 
 
 class MetadataCache:
-    """Holds the newest image that this node has applied.
+    """Holds the latest image that this node has applied.
 
-    `on_change` tells each new image, in order, after the one before it: (old, new).
+    `on_change` is called for each new image, in order: (old, new).
     """
 
     def __init__(self, image: MetadataImage = EMPTY_IMAGE) -> None:
@@ -35,23 +43,22 @@ class MetadataCache:
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
 
     def apply(self, entries: Sequence[Entry]) -> None:
-        """Take committed entries in and publish the image that they make."""
+        """Apply committed entries and publish the new image."""
         if not entries:
             return
         delta = MetadataDelta(self.image)
         for entry in entries:
-            if entry.kind is EntryKind.COMMAND:
-                delta.replay_all(records.decode(entry.data))
+            replay_entry(delta, entry)
         self._become(delta.apply(entries[-1].index, entries[-1].term))
 
     def restore(self, data: bytes, index: int, term: int) -> None:
-        """Take a snapshot in place of the image."""
+        """Replace the image with a snapshot."""
         delta = MetadataDelta(EMPTY_IMAGE)
         delta.replay_all(records.decode(data))
         self._become(delta.apply(index, term))
 
     def snapshot(self) -> bytes:
-        """The image as bytes."""
+        """Return the image as bytes."""
         return records.encode(snapshot_records(self.image))
 
     async def applied(self, offset: int) -> None:

@@ -1,4 +1,4 @@
-"""Proposals and reads that wait for their entries to be applied on this node."""
+"""Proposals and reads that wait until their entries are applied on this node."""
 
 import asyncio
 from collections.abc import Sequence
@@ -10,26 +10,28 @@ from ottla.kraft.waiting import fail
 
 
 class Proposals:
-    """Futures parked by index and term: the entry that is applied there is ours only if its term is, too."""
+    """The waiting proposals by log index. An entry that is applied at an index is ours only if its term matches."""
 
     def __init__(self) -> None:
-        self._parked: dict[int, tuple[int, asyncio.Future[int]]] = {}
+        self._pending: dict[int, tuple[int, asyncio.Future[int]]] = {}
 
     def __len__(self) -> int:
-        return len(self._parked)
+        return len(self._pending)
 
     def park(self, term: int, index: int) -> asyncio.Future[int]:
-        """A future of the index, done when our entry is applied; NotLeaderError when another took its place."""
+        """Return a future that returns the index when our entry is applied, and raises NotLeaderError when another
+        entry took its place.
+        """
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._parked[index] = (term, future)
+        self._pending[index] = (term, future)
         return future
 
     def applied(self, entries: Sequence[Entry]) -> None:
-        """These entries are applied."""
-        if not self._parked:
+        """Complete the futures of applied entries."""
+        if not self._pending:
             return
         for entry in entries:
-            term, future = self._parked.pop(entry.index, (0, None))
+            term, future = self._pending.pop(entry.index, (0, None))
             if future is None or future.done():
                 continue
             if term == entry.term:
@@ -39,36 +41,36 @@ class Proposals:
                 fail(future, NotLeaderError(why))
 
     def restored(self, snapshot: SnapshotMeta) -> None:
-        """A snapshot covers these indexes: whose entries they were is not known."""
-        covered = sorted(index for index in self._parked if index <= snapshot.index)
+        """Fail the proposals that a snapshot covers: the entries at these indexes are not known."""
+        covered = sorted(index for index in self._pending if index <= snapshot.index)
         self._fail(covered, "another leader's snapshot covers it")
 
     def fail_all(self, reason: str) -> None:
-        """Nobody will learn here what becomes of them."""
-        self._fail(sorted(self._parked), reason)
+        """Fail all proposals: this node will not learn their outcome."""
+        self._fail(sorted(self._pending), reason)
 
     def _fail(self, indexes: Sequence[int], reason: str) -> None:
         for index in indexes:
-            _, future = self._parked.pop(index)
+            _, future = self._pending.pop(index)
             why = f"whether the change at index {index} was made is unknown: {reason}"
             fail(future, NotLeaderError(why))
 
 
 class PendingReads:
-    """Linearizable reads: first confirmed by a majority, then waiting until their index is applied."""
+    """Linearizable reads: a majority confirms them first, then they wait until their index is applied."""
 
     def __init__(self) -> None:
         self._asked: dict[int, asyncio.Future[int]] = {}
         self._confirmed: list[tuple[int, asyncio.Future[int]]] = []
 
     def park(self, read_id: int) -> asyncio.Future[int]:
-        """A future of the index as of which the state may be read."""
+        """Return a future that completes when the state may be read, with the index that the read reflects."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._asked[read_id] = future
         return future
 
     def confirmed(self, results: Sequence[ReadResult]) -> None:
-        """Results of the consensus core."""
+        """Process read results of the consensus core."""
         for result in results:
             future = self._asked.pop(result.read_id, None)
             if future is None or future.done():
@@ -79,7 +81,7 @@ class PendingReads:
                 self._confirmed.append((result.index, future))
 
     def applied(self, index: int) -> None:
-        """Everything up to `index` is applied."""
+        """Complete the reads whose index is applied."""
         if not self._confirmed:
             return
         for wanted, future in self._confirmed:
@@ -88,7 +90,7 @@ class PendingReads:
         self._confirmed = [each for each in self._confirmed if each[0] > index]
 
     def fail_all(self, reason: str) -> None:
-        """No read will be answered here any more."""
+        """Fail all reads: this node will not answer them."""
         waiting = [*self._asked.values(), *(future for _, future in self._confirmed)]
         self._asked.clear()
         self._confirmed.clear()

@@ -1,33 +1,33 @@
 """The active controller, on the node that leads the quorum.
 
-Requests are answered against the pending image, which also holds what is proposed and not committed yet; a reply is
-parked until its records are committed.
+Requests are handled against the pending image, which includes records that are proposed but not committed yet. A
+reply is held back until its records are committed.
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections import deque
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from time import perf_counter_ns
 from typing import NamedTuple, Protocol
+from uuid import UUID
 
 import msgspec
 
 from ottla.callbacks import Callbacks
 from ottla.clock import Clock
-from ottla.durations import Durations, timed
 from ottla.errors import OttlaError
+from ottla.histogram import Durations
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.broker_clocks import BrokerClocks
 from ottla.kraft.metadata.broker_leases import BrokerLeases
 from ottla.kraft.metadata.broker_presence import BrokerPresence
-from ottla.kraft.metadata.broker_room import BrokerRoom
+from ottla.kraft.metadata.broker_room import FullBrokers
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.draft import ControllerResult
 from ottla.kraft.metadata.errors import NotControllerError, Refusal
-from ottla.kraft.metadata.image import (
-    BrokerRegistration,
-    MetadataImage,
-)
+from ottla.kraft.metadata.image import BrokerRegistration, MetadataImage
 from ottla.kraft.metadata.records import NIL_ID, Record
 from ottla.kraft.metadata.replies import HeartbeatReply, LeadersRebalanced, Refused, Reply
 from ottla.kraft.metadata.requests import (
@@ -40,11 +40,11 @@ from ottla.kraft.metadata.requests import (
     DeleteTopics,
     ElectLeaders,
     FenceBroker,
+    MoveLeadersOff,
     RebalanceLeaders,
     RegisterBrokerRequest,
     Request,
     SettleBroker,
-    SpareBrokers,
 )
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.raft.errors import NotLeaderError
@@ -54,31 +54,32 @@ from ottla.storage.disk import Disk
 
 log = get_logger("controller")
 
-# A timer so late means that this process did not run, or was busy: the brokers' heartbeats wait in its sockets.
+# If a timer is late, this process did not run or was busy, and the brokers' heartbeats wait in its sockets.
 HELD_UP_MS = 50
+"""If a timer is at least this late, the brokers' leases are extended by its delay."""
+OVERLOADED_MS = 500
+"""If a timer is at least this late, a warning is logged: leases of 1.3 s begin to expire."""
 
-# A request of an administrator may concern ten thousand partitions: it is decided beside the loop, and anew when the
-# metadata have changed meanwhile. If they never stand still, the loop waits in the end.
-MAY_BE_LONG = (
-    AlterConfigs,
-    AlterPartitionReassignments,
-    CreatePartitions,
-    CreateTopics,
-    DeleteTopics,
-    ElectLeaders,
-)
+# Administrators' requests may concern ten thousand partitions, so they are decided in a thread, and again if the
+# metadata have changed in the meantime. After the last try they are decided on the event loop.
+MAY_BE_LONG = (AlterConfigs, AlterPartitionReassignments, CreatePartitions, CreateTopics, DeleteTopics, ElectLeaders)
 TRIES_BESIDE_THE_LOOP = 3
+
+ENTRIES_AHEAD = 2
+"""The maximum number of uncommitted log entries with partition changes of fenced or unfenced brokers: the next one is
+created while the majority writes the previous one. More would keep the controller from answering heartbeats.
+"""
 
 
 class ControllerAnswer(NamedTuple):
-    """A reply, and the metadata offset that its asker must have applied to see what it speaks of."""
+    """A reply, and the metadata offset that the caller must have applied to see its effects."""
 
     offset: int
     reply: Reply
 
 
 class Peers(Protocol):
-    """What is known of the other nodes' processes."""
+    """Shows which other nodes' processes are gone."""
 
     @property
     def dead(self) -> Collection[int]:
@@ -86,8 +87,8 @@ class Peers(Protocol):
         ...
 
 
-class _Question(NamedTuple):
-    """A request, and everything that the decision depends on."""
+class _PendingRequest(NamedTuple):
+    """A request, and everything that its outcome depends on."""
 
     controller: Controller
     image: MetadataImage
@@ -97,21 +98,24 @@ class _Question(NamedTuple):
     voters: Collection[int]
 
     def decide(self) -> ControllerResult:
-        """What the controller makes of it. Raises MetadataError."""
+        """Have the controller handle the request. Raises MetadataError."""
         return self.controller.handle(
-            self.image,
-            self.request,
-            next_offset=self.offset,
-            brokers_applied=self.brokers_applied,
-            voters=self.voters,
+            self.image, self.request, next_offset=self.offset, brokers_applied=self.brokers_applied, voters=self.voters
         )
 
 
-class QuorumController:
-    """Answers what changes the metadata, and fences brokers that have gone silent, while this node leads the quorum.
+class _Proposed(NamedTuple):
+    """Records that were proposed to the log."""
 
-    The threads of `disk` think over what is long. commits: how long records took to be committed and applied here.
-    `on_deposed` tells that this node was elected and leads no longer.
+    applied: Awaitable[int]
+    since_ns: int
+
+
+class QuorumController:
+    """Handles requests that change the metadata, and fences silent brokers, while this node leads the quorum.
+
+    disk: its threads handle long requests. commits: how long records took to be committed and applied here.
+    `on_deposed` is called when this node has lost leadership.
     """
 
     def __init__(
@@ -126,6 +130,10 @@ class QuorumController:
         commits: Durations,
     ) -> None:
         self.on_deposed: Callbacks[()] = Callbacks()
+        self.in_use: Callable[[int], frozenset[tuple[UUID, int]]] = lambda _: frozenset()
+        """Returns the partitions led by a broker that receive records, as far as this node knows. They get a new leader
+        before all others.
+        """
         self._node_id = driver.node_id
         self._controller = controller
         self._leases = leases
@@ -140,8 +148,10 @@ class QuorumController:
         self._previous_leader: int | None = None
         self._suspects: set[int] = set()
         self._unsettled: set[int] = set()
+        # Partition changes of these brokers that are proposed and may not be committed yet.
+        self._settling: deque[_Proposed] = deque()
         self._presence = BrokerPresence()
-        self._room = BrokerRoom()
+        self._room = FullBrokers()
         self._clocks = BrokerClocks()
         self._elected = asyncio.Event()
         self._wake = asyncio.Event()
@@ -150,22 +160,24 @@ class QuorumController:
 
     @property
     def active(self) -> bool:
-        """Whether this node answers requests."""
+        """Whether this node handles requests."""
         return self._pending is not None
 
     @property
     def elected(self) -> bool:
-        """Whether the quorum has elected this node, also while it is not active: before its take-over, and after a
-        proposal failed.
+        """Whether the quorum has elected this node. It may not be active yet, or no longer be active after a failed
+        proposal.
         """
         return self._elected.is_set()
 
     def peer_unreachable(self, _node_id: int) -> None:
-        """A probe found a node's process gone."""
+        """Wake the controller after a probe has found a node's process gone."""
         self._wake.set()
 
     async def submit(self, request: Request) -> ControllerAnswer:
-        """Answer a request once its records are committed. A refusal is an answer; raises NotControllerError."""
+        """Handle a request, and return the reply once its records are committed. A refusal is a reply; raises
+        NotControllerError.
+        """
         try:
             if isinstance(request, RegisterBrokerRequest):
                 await self._fence_former_self(request)
@@ -184,7 +196,7 @@ class QuorumController:
         if fact.leader_id is not None and fact.leader_id != self._leader:
             self._previous_leader, self._leader = self._leader, fact.leader_id
         if fact.role is Role.LEADER:
-            # It takes over as soon as everything committed is applied.
+            # The controller takes over as soon as everything committed is applied.
             self._suspects = {self._previous_leader} - {None, self._node_id}  # type: ignore[assignment]
             self._elected.set()
             return
@@ -196,14 +208,15 @@ class QuorumController:
         self._pending = None
 
     async def run(self) -> None:
-        """Watch leases and preferred leaders while this node is the active controller; for ever."""
+        """Watch leases and preferred leaders while this node is the active controller. Runs until cancelled."""
         while True:
             await self._elected.wait()
             try:
                 await self._take_over()
                 await self._watch()
             except OttlaError as error:
-                # Leadership is lost, or a proposal's fate is unknown: what is pending may never be true.
+                # Leadership was lost, or the outcome of a proposal is unknown: the pending image may never become
+                # committed.
                 log.info("controller steps back", reason=str(error))
                 self._pending = None
                 await asyncio.sleep(0.01)
@@ -214,8 +227,9 @@ class QuorumController:
             raise NotControllerError("leadership was lost before the take-over")
         self._pending = self._metadata.image
         self._leases.take_over(self._metadata.image, self._now_ms(), self._suspects)
-        # The last controller may not have come to the end of it.
+        # The previous controller may not have finished the partition changes of these brokers.
         self._unsettled = set(self._metadata.image.brokers)
+        self._settling.clear()
         if not self._metadata.image.cluster_id:
             await self._handle(Bootstrap())
             log.info("cluster founded", cluster_id=self._metadata.image.cluster_id)
@@ -227,8 +241,9 @@ class QuorumController:
         while self._elected.is_set() and self._pending is not None:
             await self._fence_the_dead()
             if self._unsettled:
-                await self._settle_some(min(self._unsettled))
+                await self._settle_some(SettleBroker(node_id=min(self._unsettled)))
                 continue
+            await self._settling_applied()
             await self._spare_the_full()
             interval_s = self._controller.rebalance_interval_s(self._metadata.image)
             if loop.time() >= rebalanced_s + interval_s:
@@ -253,8 +268,13 @@ class QuorumController:
         self._wake.clear()
         late_ms = int((loop.time() - due_s) * 1000)
         if late_ms >= HELD_UP_MS:
-            log.warning("this controller was held up", node=self._node_id, ms=late_ms)
             self._leases.held_up(late_ms)
+        if late_ms >= OVERLOADED_MS:
+            log.warning(
+                "the controller could not run for a while: give its host more processor time",
+                node=self._node_id,
+                ms=late_ms,
+            )
 
     async def _fence_the_dead(self) -> None:
         pending = self._pending
@@ -262,46 +282,63 @@ class QuorumController:
         expired = self._leases.expired(self._now_ms())
         for node_id in dict.fromkeys([*expired, *sorted(self._peers.dead)]):
             broker = pending.brokers.get(node_id)
-            if self._leases.watches(node_id) and node_id in expired:
-                # It was heard of while another was being fenced.
+            if broker is None or broker.fenced:
                 continue
-            if broker is not None and not broker.fenced:
-                cause = "its lease ran out" if node_id in expired else "its process is gone"
-                await self._fence(broker, cause)
-                self._leases.forget(node_id)
+            await self._settling_applied()
+            if self._leases.watches(node_id) and node_id in expired:
+                # Its heartbeat arrived while another broker was being fenced.
+                continue
+            cause = "its lease ran out" if node_id in expired else "its process is gone"
+            await self._fence(broker, cause)
+            self._leases.forget(node_id)
 
     async def _spare_the_full(self) -> None:
-        """A broker that can take no records leads only what nobody else can lead."""
+        """Move leaderships away from brokers that cannot accept records, where another replica can lead."""
         full = self._room.must_move(self._metadata.image)
         if full:
-            answer = await self._handle(SpareBrokers(brokers=full))
+            answer = await self._handle(MoveLeadersOff(brokers=full))
             if isinstance(answer.reply, LeadersRebalanced) and answer.reply.moved:
-                log.warning(
-                    "leaderships move: disk full", brokers=list(full), moved=answer.reply.moved
-                )
+                log.warning("leaderships move: disk full", brokers=list(full), moved=answer.reply.moved)
 
     async def _fence_former_self(self, request: RegisterBrokerRequest) -> None:
-        """A new process on the same data folder holds that folder's lock, so the old process is dead."""
+        """Fence the previous process of a restarted broker: the new one holds the lock of the data folder, so the old
+        one is dead.
+        """
         old = self._pending.brokers.get(request.node_id) if self._pending is not None else None
         if old is None or old.incarnation == request.incarnation:
             return
         if not old.fenced and NIL_ID != old.directory_id == request.directory_id:
-            await self._fence(old, "it has started anew")
-        # Nobody may count on what the old one had.
+            await self._fence(old, "it was restarted")
+        # No partition may rely on the previous process's data any longer.
         while old.node_id in self._unsettled:
-            await self._settle_some(old.node_id)
+            await self._settle_some(SettleBroker(node_id=old.node_id))
 
     async def _fence(self, broker: BrokerRegistration, cause: str) -> None:
         log.warning("fencing a broker", broker=broker.node_id, cause=cause)
         self._unsettled.add(broker.node_id)
-        await self._handle(FenceBroker(node_id=broker.node_id, broker_epoch=broker.broker_epoch))
+        await self._settle_some(
+            FenceBroker(node_id=broker.node_id, broker_epoch=broker.broker_epoch, in_use=self.in_use(broker.node_id))
+        )
 
-    async def _settle_some(self, node_id: int) -> None:
-        """A broker has come or gone: go on with what follows for its partitions."""
-        answer = await self._handle(SettleBroker(node_id=node_id))
-        assert isinstance(answer.reply, LeadersRebalanced), answer.reply
-        if not answer.reply.more:
-            self._unsettled.discard(node_id)
+    async def _settle_some(self, request: FenceBroker | SettleBroker) -> None:
+        """Begin or continue the partition changes after a broker was fenced or unfenced. The last entries may still be
+        uncommitted on return.
+        """
+        while len(self._settling) >= ENTRIES_AHEAD:
+            await self._applied(self._settling.popleft())
+        question = self._question(request)
+        result = question.decide()
+        assert isinstance(result.reply, LeadersRebalanced), result.reply
+        if not result.reply.more:
+            # Do this in the same step: the broker may be fenced or unfenced again before these records are committed.
+            self._unsettled.discard(request.node_id)
+        if result.records:
+            self._settling.append(self._propose(question.image, result.records, question.offset))
+
+    async def _settling_applied(self) -> None:
+        """Wait until the partition changes proposed so far are applied."""
+        while self._settling:
+            await self._applied(self._settling.popleft())
 
     async def _handle(self, request: Request) -> ControllerAnswer:
         question, result = await self._decide(request)
@@ -317,10 +354,10 @@ class QuorumController:
             result = msgspec.structs.replace(result, reply=reply)
         if not result.records:
             return ControllerAnswer(pending.offset, result.reply)
-        await self._commit(pending, result.records, offset)
+        await self._applied(self._propose(pending, result.records, offset))
         return ControllerAnswer(offset, result.reply)
 
-    async def _decide(self, request: Request) -> tuple[_Question, ControllerResult]:
+    async def _decide(self, request: Request) -> tuple[_PendingRequest, ControllerResult]:
         if isinstance(request, MAY_BE_LONG):
             for _ in range(TRIES_BESIDE_THE_LOOP):
                 question = self._question(request)
@@ -330,10 +367,10 @@ class QuorumController:
         question = self._question(request)
         return question, question.decide()
 
-    def _question(self, request: Request) -> _Question:
+    def _question(self, request: Request) -> _PendingRequest:
         if self._pending is None:
             raise NotControllerError(f"node {self._node_id} is not the active controller")
-        return _Question(
+        return _PendingRequest(
             self._controller,
             self._pending,
             request,
@@ -350,7 +387,7 @@ class QuorumController:
         return self._driver.node.last_index + 1
 
     def _with_news(self, request: BrokerHeartbeat, reply: Reply) -> Reply:
-        """What all brokers are told of each other's clocks and disks."""
+        """Add to a heartbeat reply what all brokers must know about each other's clocks and disks."""
         assert self._pending is not None
         assert isinstance(reply, HeartbeatReply), reply
         now_ms = self._now_ms()
@@ -365,15 +402,20 @@ class QuorumController:
             full=tuple(sorted(self._room.full)),
         )
 
-    async def _commit(self, base: MetadataImage, batch: Sequence[Record], offset: int) -> None:
-        """Propose, and let everything that comes after see the records already."""
+    def _propose(self, base: MetadataImage, batch: Sequence[Record], offset: int) -> _Proposed:
+        """Propose records, and apply them to the pending image, so that later requests see them."""
         delta = MetadataDelta(base)
         delta.replay_all(batch)
-        proposal = self._driver.propose([records.encode(batch)])
+        proposed = _Proposed(self._driver.propose([records.encode(batch)]), perf_counter_ns())
         self._pending = delta.apply(offset, base.term)
+        return proposed
+
+    async def _applied(self, proposed: _Proposed) -> None:
+        """Wait until records are committed and applied here."""
         try:
-            await timed(proposal, self._commits)
+            await proposed.applied
         except OttlaError:
             self._pending = None
             self._wake.set()
             raise
+        self._commits.add(perf_counter_ns() - proposed.since_ns)

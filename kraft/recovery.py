@@ -1,32 +1,37 @@
-"""The way back when a majority of the voters is lost for good: one survivor's log goes on, with itself as only voter.
+"""Disaster recovery when a majority of the voters is permanently lost: one survivor continues its log as the only
+voter.
 
-The membership counts how often that has happened. Nodes that were left behind are refused for having counted less, and
-learn from it that they must begin with an empty metadata log.
+The membership counts the recoveries. The other nodes have a lower count: the survivor refuses them, and they learn that
+they must begin with an empty metadata log.
 """
 
 from collections import deque
+from random import Random
 from typing import NamedTuple
 
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata.recovery import recovery_records
+from ottla.kraft.metadata_cache import replay_entry
 from ottla.kraft.raft.membership import NOBODY, Member, Membership
-from ottla.kraft.raft.messages import Entry, EntryKind, HardState
+from ottla.kraft.raft.messages import TERM_ID_BYTES, Entry, EntryKind, HardState
 from ottla.kraft.raft.ready import Persist
 from ottla.kraft.store import FOLDER, RaftStore
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
 
 TERMS = 10_000
-"""More elections than those who are gone can have held since."""
+"""The new term is higher by this number, so that it exceeds all terms that the lost nodes can have reached."""
 MARK = "left-behind"
 MARK_VERSION = 1
 KEPT_FOLDER = f"{FOLDER}.before-recovery"
 
 
 class Survivor(NamedTuple):
-    """What one node's metadata log holds. Of several survivors the one with the highest (term, entry) knows most."""
+    """The content of one node's metadata log. Of several survivors, the one with the highest (term, entry) is the most
+    up to date.
+    """
 
     term: int
     entry: int
@@ -35,7 +40,9 @@ class Survivor(NamedTuple):
 
 
 def look(store: RaftStore) -> Survivor:
-    """Read a stopped node's metadata log to its end, committed or not. Raises what the store finds unreadable."""
+    """Read a stopped node's metadata log to its end, committed or not. Raises the store's errors for unreadable
+    files.
+    """
     restored = store.restored()
     image, membership = EMPTY_IMAGE, NOBODY
     if restored.snapshot is not None:
@@ -47,34 +54,34 @@ def look(store: RaftStore) -> Survivor:
         if entry.index <= image.offset:
             continue
         delta = MetadataDelta(image)
-        if entry.kind is EntryKind.COMMAND:
-            delta.replay_all(records.decode(entry.data))
-        elif entry.kind is EntryKind.MEMBERSHIP:
+        replay_entry(delta, entry)
+        if entry.kind is EntryKind.MEMBERSHIP:
             membership = Membership.decode(entry.data)
         image = delta.apply(entry.index, entry.term)
     return Survivor(image.term, image.offset, membership, image)
 
 
-async def go_on_alone(store: RaftStore, node_id: int, address: str) -> Survivor:
-    """Make the node of this store the only voter, durably. Returns what its log held before.
+async def continue_as_only_voter(store: RaftStore, node_id: int, address: str, rng: Random) -> Survivor:
+    """Make the node of this store the only voter, durably. Returns the previous content of its log.
 
-    Raises what the store raises.
+    The new term has its own id. It shows other nodes that they have applied entries which this log lacks. They then
+    keep the logs of partitions that this log does not contain (decision 0025).
+
+    Raises the store's errors.
     """
     found = look(store)
     term = max(found.term, store.hard_state.term) + TERMS
-    alone = Membership(
-        (Member(node_id, address, folder=store.folder_id),),
-        recoveries=found.membership.recoveries + 1,
-    )
+    own = Member(node_id, address, directory_id=store.metadata_directory_id)
+    alone = Membership((own,), recoveries=found.membership.recoveries + 1)
     entries = (
-        Entry(found.entry + 1, term, EntryKind.MEMBERSHIP, alone.encode()),
+        Entry(found.entry + 1, term, EntryKind.NOOP, rng.randbytes(TERM_ID_BYTES)),
+        Entry(found.entry + 2, term, EntryKind.MEMBERSHIP, alone.encode()),
         Entry(
-            found.entry + 2,
+            found.entry + 3,
             term,
             EntryKind.COMMAND,
             records.encode(
-                recovery_records(found.image, node_id, next_offset=found.entry + 2),
-                found.image.metadata_level,
+                recovery_records(found.image, node_id, next_offset=found.entry + 3), found.image.metadata_level
             ),
         ),
     )
@@ -84,12 +91,12 @@ async def go_on_alone(store: RaftStore, node_id: int, address: str) -> Survivor:
 
 
 async def mark_left_behind(disk: Disk) -> None:
-    """The cluster was recovered without this node: its next start begins with an empty metadata log. Raises OSError."""
+    """Mark this node as left out of a recovery: its next start begins with an empty metadata log. Raises OSError."""
     await checkpoint.write(disk, f"{FOLDER}/{MARK}", b"", MARK_VERSION)
 
 
 async def set_aside_if_left_behind(disk: Disk) -> bool:
-    """Put a metadata log that is over out of the way; it is kept for analysis. Returns whether there was one.
+    """Rename the metadata log of a node that was left behind, to keep it for analysis. Returns whether there was one.
 
     Raises OSError.
     """

@@ -1,7 +1,7 @@
-"""Snapshots of the metadata on disk, `<index>-<term>.checkpoint`: a head that describes and checks what follows.
+"""Metadata snapshots on disk, `<index>-<term>.checkpoint`: a header with metadata and checksum, then the data.
 
-    head length 4 | head: a checkpoint record of SnapshotMeta | the state machine's bytes
-A file under this name is whole and durable: it is written under another name first (bug R10).
+    header length 4 | header: a checkpoint record of SnapshotMeta | the state machine's bytes
+A file with this name is complete and durable: it is written under another name first (bug R10).
 """
 
 from zlib import crc32
@@ -21,23 +21,23 @@ _LENGTH_BYTES = 4
 
 
 def describe(index: int, term: int, membership: Membership, data: bytes) -> SnapshotMeta:
-    """The identity of a snapshot with these bytes."""
+    """Return the metadata of a snapshot with this data."""
     return SnapshotMeta(index, term, membership, len(data), crc32(data))
 
 
 def file_name(snapshot: SnapshotMeta) -> str:
-    """As Kafka names them: digits that sort."""
+    """Return the file name in Kafka's format, whose digits sort."""
     return f"{snapshot.index:020d}-{snapshot.term:010d}{SUFFIX}"
 
 
 def head(snapshot: SnapshotMeta) -> bytes:
-    """What stands before the state machine's bytes."""
+    """Return the file's header, which precedes the state machine's data."""
     record = checkpoint.encode(msgspec.msgpack.encode(snapshot), VERSION)
     return len(record).to_bytes(_LENGTH_BYTES, "big") + record
 
 
 def find(disk: Disk, folder: str) -> list[str]:
-    """Names of the snapshots in a folder, the latest last."""
+    """Return the names of the snapshots in a folder, the latest last."""
     names = []
     for name in disk.list(folder):
         index, dash, term = name.removesuffix(SUFFIX).partition("-")
@@ -47,18 +47,16 @@ def find(disk: Disk, folder: str) -> list[str]:
 
 
 class SnapshotFile:
-    """A whole snapshot, open for reading."""
+    """A complete snapshot, open for reading."""
 
     def __init__(self, disk: Disk, path: str) -> None:
-        """Raises UnreadableFileError when the head is damaged or bytes are missing, OSError."""
+        """Raises UnreadableFileError when the header is damaged or bytes are missing, and OSError."""
         self.path = path
         self._file: DiskFile = disk.open(path)
         length = int.from_bytes(self._file.read(0, _LENGTH_BYTES), "big")
         version, record = checkpoint.decode(self._file.read(_LENGTH_BYTES, length), path)
         if version != VERSION:
-            raise UnreadableFileError(
-                f"{path} is a snapshot of version {version}, this release reads {VERSION}"
-            )
+            raise UnreadableFileError(f"{path} is a snapshot of version {version}, this release reads {VERSION}")
         try:
             self.meta = msgspec.msgpack.decode(record, type=SnapshotMeta)
         except msgspec.DecodeError as error:
@@ -70,11 +68,11 @@ class SnapshotFile:
             )
 
     def read(self, offset: int, length: int) -> bytes:
-        """A piece of the state machine's bytes. Raises OSError."""
+        """Read a part of the state machine's data. Raises OSError."""
         return bytes(self._file.read(self._start + offset, length))
 
     def data(self) -> bytes:
-        """All of them, checked. Raises UnreadableFileError, OSError."""
+        """Read all data and verify the checksum. Raises UnreadableFileError, OSError."""
         data = self.read(0, self.meta.size_bytes)
         if len(data) != self.meta.size_bytes or crc32(data) != self.meta.checksum:
             raise UnreadableFileError(
@@ -84,5 +82,5 @@ class SnapshotFile:
         return data
 
     def close(self) -> None:
-        """Give the file back."""
+        """Close the file."""
         self._file.close()

@@ -1,9 +1,10 @@
-"""Durable Raft state on a partition log. This is the one bridge between two vocabularies:
+"""Durable Raft state on a partition log. Only this module translates between their terms:
 
-    Raft's index is the log's offset, Raft's term is its leader epoch, and entries begin at offset 1.
+    Raft's index is the log's offset, Raft's term is its leader epoch, and the first entry has offset 1.
 
-An entry is one record batch with one record whose value is the entry's kind (one byte) and its data; so a cut never
-splits a batch. Term and vote are one atomic record (bugs R1, R2). Snapshots lie beside the log (`kraft.snapshot_file`).
+An entry is one record batch with one record whose value is the entry's kind (one byte) and its data; so truncation
+never splits a batch. Term and vote are one atomic record (bugs R1, R2). Snapshots are stored beside the log
+(`kraft.snapshot_file`).
 """
 
 from collections import deque
@@ -27,14 +28,14 @@ from ottla.storage.partition_log import PartitionLog
 FOLDER = "__cluster_metadata-0"
 HARD_STATE_FILE = "quorum-state"
 HARD_STATE_VERSION = 1
-ID_FILE = "folder.id"
+ID_FILE = "directory.id"
 ID_VERSION = 1
 FIRST_INDEX = 1
 _READ_BYTES = 1 << 20
 
 
 class RaftStore:
-    """One node's log, vote and snapshots. One caller at a time may be inside `persist` or `compact`."""
+    """One node's log, vote and snapshots. Only one caller at a time may be inside `persist` or `compact`."""
 
     def __init__(
         self,
@@ -43,35 +44,29 @@ class RaftStore:
         log: PartitionLog,
         hard_state: HardState,
         snapshot: SnapshotFile | None,
-        folder_id: bytes = b"",
+        metadata_directory_id: bytes = b"",
     ) -> None:
-        """Use `open`."""
-        self.folder_id = folder_id
+        """Use `open` instead."""
+        self.metadata_directory_id = metadata_directory_id
         self._disk = disk
         self._folder = folder
         self._log = log
         self._hard_state = hard_state
         self._snapshot = snapshot
         self._receiving: tuple[SnapshotMeta, DiskFile] | None = None
-        # Received whole, each with its install on the way.
+        # Snapshots that were received completely and wait to be installed.
         self._received: dict[SnapshotMeta, DiskFile] = {}
 
     @classmethod
     async def open(
-        cls,
-        disk: Disk,
-        folder: str = FOLDER,
-        *,
-        segment_bytes: int = 4 << 20,
-        wall_ms: int = 0,
-        new_id: bytes = b"",
+        cls, disk: Disk, folder: str = FOLDER, *, segment_bytes: int = 4 << 20, wall_ms: int = 0, new_id: bytes = b""
     ) -> "RaftStore":
-        """Open or create, finish what a crash left half done, and make everything found durable.
+        """Open or create the store, finish what a crash interrupted, and make everything found durable.
 
-        `new_id` becomes the id of a folder that has none yet. It lies beside the votes and is lost with them, so that
-        a node without its votes is told from the one that gave them (KIP-853).
+        `new_id` becomes the id of a folder that has none yet. It is stored beside the vote and lost with it, so that a
+        node that has lost its vote has another id than before (KIP-853).
 
-        Raises UnreadableFileError, LogDamagedError, LogOfflineError, OSError. Nothing unreadable is ever removed.
+        Raises UnreadableFileError, LogDamagedError, LogOfflineError, OSError. Unreadable files are never removed.
         """
         disk.make_folder(folder)
         hard_state = _read_hard_state(disk, folder)
@@ -79,21 +74,19 @@ class RaftStore:
         snapshot = SnapshotFile(disk, f"{folder}/{names[-1]}") if names else None
         config = LogConfig(segment_bytes=segment_bytes, retention_ms=-1, max_message_bytes=1 << 30)
         if any(name.endswith(".log") for name in disk.list(folder)):
-            log = await disk.work(
-                lambda: PartitionLog.open(disk, folder, config, clean=False, now_ms=wall_ms)
-            )
+            log = await disk.work(lambda: PartitionLog.open(disk, folder, config, clean=False, now_ms=wall_ms))
         else:
             start = snapshot.meta.index + 1 if snapshot else FIRST_INDEX
             log = PartitionLog.create(disk, folder, config, start, now_ms=wall_ms)
-        folder_id = await _read_or_write_id(disk, folder, new_id)
-        store = cls(disk, folder, log, hard_state, snapshot, folder_id)
+        metadata_directory_id = await _read_or_write_id(disk, folder, new_id)
+        store = cls(disk, folder, log, hard_state, snapshot, metadata_directory_id)
         store._reconcile()
         await store._flush()
         await store._remove_leftovers(names)
         return store
 
     def _reconcile(self) -> None:
-        """An install that crashed after the snapshot was named has left the old log behind (bug R10)."""
+        """Drop an old log that was left behind by a crash after the snapshot was renamed (bug R10)."""
         log, meta = self._log, self._snapshot.meta if self._snapshot else None
         first = FIRST_INDEX if meta is None else meta.index + 1
         if log.log_start_offset > first:
@@ -112,33 +105,24 @@ class RaftStore:
             if name.endswith(snapshot_file.PART_SUFFIX):
                 await self._disk.remove(f"{self._folder}/{name}")
 
-    # What is there.
-
     @property
     def notes(self) -> Sequence[str]:
-        """What opening the log had to do, for the operator (a torn tail was cut)."""
+        """What was repaired when the log was opened, for the operator, such as a truncated torn tail."""
         return self._log.notes
 
     @property
     def hard_state(self) -> HardState:
-        """Term and vote as they are on disk."""
+        """The term and vote on disk."""
         return self._hard_state
 
     @property
-    def is_empty(self) -> bool:
-        """Whether nothing was ever written: no entry and no snapshot."""
-        return self._snapshot is None and self._log.log_end_offset == FIRST_INDEX
-
-    @property
     def snapshot(self) -> SnapshotMeta | None:
-        """The latest snapshot."""
+        """The latest snapshot's metadata."""
         return self._snapshot.meta if self._snapshot else None
 
     def restored(self) -> Restored:
-        """What the consensus core starts from. Raises LogDamagedError, LogOfflineError."""
-        return Restored(
-            hard_state=self._hard_state, snapshot=self.snapshot, entries=self._read_entries()
-        )
+        """Return the state that the consensus core starts from. Raises LogDamagedError, LogOfflineError."""
+        return Restored(hard_state=self._hard_state, snapshot=self.snapshot, entries=self._read_entries())
 
     def _read_entries(self) -> list[Entry]:
         log, entries = self._log, list[Entry]()
@@ -149,30 +133,27 @@ class RaftStore:
                 record = next(decode_batch(data, position))
                 value = record.value or b""
                 kind = EntryKind(value[0])
-                entries.append(
-                    Entry(header.base_offset, header.partition_leader_epoch, kind, value[1:])
-                )
+                entries.append(Entry(header.base_offset, header.partition_leader_epoch, kind, value[1:]))
             offset = entries[-1].index + 1
         return entries
 
     def snapshot_data(self) -> bytes:
-        """The latest snapshot's bytes, checked. Raises UnreadableFileError, OSError."""
+        """Return the latest snapshot's data, verified. Raises UnreadableFileError, OSError."""
         assert self._snapshot is not None, "there is no snapshot"
         return self._snapshot.data()
 
     def read_chunk(self, chunk: ChunkToSend) -> bytes | None:
-        """A piece of a snapshot for a follower; None when that snapshot is not here any more. Raises OSError."""
+        """Read a part of a snapshot for a follower; None when that snapshot was replaced. Raises OSError."""
         if self._snapshot is None or self._snapshot.meta != chunk.snapshot:
             return None
         data = self._snapshot.read(chunk.offset, chunk.length)
         return data if len(data) == chunk.length else None
 
-    # Making it so.
-
     async def persist(self, persists: deque[Persist]) -> None:
-        """Make these durable, in order, with one sync of the log; what is written is taken from `persists`.
+        """Write these in order and make them durable with one sync of the log. Removes the written ones from
+        `persists`.
 
-        After DiskFullError the same deque may be given again. After any other error nothing may be acknowledged any
+        After DiskFullError the same deque may be passed again. After any other error nothing may be acknowledged any
         more. Raises DiskFullError, LogOfflineError, OSError.
         """
         states = [each.hard_state for each in persists if each.hard_state is not None]
@@ -199,7 +180,7 @@ class RaftStore:
 
     def _append(self, entries: Sequence[Entry]) -> None:
         assert entries[0].index == self._log.log_end_offset, (
-            f"entry {entries[0].index} cannot stand at offset {self._log.log_end_offset}"
+            f"entry {entries[0].index} cannot be written at offset {self._log.log_end_offset}"
         )
         self._log.append_as_follower(b"".join(_batch(entry) for entry in entries))
 
@@ -219,7 +200,7 @@ class RaftStore:
     # Snapshots.
 
     def write_chunk(self, chunk: ChunkReceived) -> None:
-        """Keep a piece of the leader's snapshot, not yet durably. Raises OSError."""
+        """Write a chunk of the leader's snapshot, not yet durably. Raises OSError."""
         if chunk.offset == 0:
             self._drop_receiving()
             file = self._disk.open(self._part_path(chunk.snapshot), create=True)
@@ -235,7 +216,7 @@ class RaftStore:
             self._receiving = None
 
     async def _install(self, snapshot: SnapshotMeta) -> None:
-        """The received snapshot gets its name, durably, and only then the old log goes (bug R10)."""
+        """Rename the received snapshot durably, and only then delete the old log (bug R10)."""
         path = f"{self._folder}/{snapshot_file.file_name(snapshot)}"
         file = self._received.get(snapshot)
         if file is not None:
@@ -249,14 +230,14 @@ class RaftStore:
         await self._use(SnapshotFile(self._disk, path))
 
     async def save_snapshot(self, snapshot: SnapshotMeta, data: bytes) -> None:
-        """Write an own snapshot durably; nothing is taken from the log yet. Raises DiskFullError, OSError."""
+        """Write a snapshot of this node durably; the log is not compacted yet. Raises DiskFullError, OSError."""
         path = f"{self._folder}/{snapshot_file.file_name(snapshot)}"
         with _naming_shortage(path):
             await self._disk.write_atomic(path, snapshot_file.head(snapshot) + data)
         await self._use(SnapshotFile(self._disk, path))
 
     async def _use(self, file: SnapshotFile) -> None:
-        """The later snapshot stays, the other goes."""
+        """Keep the later snapshot and delete the other one."""
         old = self._snapshot
         if old is not None and old.meta.index >= file.meta.index:
             old, file = file, old
@@ -266,7 +247,7 @@ class RaftStore:
             await self._disk.remove(old.path)
 
     async def compact(self, first_index: int) -> None:
-        """The log begins at `first_index` now; whole segments before it are deleted. Raises LogOfflineError."""
+        """Let the log begin at `first_index`; whole segments before it are deleted. Raises LogOfflineError."""
         log = self._log
         if not log.log_start_offset < first_index <= log.log_end_offset:
             return
@@ -274,7 +255,7 @@ class RaftStore:
             f"the log cannot begin at {first_index} with the snapshot {self.snapshot}"
         )
         log.advance_log_start(first_index)
-        # Nothing goes for its age here.
+        # Retention by time is off, so only segments before the log start are deleted.
         await log.delete_expired(0, log.log_start_offset)
 
     async def close(self) -> None:
@@ -285,7 +266,7 @@ class RaftStore:
         await self._log.close()
 
     def _drop_receiving(self) -> None:
-        """The next start removes what is left of the file."""
+        """Abandon a partly received snapshot; the next start removes its file."""
         if self._receiving is not None:
             file = self._receiving[1]
             self._receiving = None
@@ -315,7 +296,7 @@ def _batch(entry: Entry) -> bytes:
 
 
 async def _read_or_write_id(disk: Disk, folder: str, new_id: bytes) -> bytes:
-    """Raises UnreadableFileError, OSError."""
+    """Return the folder's id, and write it first if there is none. Raises UnreadableFileError, OSError."""
     path = f"{folder}/{ID_FILE}"
     found = checkpoint.read(disk, path)
     if found is not None:
@@ -326,16 +307,14 @@ async def _read_or_write_id(disk: Disk, folder: str, new_id: bytes) -> bytes:
 
 
 def _read_hard_state(disk: Disk, folder: str) -> HardState:
-    """Raises UnreadableFileError: a forgotten vote is never guessed (bug R1)."""
+    """Read term and vote. Raises UnreadableFileError: a lost vote is never guessed (bug R1)."""
     path = f"{folder}/{HARD_STATE_FILE}"
     found = checkpoint.read(disk, path)
     if found is None:
         return HardState()
     version, payload = found
     if version != HARD_STATE_VERSION:
-        raise UnreadableFileError(
-            f"{path} has version {version}; this release reads {HARD_STATE_VERSION}"
-        )
+        raise UnreadableFileError(f"{path} has version {version}; this release reads {HARD_STATE_VERSION}")
     try:
         return msgspec.msgpack.decode(payload, type=HardState)
     except msgspec.DecodeError as error:

@@ -1,4 +1,4 @@
-"""The task that waits for the disk on behalf of the driver: log first, snapshots beside it."""
+"""Writes to the disk for the driver: log entries in one task, snapshots in another."""
 
 import asyncio
 from collections import deque
@@ -18,13 +18,15 @@ Saved = Callable[[SnapshotMeta], int]
 
 
 class StoreWriter:
-    """One `persist` at a time, with everything that came meanwhile. What the core hands out bounds its queue."""
+    """Runs one `persist` at a time, with everything that was queued in the meantime. The consensus core limits the
+    queue.
+    """
 
     def __init__(self, store: RaftStore, progressed: Callable[[], None]) -> None:
-        """`progressed` is called when `persisted_sequence` or `shortages` is another."""
+        """`progressed` is called when `persisted_sequence` or `shortages` has changed."""
         self.persisted_sequence = 0
         self.shortages = 0
-        """How often in a row the disk has had no room for the log."""
+        """The number of writes in a row that failed because the disk was full."""
         self.saving_snapshot = False
         self._store = store
         self._progressed = progressed
@@ -36,25 +38,25 @@ class StoreWriter:
         self._stopping = False
 
     def persist(self, persist: Persist) -> None:
-        """Take one to the disk."""
+        """Queue a write."""
         self._persists.append(persist)
         self._log_work.set()
 
     def save_snapshot(self, snapshot: SnapshotMeta, data: bytes, saved: Saved) -> None:
-        """Write a snapshot; then ask `saved` where the log may begin, and cut it there."""
+        """Write a snapshot; then ask `saved` for the log's new first index, and compact the log."""
         assert not self.saving_snapshot, "one snapshot at a time"
         self.saving_snapshot = True
         self._snapshot = (snapshot, data, saved)
         self._snapshot_work.set()
 
     def stop(self) -> None:
-        """Let `run` end when what it has is done."""
+        """Let `run` end when the queued work is done."""
         self._stopping = True
         self._log_work.set()
         self._snapshot_work.set()
 
     async def run(self) -> None:
-        """Work until stopped. Raises what the store raises; then nothing more is durable."""
+        """Work until stopped. Raises the store's errors; nothing more is durable after them."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._write_log())
             tasks.create_task(self._write_snapshots())
@@ -77,7 +79,7 @@ class StoreWriter:
                 return
 
     async def _persist(self, taken: deque[Persist]) -> None:
-        """A full disk is waited for: nothing is acknowledged meanwhile, and nothing was lost."""
+        """Write, and wait while the disk is full: nothing is acknowledged in the meantime, and nothing is lost."""
         while True:
             try:
                 await self._store.persist(taken)

@@ -1,7 +1,7 @@
-"""The seam between the quorum's nodes: one-way messages that may be lost, repeated or late.
+"""The messages between the quorum's nodes: one-way, and they may be lost, repeated or late.
 
-Production puts peer streams behind it, the simulator a network of its own. The other way is `RaftDriver.receive` for
-what arrives, and `RaftDriver.peer_unreachable` for a peer whose process is found gone.
+In production, peer streams implement `RaftTransport`; the simulator has its own network. Incoming messages go to
+`RaftDriver.receive`, and `RaftDriver.peer_unreachable` is called for a peer whose process is gone.
 """
 
 from typing import Protocol
@@ -10,8 +10,8 @@ from ottla.kraft.raft.messages import AnyMessage
 
 
 class RaftTransport(Protocol):
-    """One node's way to all others."""
+    """Sends one node's messages to all others."""
 
     def send(self, message: AnyMessage) -> None:
-        """Send to `message.target`: never waits, holds a bounded number of messages, drops when it must."""
+        """Send to `message.target`. Never waits; drops messages when its bounded queue is full."""
         ...

@@ -1,4 +1,4 @@
-# What somebody should hear of. docs/OPERATIONS.md says what to do about each.
+# Alerts. docs/OPERATIONS.md describes what to do about each.
 groups:
   - name: ottla
     rules:
@@ -7,93 +7,130 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} does not respond"
 
       - alert: OttlaNodeNotServing
         expr: ottla_ready == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} answers and does not serve: its /readyz says why"
+          summary: "{{ $labels.instance }} responds but does not serve clients: its /readyz names the reason"
 
-      - alert: OttlaNoController
-        expr: sum(kafka_controller_kafkacontroller_activecontrollercount) != 1 or absent(kafka_controller_kafkacontroller_activecontrollercount)
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "The cluster has no active controller, or more than one: too few voters are up, or reach each other"
-
-      - alert: OttlaPartitionsOffline
-        expr: sum(kafka_controller_kafkacontroller_offlinepartitionscount) > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "Nobody leads {{ $value }} partitions: they can be neither written nor read"
-
-      - alert: OttlaWritesRefused
-        expr: sum(kafka_server_replicamanager_underminisrpartitioncount) > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $value }} partitions have fewer replicas in sync than min.insync.replicas: acks=all is refused"
-
-      - alert: OttlaUnderReplicated
-        expr: sum(kafka_server_replicamanager_underreplicatedpartitions) > 0
+      # Only the node itself exports metrics of its disk, clock and open files.
+      - alert: OttlaNodeNotScraped
+        expr: max(ottla_cluster_http_nodes) > count(up{job="ottla"})
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions miss a replica: one more loss may stop them"
+          summary: "The cluster has {{ $value }} nodes, and Prometheus does not scrape all of them"
+
+      # Every node exports these metrics. A disconnected node may have old values, hence `max`.
+      - alert: OttlaNoController
+        expr: max(ottla_cluster_controller) < 0 or absent(ottla_cluster_controller)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster has no active controller: too few voters are up, or they cannot reach each other"
+
+      - alert: OttlaPartitionsOffline
+        expr: max(ottla_cluster_offline_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader: they can be neither written nor read"
+
+      - alert: OttlaWritesRefused
+        expr: max(ottla_cluster_under_min_isr_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have fewer in-sync replicas than min.insync.replicas: writes with acks=all fail"
+
+      - alert: OttlaUnderReplicated
+        expr: max(ottla_cluster_under_replicated_partitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions lack an in-sync replica: another failure may make them unavailable"
 
       - alert: OttlaLogLost
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has lost a log to an error of its disk"
+          summary: "{{ $labels.instance }} has lost a log because of a disk error"
 
       - alert: OttlaUncleanElection
         expr: max(increase(kafka_controller_controllerstats_uncleanleaderelections_total[10m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "An election may have lost acknowledged records"
+          summary: "An unclean election may have lost acknowledged records"
+
+      - alert: OttlaStrayLogs
+        expr: ottla_stray_logs > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} logs of partitions that are not in the metadata: `ottla stray-logs list` shows them"
 
       - alert: OttlaDiskFillsUp
         expr: ottla_disk_free_bytes / ottla_disk_size_bytes < 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left"
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space left"
 
       - alert: OttlaClockIsWrong
         expr: ottla_clock_offset_seconds != 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} ahead of the others'"
+          summary: "The clock of {{ $labels.instance }} differs from the others' by {{ $value | humanizeDuration }}"
 
       - alert: OttlaGroupIsBehind
-        expr: kafka_consumergroup_group_max_lag_seconds > 600
+        # The metric is missing for one scrape interval when another node takes over its export.
+        expr: max_over_time(kafka_consumergroup_group_max_lag_seconds[2m]) > 600
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind: `ottla groups describe {{ $labels.group }}` says why"
+
+      - alert: OttlaHandlersFail
+        expr: max_over_time(ottla_consumergroup_outage[2m]) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The handlers of group {{ $labels.consumergroup }} fail for most keys, and pause: `ottla retries list {{ $labels.consumergroup }}` says why"
+
+      - alert: OttlaRetriesWait
+        expr: min_over_time(ottla_consumergroup_retries[30m]) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "Records of group {{ $labels.consumergroup }} have waited for retries for at least 20 minutes: `ottla retries list {{ $labels.consumergroup }}` says why"
+
+      # This metric is one of apps: `ottla run --http`.
+      - alert: OttlaDeadLetters
+        expr: sum by (group, handler) (increase(ottla_app_records_given_up_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.handler }} has given up records: `ottla dead-letters list {{ $labels.group }}` says why"
 
       - alert: OttlaNodeIsSlow
         expr: histogram_quantile(0.9, sum by (instance, le) (rate(ottla_event_loop_delay_seconds_bucket[5m]))) > 0.25
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} comes {{ $value | humanizeDuration }} late to what is due: it needs more processor time"
+          summary: "The event loop of {{ $labels.instance }} is delayed by {{ $value | humanizeDuration }}: the node needs more processor time"
 
       - alert: OttlaFilesRunOut
         expr: process_open_fds{job="ottla"} / process_max_fds{job="ottla"} > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the files it may open"
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of open files"
 
       - alert: OttlaMetricsIncomplete
         expr: ottla_metrics_dropped_series > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} series are left out: there are too many topics, partitions or groups"
+          summary: "{{ $value }} series are missing from the metrics: there are too many topics, partitions or groups"

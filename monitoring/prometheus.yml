@@ -1,4 +1,4 @@
-# Prometheus for the three nodes of docker-compose.yml. Elsewhere: put your nodes' HTTP listeners in the place of nodeN:8080.
+# For the cluster of docker-compose.yml. For other clusters, replace nodeN:8080 by the HTTP listeners of your nodes.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -6,19 +6,21 @@ global:
 rule_files: [alerts.yml]
 
 scrape_configs:
-  # Each node about itself, by the names of Kafka's own measurements.
+  # The metrics of each node, with Kafka's names. Every node returns the addresses of all nodes, so that new nodes are
+  # scraped without a change here. Three nodes are queried for the addresses, in case one is down.
   - job_name: ottla
-    static_configs:
-      - targets: ["node1:8080", "node2:8080", "node3:8080"]
+    http_sd_configs: &nodes
+      - {url: "http://node1:8080/metrics/targets", refresh_interval: 15s}
+      - {url: "http://node2:8080/metrics/targets", refresh_interval: 15s}
+      - {url: "http://node3:8080/metrics/targets", refresh_interval: 15s}
 
-  # Topics and consumer groups of the whole cluster, by the names of kafka_exporter. All nodes are asked and the active
-  # controller answers, so that nothing is counted twice and a dead node hides nothing. For boards it is one instance.
+  # Topics and consumer groups of the whole cluster, with kafka_exporter's names. Only one of the scraped nodes returns
+  # data, so that nothing is counted twice; if it dies, another one takes over. Dashboards see a single instance.
   - job_name: ottla-cluster
     metrics_path: /metrics/cluster
     params:
-      from: [controller]
-    static_configs:
-      - targets: ["node1:8080", "node2:8080", "node3:8080"]
+      from: [one]
+    http_sd_configs: *nodes
     relabel_configs:
       - source_labels: [__address__]
         target_label: node

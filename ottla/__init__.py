@@ -1,14 +1,14 @@
-"""Ottla for Python programs: `App` calls functions with records; `Producer`, `Consumer` and `Admin` are beneath it, and
-`ottla.sync` has those without asyncio.
+"""The public API of Ottla for Python.
 
-`Embedded` runs a whole cluster in this process.
+`App` calls functions with records. `Producer`, `Consumer` and `Admin` are the lower-level clients; `ottla.sync` has
+them without asyncio. `Embedded` runs a cluster in this process.
 
 async with ottla.Producer("localhost:9090") as producer:
     delivery = await producer.send("orders", b"one apple", key=b"apple")
     print(await delivery)
 """
 
-# Nothing is imported here, `typing` neither: until `__main__` is reached, Ctrl-C prints a traceback.
+# This module imports nothing, not even `typing`: until `__main__` runs, Ctrl-C prints a traceback.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
@@ -47,11 +47,11 @@ if TYPE_CHECKING:
     from ottla.embedded.cluster import Embedded as Embedded
     from ottla.errors import ErrorCode as ErrorCode
     from ottla.errors import OttlaError as OttlaError
-    from ottla.parking.retry import Exponential as Exponential
-    from ottla.parking.retry import Retry as Retry
-    from ottla.parking.retry_topics import RetryTopics as RetryTopics
+    from ottla.retries.core.policy import Exponential as Exponential
+    from ottla.retries.core.policy import Retry as Retry
+    from ottla.retries.core.retry_topics import RetryTopics as RetryTopics
 
-# Loaded when first asked for: a broker imports ottla.v1 and must not pay for the SDK.
+# Imported on first use, because a broker imports ottla.v1 and does not need the SDK.
 _HOMES = {
     "Ack": "ottla.app.ack",
     "Acknowledgment": "ottla.app.acknowledgment",
@@ -70,7 +70,7 @@ _HOMES = {
     "Drop": "ottla.app.errors",
     "Embedded": "ottla.embedded.cluster",
     "ErrorCode": "ottla.errors",
-    "Exponential": "ottla.parking.retry",
+    "Exponential": "ottla.retries.core.policy",
     "Message": "ottla.app.message",
     "NoBrokerError": "ottla.client.errors",
     "OffsetAndMetadata": "ottla.client.records",
@@ -81,9 +81,9 @@ _HOMES = {
     "RebalanceListener": "ottla.client.group_session",
     "RecordMetadata": "ottla.client.batches",
     "RecordTooLargeError": "ottla.client.errors",
-    "Retry": "ottla.parking.retry",
+    "Retry": "ottla.retries.core.policy",
     "RetryLater": "ottla.app.errors",
-    "RetryTopics": "ottla.parking.retry_topics",
+    "RetryTopics": "ottla.retries.core.retry_topics",
     "TopicPartition": "ottla.client.records",
     "UndeliveredError": "ottla.client.errors",
     "UnreadableRecordsError": "ottla.client.errors",

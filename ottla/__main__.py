@@ -1,10 +1,10 @@
-"""The program `ottla`, and `python -m ottla`."""
+"""Entry point of the `ottla` command and of `python -m ottla`."""
 
 import os
 
 
 def main() -> None:
-    """Run it. Loading takes a moment, in which Ctrl-C is no reason for a traceback."""
+    """Run the command. Ctrl-C while the modules load ends the process without a traceback."""
     try:
         from ottla.cli.main import main as run
     except KeyboardInterrupt:

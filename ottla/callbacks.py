@@ -1,4 +1,4 @@
-"""Who wants to hear of something, and is told when it happens."""
+"""Lists of callbacks that run when something happens."""
 
 from collections.abc import Callable
 from typing import Generic, TypeVarTuple
@@ -7,7 +7,7 @@ Details = TypeVarTuple("Details")
 
 
 class Callbacks(Generic[*Details]):
-    """Calls all who have asked for it, in the order in which they did: a set's would differ from run to run."""
+    """Calls all registered callbacks in the order of their registration; a set's order would differ from run to run."""
 
     def __init__(self) -> None:
         self._callbacks: dict[Callable[[*Details], None], None] = {}
@@ -16,14 +16,14 @@ class Callbacks(Generic[*Details]):
         return len(self._callbacks)
 
     def add(self, callback: Callable[[*Details], None]) -> None:
-        """Call it from now on."""
+        """Register a callback."""
         self._callbacks[callback] = None
 
     def discard(self, callback: Callable[[*Details], None]) -> None:
-        """Call it no more; no error when it was not called."""
+        """Remove a callback; does nothing if it is not registered."""
         self._callbacks.pop(callback, None)
 
     def run(self, *details: *Details) -> None:
-        """Call all that are there now. They must neither block nor raise."""
+        """Call all callbacks that are registered now. They must neither block nor raise."""
         for callback in tuple(self._callbacks):
             callback(*details)

@@ -1,24 +1,45 @@
-"""The one clock by which all on a node goes."""
+"""The clock that all parts of a node share, and the time in programs whose tests replace Python's clocks."""
 
-from typing import Protocol
+import asyncio
+import importlib.util
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    import time
+
+    real_time = time
+else:
+    # Tools such as freezegun replace the functions of the module `time`, and all references to them in other modules.
+    _spec = importlib.util.find_spec("time")
+    real_time = importlib.util.module_from_spec(_spec)
+    _spec.loader.exec_module(real_time)
+"""The standard module `time`, in which tests cannot stop the clock."""
+
+
+class RealTimeLoop(asyncio.SelectorEventLoop):
+    """An event loop whose timers expire also while a test has stopped the clock."""
+
+    def time(self) -> float:
+        """Return monotonic seconds."""
+        return real_time.monotonic()
 
 
 class Clock(Protocol):
-    """Tells what time it is: monotonic for every decision, wall clock for what is written on records."""
+    """Tells the time: monotonic for every decision, wall clock for the timestamps on records."""
 
     def now_s(self) -> float:
-        """Seconds since some moment; they never go back."""
+        """Return seconds since an arbitrary moment; they never go back."""
         ...
 
     def now_ms(self) -> int:
-        """The same in whole milliseconds."""
+        """Return the same time in whole milliseconds."""
         ...
 
     def wall_ms(self) -> int:
-        """Milliseconds since the epoch: for record timestamps and retention only."""
+        """Return milliseconds since the epoch, for record timestamps and retention only."""
         ...
 
     @property
     def may_delete(self) -> bool:
-        """Whether the wall clock can be relied on, so that what is old may go."""
+        """Whether the wall clock is reliable enough to delete expired data by it."""
         ...

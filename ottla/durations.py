@@ -1,58 +1,53 @@
-"""How long things take, counted while they happen."""
+"""Durations in the public API: a number of seconds, a timedelta, or text such as "5m"."""
 
-from collections.abc import Awaitable
-from time import perf_counter_ns
-from typing import TypeVar
+import math
+import re
+from datetime import timedelta
 
-T = TypeVar("T")
+from ottla.errors import ErrorCode, OttlaError
 
+Duration = str | float | timedelta
+"""Seconds as a number, a timedelta, or text with a unit: "200ms", "1.5s", "2m", "1h" or "7d"."""
 
-class Durations:
-    """A histogram of durations in nanoseconds, each bucket twice as wide as the one before."""
-
-    __slots__ = ("buckets", "total_ns")
-    SIZE = 65
-
-    def __init__(self) -> None:
-        self.buckets = [0] * self.SIZE
-        """Bucket n holds durations below 2**n nanoseconds that the bucket before does not."""
-        self.total_ns = 0
-
-    @property
-    def count(self) -> int:
-        """How many there were."""
-        return sum(self.buckets)
-
-    def add(self, duration_ns: int) -> None:
-        """Count one, not negative."""
-        self.buckets[duration_ns.bit_length()] += 1
-        self.total_ns += duration_ns
-
-    def since(self, before: "Durations") -> "Durations":
-        """What has been counted since an earlier copy."""
-        found = Durations()
-        found.buckets = [now - then for now, then in zip(self.buckets, before.buckets, strict=True)]
-        found.total_ns = self.total_ns - before.total_ns
-        return found
-
-    def copy(self) -> "Durations":
-        """As it is now."""
-        return self.since(Durations())
-
-    def quantile_s(self, quantile: float) -> float:
-        """Seconds below which this share of all lies, which are taken as spread evenly within a bucket; 0 for none."""
-        wanted, seen = quantile * self.count, 0
-        for index, inside in enumerate(self.buckets):
-            if inside and seen + inside >= wanted:
-                low = 1 << (index - 1) if index else 0
-                return (low + ((1 << index) - low) * (wanted - seen) / inside) / 1e9
-            seen += inside
-        return 0.0
+_TEXT = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)", re.ASCII)
+_UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 
-async def timed(done: Awaitable[T], durations: Durations) -> T:
-    """The same outcome; how long it took is counted when it is a good one."""
-    began_ns = perf_counter_ns()
-    result = await done
-    durations.add(perf_counter_ns() - began_ns)
-    return result
+class DurationError(OttlaError, ValueError):
+    """The value is not a duration."""
+
+    code = ErrorCode.INVALID_CONFIG
+
+
+def milliseconds(value: Duration, what: str) -> int:
+    """Convert a duration to milliseconds.
+
+    what: the name of the parameter, for the message. Raises DurationError for anything that is not a duration, also
+    for negative and infinite ones.
+    """
+    found_ms = _milliseconds(value)
+    if found_ms is None or not 0 <= found_ms < math.inf:
+        raise DurationError(
+            f'{what}={value!r} is not a duration: use a number of seconds, a timedelta, or text such as "200ms", '
+            '"1.5s", "2m", "1h" or "7d"'
+        )
+    return round(found_ms)
+
+
+def seconds(value: Duration, what: str) -> float:
+    """Convert a duration to seconds. Raises DurationError, see `milliseconds`."""
+    return milliseconds(value, what) / 1000
+
+
+def _milliseconds(value: object) -> float | None:
+    match value:
+        case bool():
+            return None
+        case int() | float():
+            return value * 1000
+        case timedelta():
+            return value / timedelta(milliseconds=1)
+        case str():
+            found = _TEXT.fullmatch(value.strip())
+            return None if found is None else float(found[1]) * _UNITS_MS[found[2]]
+    return None

@@ -1,14 +1,15 @@
-"""The root of all errors, and Kafka's numbers for them.
+"""The base class of all errors, and Kafka's error codes.
 
-`OttlaError` is the root of everything the world can do to us; our own bugs are assertions. The codes are Kafka's
-(org.apache.kafka.common.protocol.Errors); they stand in the lowest room so that every room above can use them.
+`OttlaError` is the base of all errors that the environment or a caller can cause; our own bugs are assertions. The
+codes are Kafka's (org.apache.kafka.common.protocol.Errors). They are in the lowest layer so that every layer can use
+them.
 """
 
 from enum import IntEnum
 
 
 class ErrorCode(IntEnum):
-    """Kafka's error numbers."""
+    """Kafka's error codes."""
 
     UNKNOWN_SERVER_ERROR = -1
     NONE = 0
@@ -108,12 +109,12 @@ class ErrorCode(IntEnum):
 
 
 MESSAGE_MAX = 2000
-"""Characters of an error's message."""
+"""The maximum length of an error message, in characters."""
 
 
 def shortened(message: str) -> str:
-    """A message for an answer or a line of the log, which have their limits: a long one is cut in its middle. It may
-    contain what a client has sent.
+    """Cut a long message in its middle, because responses and log lines are limited. The message may contain client
+    input.
     """
     if len(message) <= MESSAGE_MAX:
         return message
@@ -121,9 +122,9 @@ def shortened(message: str) -> str:
 
 
 class OttlaError(Exception):
-    """Something in the world went wrong. The message names the thing, the value and the way out.
+    """An error that is not a bug in Ottla. The message names the object, the value and the remedy.
 
-    retry_after_ms: how soon the same may help, if it is `retriable`.
+    retry_after_ms: if the error is `retriable`, how long to wait before the next attempt.
     """
 
     code: ErrorCode = ErrorCode.UNKNOWN_SERVER_ERROR
@@ -131,5 +132,5 @@ class OttlaError(Exception):
     retry_after_ms: int = 20
 
     def __str__(self) -> str:
-        """The message."""
+        """Return the message, shortened if it is long."""
         return shortened(super().__str__())

@@ -1,7 +1,7 @@
-"""Lines that nodes write about themselves.
+"""Log output of nodes.
 
-A node in a process of its own writes them to that process's log. A node that is embedded in somebody's program must
-not mix them into the program's own: it has a journal, which whatever its tasks do takes with it.
+A node in its own process writes to that process's log. A node that is embedded in a user's program must not write
+into the program's own log: it has a journal, a context variable that all tasks of the node inherit.
 """
 
 from contextvars import ContextVar
@@ -11,11 +11,11 @@ import structlog
 from structlog.typing import FilteringBoundLogger
 
 JOURNAL: ContextVar[FilteringBoundLogger | None] = ContextVar("ottla_journal", default=None)
-"""Where the lines of this task's node go, if not to the process's log."""
+"""Where log lines of this task's node go, if not to the process's log."""
 
 
 class _NodeLogger:
-    """Finds out where to write at each line."""
+    """Chooses the destination for each line."""
 
     def __init__(self, name: str) -> None:
         self._process: FilteringBoundLogger = structlog.get_logger(name)
@@ -26,5 +26,5 @@ class _NodeLogger:
 
 
 def get_logger(name: str) -> FilteringBoundLogger:
-    """The logger of a part of a node."""
+    """Return the logger for a part of a node."""
     return cast("FilteringBoundLogger", _NodeLogger(name))

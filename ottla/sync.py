@@ -1,10 +1,10 @@
-"""Ottla without asyncio: the same clients, blocking.
+"""Ottla without asyncio: the same clients, with blocking methods.
 
     with ottla.sync.Producer("localhost:9090") as producer:
         print(producer.send_and_wait("orders", b"one apple", key=b"apple"))
 
-All of a process's blocking clients share one event loop in one background thread, because gRPC's asyncio face wants no
-more than one loop (grpc/grpc#25364). Their methods may be called from any thread.
+All of a process's blocking clients share one event loop in one background thread, because gRPC's asyncio API
+supports only one loop (grpc/grpc#25364). Their methods may be called from any thread.
 """
 
 from ottla.client.blocking.admin import Admin

@@ -1,4 +1,4 @@
-"""The header of a Kafka record batch, version 2 (magic 2), read and patched in place; records are never touched.
+"""The header of a Kafka record batch, version 2 (magic 2), read and changed in place; records are not decoded.
 
 Layout (https://kafka.apache.org/documentation/#recordbatch), big-endian, 61 bytes before the records:
 
@@ -22,9 +22,9 @@ from ottla.records.errors import CorruptBatchError, InvalidRecordError
 HEADER = Struct(">qiibIhiqqqhii")
 HEADER_BYTES = HEADER.size
 LENGTH_OVERHEAD = 12
-"""Bytes before the part that `batch length` counts."""
+"""The number of bytes before the part that `batch length` counts."""
 CRC_FROM = 21
-"""First byte under the checksum: the attributes."""
+"""The position of the first byte covered by the checksum: the attributes."""
 MAGIC = 2
 NO_PRODUCER_ID = -1
 NO_SEQUENCE = -1
@@ -49,7 +49,7 @@ _CRC_AT = 17
 
 
 class BatchHeader(NamedTuple):
-    """The 61 bytes, in their order. Timestamps in milliseconds since the epoch; -1 for "none" everywhere."""
+    """The 61 bytes of the header, in order. Timestamps are in milliseconds since the epoch; -1 always means "none"."""
 
     base_offset: int
     batch_length: int
@@ -67,27 +67,27 @@ class BatchHeader(NamedTuple):
 
     @property
     def size(self) -> int:
-        """Bytes of the whole batch."""
+        """The size of the whole batch in bytes."""
         return self.batch_length + LENGTH_OVERHEAD
 
     @property
     def last_offset(self) -> int:
-        """Offset of the last record (also when compaction took that record away)."""
+        """The offset of the last record, even if compaction has removed that record."""
         return self.base_offset + self.last_offset_delta
 
     @property
     def next_offset(self) -> int:
-        """Where the batch after this one begins in a log without gaps."""
+        """The base offset of the next batch in a log without gaps."""
         return self.base_offset + self.last_offset_delta + 1
 
     @property
     def compression(self) -> int:
-        """Codec number: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."""
+        """The codec's number: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."""
         return self.attributes & COMPRESSION_MASK
 
     @property
     def is_log_append_time(self) -> bool:
-        """Whether the broker stamped the batch; then every record has `max_timestamp`."""
+        """Whether the broker set the timestamp; every record then has `max_timestamp`."""
         return bool(self.attributes & LOG_APPEND_TIME_BIT)
 
     @property
@@ -97,12 +97,12 @@ class BatchHeader(NamedTuple):
 
     @property
     def is_control(self) -> bool:
-        """Whether the records are markers for the brokers and not for consumers."""
+        """Whether the records are control records for brokers, not for consumers."""
         return bool(self.attributes & CONTROL_BIT)
 
     @property
     def has_delete_horizon(self) -> bool:
-        """Whether `base_timestamp` says when the batch's tombstones may go (KIP-534)."""
+        """Whether `base_timestamp` is the time when the batch's tombstones may be removed (KIP-534)."""
         return bool(self.attributes & DELETE_HORIZON_BIT)
 
 
@@ -111,7 +111,8 @@ _unpack = HEADER.unpack_from
 
 
 def parse_header(buffer: Buffer, position: int = 0) -> BatchHeader:
-    """The header at `position`, its magic and length plausible; neither CRC nor presence of the records is checked.
+    """Parse the header at `position`. Checks magic and length, but neither the CRC nor whether the records are
+    complete.
 
     Raises CorruptBatchError.
     """
@@ -121,25 +122,21 @@ def parse_header(buffer: Buffer, position: int = 0) -> BatchHeader:
         )
     header = _make(_unpack(buffer, position))
     if header.magic != MAGIC:
-        raise CorruptBatchError(
-            f"record batch of magic {header.magic}: only magic {MAGIC} is spoken"
-        )
+        raise CorruptBatchError(f"record batch of magic {header.magic}: only magic {MAGIC} is supported")
     if header.batch_length < HEADER_BYTES - LENGTH_OVERHEAD:
         raise CorruptBatchError(f"record batch claims a length of {header.batch_length} bytes")
     return header
 
 
 def validate_batch(buffer: Buffer, position: int = 0) -> BatchHeader:
-    """A whole batch at `position`: all its bytes there, CRC right, counts and deltas possible.
+    """Validate a whole batch at `position`: its size, CRC, counts and deltas.
 
-    Raises CorruptBatchError for damage, InvalidRecordError for a whole batch that breaks a rule.
+    Raises CorruptBatchError for damage, InvalidRecordError for an intact batch that breaks a rule.
     """
     header = parse_header(buffer, position)
     end = position + header.batch_length + LENGTH_OVERHEAD
     if end > len(buffer):
-        raise CorruptBatchError(
-            f"record batch of {header.size} bytes is cut off after {len(buffer) - position}"
-        )
+        raise CorruptBatchError(f"record batch of {header.size} bytes is cut off after {len(buffer) - position}")
     crc = crc32c(memoryview(buffer)[position + CRC_FROM : end])
     if crc != header.crc:
         raise CorruptBatchError(
@@ -153,7 +150,9 @@ def validate_batch(buffer: Buffer, position: int = 0) -> BatchHeader:
 
 
 def iter_headers(buffer: Buffer) -> Iterator[tuple[int, BatchHeader]]:
-    """(position, header) of the whole batches in a buffer, CRC not checked; a cut-off last batch is left out."""
+    """Return (position, header) of the whole batches in a buffer, without checking CRCs; an incomplete last batch is
+    omitted.
+    """
     position, end = 0, len(buffer)
     while end - position >= HEADER_BYTES:
         header = parse_header(buffer, position)
@@ -164,7 +163,7 @@ def iter_headers(buffer: Buffer) -> Iterator[tuple[int, BatchHeader]]:
 
 
 def iter_validated(buffer: Buffer) -> Iterator[tuple[int, BatchHeader]]:
-    """(position, header) of the batches that fill a buffer completely, each validated as `validate_batch` does."""
+    """Return (position, header) of the batches that fill a buffer completely, each validated by `validate_batch`."""
     position, end = 0, len(buffer)
     while position < end:
         header = validate_batch(buffer, position)
@@ -173,20 +172,16 @@ def iter_validated(buffer: Buffer) -> Iterator[tuple[int, BatchHeader]]:
 
 
 def whole_batches(
-    buffer: Buffer,
-    *,
-    end_offset: int,
-    expected: int | None,
-    epochs: tuple[int, int],
-    verified: int = 0,
+    buffer: Buffer, *, end_offset: int, expected: int | None, epochs: tuple[int, int], verified: int = 0
 ) -> tuple[int, int, bool]:
-    """How far undamaged whole batches reach, stopping before one that ends at or past `end_offset`.
+    """Return how far undamaged whole batches reach, stopping before one that ends at or past `end_offset`.
 
-    Returns (bytes, offset after the last batch or -1, whether damage stopped the walk). A batch that is merely cut
-    off by the end of the buffer is no damage. The base offset and the leader epoch are outside the CRC, so they
-    are held against what the log knows: `expected`, the first base offset of a log without gaps, and the lowest
-    and highest epoch of the range. The first `verified` bytes had right checksums before.
-    This is the read path: no header object is built.
+    Returns (bytes, offset after the last batch or -1, whether damage ended the scan). A batch that is incomplete only
+    because the buffer ends is not damage. The CRC does not cover the base offset and the leader epoch, so they are
+    compared with the log's state: `expected`, the first base offset in a log without gaps, and the lowest and highest
+    epoch of the range. The checksums of the first `verified` bytes were checked before.
+
+    This is the read path, so it creates no header objects.
     """
     size, position, next_offset = len(buffer), 0, -1
     view, low_high = memoryview(buffer), range(epochs[0], epochs[1] + 1)
@@ -215,36 +210,30 @@ def whole_batches(
 
 
 def batch_size(buffer: Buffer, position: int = 0) -> int:
-    """Bytes of the batch that begins at `position`, from its first twelve bytes."""
+    """Return the size of the batch that begins at `position`, from its first twelve bytes."""
     return int(_PREFIX.unpack_from(buffer, position)[1]) + LENGTH_OVERHEAD
 
 
 def compression_and_count(buffer: Buffer, position: int = 0) -> tuple[int, int]:
-    """The codec number and the records count that a header claims."""
+    """Return the codec number and the records count in a header."""
     attributes, count = _ATTRIBUTES_AND_COUNT.unpack_from(buffer, position + CRC_FROM)
     return attributes & COMPRESSION_MASK, count
 
 
-def assign(
-    buffer: bytearray | memoryview, position: int, base_offset: int, leader_epoch: int
-) -> None:
-    """Give a batch its place in the log, in place: base offset and partition leader epoch, both outside the CRC."""
+def assign(buffer: bytearray | memoryview, position: int, base_offset: int, leader_epoch: int) -> None:
+    """Set a batch's base offset and partition leader epoch in place; the CRC covers neither."""
     length = _PREFIX.unpack_from(buffer, position)[1]
     _PREFIX.pack_into(buffer, position, base_offset, length)
     _EPOCH.pack_into(buffer, position + _EPOCH_AT, leader_epoch)
 
 
 def set_log_append_time(buffer: bytearray, position: int, now_ms: int) -> None:
-    """Stamp a whole batch with the broker's time: attribute bit, max timestamp, CRC recomputed."""
-    set_timestamps(
-        buffer, position, parse_header(buffer, position).attributes | LOG_APPEND_TIME_BIT, now_ms
-    )
+    """Set the broker's timestamp in a batch: attribute bit and max timestamp. The CRC is recomputed."""
+    set_timestamps(buffer, position, parse_header(buffer, position).attributes | LOG_APPEND_TIME_BIT, now_ms)
 
 
-def set_timestamps(
-    buffer: bytearray, position: int, attributes: int, max_timestamp: int
-) -> BatchHeader:
-    """Correct a header in place, CRC included, unless it says so already. Returns it."""
+def set_timestamps(buffer: bytearray, position: int, attributes: int, max_timestamp: int) -> BatchHeader:
+    """Set attributes and max timestamp in place, and the CRC, unless they are right already. Returns the header."""
     header = parse_header(buffer, position)
     if (header.attributes, header.max_timestamp) == (attributes, max_timestamp):
         return header
@@ -257,7 +246,7 @@ def set_timestamps(
 
 
 def seal(header: BatchHeader, records: Buffer) -> bytes:
-    """A batch from a header and its (compressed) records; length and CRC are computed here."""
+    """Build a batch from a header and its (compressed) records; this sets the length and the CRC."""
     length = HEADER_BYTES - LENGTH_OVERHEAD + len(records)
     head = bytearray(HEADER.pack(*header._replace(batch_length=length, crc=0)))
     crc = crc32c(records, crc32c(bytes(head[CRC_FROM:])))

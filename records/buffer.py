@@ -1,3 +1,3 @@
-"""Bytes that are read where they lie, without a copy."""
+"""The types of buffers that are read without a copy."""
 
 Buffer = bytes | bytearray | memoryview

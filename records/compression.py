@@ -1,7 +1,7 @@
-"""Kafka's compression codecs, with a lid on what a few bytes may unpack to.
+"""Kafka's compression codecs, with a limit on the decompressed size.
 
-Codec libraries are imported when first used: a broker that never decodes records never loads them. Every
-decompressor stops at the lid instead of trusting a length in the data (CVE-2023-34455).
+Codec libraries are imported on first use: a broker that never decodes records never loads them. Every decompressor
+stops at the limit instead of trusting a length in the data (CVE-2023-34455).
 """
 
 import zlib
@@ -14,10 +14,10 @@ from ottla.records.errors import CorruptBatchError, InvalidRecordError, Unsuppor
 MAX_DECOMPRESSED_BYTES = 128 * 1024 * 1024
 RATIO_LIMIT = 1000
 RATIO_FREE_BYTES = 8 * 1024 * 1024
-"""Up to here any ratio is believed: a megabyte of one letter is a fair record."""
+"""Up to this size any compression ratio is accepted: a megabyte of one repeated letter is a valid record."""
 
 _PIECE_BYTES = 1 << 20
-"""A library that returns more at once copies it while no other thread may do anything."""
+"""Larger outputs are copied by the library while it holds the interpreter lock."""
 _ZSTD_WINDOW_BYTES_MAX = 1 << 25
 _ZSTD_BITE_BYTES = 512
 _XERIAL_MAGIC = b"\x82SNAPPY\x00"
@@ -27,7 +27,7 @@ _INT = Struct(">i")
 
 
 class Compression(IntEnum):
-    """Kafka's codec numbers, the low three bits of a batch's attributes."""
+    """Kafka's codec numbers, in the low three bits of a batch's attributes."""
 
     NONE = 0
     GZIP = 1
@@ -42,11 +42,11 @@ BEGINNINGS: dict[int, bytes] = {
     Compression.LZ4: b"\x04\x22\x4d\x18",
     Compression.ZSTD: b"\x28\xb5\x2f\xfd",
 }
-"""What all data of a codec begins with."""
+"""The magic bytes of each codec."""
 
 
 def codec(number: int) -> Compression:
-    """The codec of that number. Raises UnsupportedCompressionError."""
+    """Return the codec with this number. Raises UnsupportedCompressionError."""
     try:
         return Compression(number)
     except ValueError:
@@ -56,7 +56,7 @@ def codec(number: int) -> Compression:
 
 
 def compress(kind: Compression, data: Buffer) -> bytes:
-    """`data` in the framing that Kafka's Java clients read."""
+    """Compress `data` in the format that Kafka's Java clients read."""
     match kind:
         case Compression.NONE:
             return bytes(data)
@@ -68,7 +68,7 @@ def compress(kind: Compression, data: Buffer) -> bytes:
         case Compression.LZ4:
             import lz4.frame
 
-            # Java reads only independent blocks.
+            # Kafka's Java client reads only independent blocks.
             packed: bytes = lz4.frame.compress(bytes(data), block_linked=False, store_size=False)
             return packed
         case Compression.ZSTD:
@@ -78,16 +78,14 @@ def compress(kind: Compression, data: Buffer) -> bytes:
 
 
 def most_unpacked(size: int) -> int:
-    """The most that so many compressed bytes are let unpack to."""
+    """Return the maximum decompressed size that is allowed for this many compressed bytes."""
     return min(MAX_DECOMPRESSED_BYTES, max(RATIO_FREE_BYTES, RATIO_LIMIT * size)) if size else 0
 
 
-def decompress(
-    kind: Compression, data: Buffer, *, max_bytes: int = MAX_DECOMPRESSED_BYTES
-) -> bytes:
-    """The bytes behind `data`, at most `max_bytes` and at most `RATIO_LIMIT` times its size beyond 8 MiB.
+def decompress(kind: Compression, data: Buffer, *, max_bytes: int = MAX_DECOMPRESSED_BYTES) -> bytes:
+    """Decompress `data`, to at most `max_bytes` and at most `RATIO_LIMIT` times its size beyond 8 MiB.
 
-    Raises CorruptBatchError when the data is not of that codec, InvalidRecordError when it unpacks to too much.
+    Raises CorruptBatchError for data in another format, InvalidRecordError when the result exceeds the limit.
     """
     if kind is Compression.NONE:
         return bytes(data)
@@ -107,7 +105,9 @@ def decompress(
 
 
 def unpacks_to_more(kind: Compression, data: Buffer, size: int) -> bool:
-    """Whether there is more than `size` in it, found out by unpacking no more. Damaged data is none."""
+    """Return whether the decompressed size exceeds `size`, without decompressing more. Returns False for
+    damaged data.
+    """
     try:
         return len(decompress(kind, data, max_bytes=size)) > size
     except CorruptBatchError:
@@ -117,9 +117,7 @@ def unpacks_to_more(kind: Compression, data: Buffer, size: int) -> bool:
 
 
 def _too_large(name: str, size: int, limit: int) -> InvalidRecordError:
-    return InvalidRecordError(
-        f"{size} bytes of {name} unpack to more than the {limit} bytes allowed"
-    )
+    return InvalidRecordError(f"{size} bytes of {name} decompress to more than the {limit} bytes allowed")
 
 
 def _gzip_decompress(data: Buffer, limit: int) -> bytes:
@@ -170,7 +168,7 @@ def _snappy_decompress(data: Buffer, limit: int) -> bytes:
 def _snappy_block(block: memoryview, limit: int) -> bytes:
     import cramjam
 
-    # The claimed length is a varint in front; cramjam allocates by it, so it is judged first.
+    # The uncompressed length is a varint at the start. cramjam allocates this much memory, so it is checked first.
     claimed = shift = 0
     for byte in block[:5]:
         claimed |= (byte & 0x7F) << shift
@@ -210,7 +208,7 @@ def _zstd_decompress(data: Buffer, limit: int) -> bytes:
     unpacker = zstandard.ZstdDecompressor(max_window_size=_ZSTD_WINDOW_BYTES_MAX).decompressobj()
     view, parts, total = memoryview(data), list[bytes](), 0
     try:
-        # Small bites: the library returns everything that a bite unpacks to.
+        # Use small pieces, because the library returns the whole output of each piece at once.
         for start in range(0, len(view), _ZSTD_BITE_BYTES):
             if unpacker.eof:
                 raise CorruptBatchError("damaged zstd data: bytes after the end of the frame")

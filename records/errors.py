@@ -1,12 +1,12 @@
-"""What may be wrong with record batches."""
+"""Errors of record batches."""
 
 from ottla.errors import ErrorCode, OttlaError
 
 
 class CorruptBatchError(OttlaError):
-    """Bytes that are not a whole, undamaged record batch of magic 2.
+    """The data is not a complete, undamaged record batch of magic 2.
 
-    Kafka calls it retriable: the damage may have happened on the way.
+    Kafka treats this as retriable, because the damage may have happened in transit.
     """
 
     code = ErrorCode.CORRUPT_MESSAGE
@@ -14,9 +14,9 @@ class CorruptBatchError(OttlaError):
 
 
 class InvalidRecordError(OttlaError):
-    """A whole batch whose content breaks a rule (counts, offsets, timestamps, compacted topic without key).
+    """The content of an intact batch breaks a rule (counts, offsets, timestamps, compacted topic without key).
 
-    records: which of its records do, from 0; empty when it is the batch itself (KIP-467).
+    records: the indexes of the invalid records, from 0; empty when the batch itself is invalid (KIP-467).
     """
 
     code = ErrorCode.INVALID_RECORD
@@ -27,6 +27,6 @@ class InvalidRecordError(OttlaError):
 
 
 class UnsupportedCompressionError(OttlaError):
-    """A codec that this build does not know."""
+    """This release does not know the codec."""
 
     code = ErrorCode.UNSUPPORTED_COMPRESSION_TYPE

@@ -1,4 +1,4 @@
-"""Which partition a key belongs to: the same as for Kafka's Java client."""
+"""Chooses the partition of a key, like Kafka's Java client."""
 
 from functools import lru_cache
 
@@ -9,7 +9,7 @@ _MASK = 0xFFFFFFFF
 
 @lru_cache(maxsize=8192)
 def murmur2(key: bytes) -> int:
-    """MurmurHash2 (32 bits, Kafka's seed) of a key, unsigned. Repeated keys are answered from a bounded cache."""
+    """Return the unsigned MurmurHash2 (32 bits, Kafka's seed) of a key. The results are cached, up to a limit."""
     length = len(key)
     hashed = (_SEED ^ length) & _MASK
     whole = length & ~3
@@ -25,5 +25,5 @@ def murmur2(key: bytes) -> int:
 
 
 def partition_for_key(key: bytes, partitions: int) -> int:
-    """Java's `Utils.toPositive(murmur2(key)) % partitions`."""
+    """Return the partition of a key: Java's `Utils.toPositive(murmur2(key)) % partitions`."""
     return (murmur2(key) & 0x7FFFFFFF) % partitions

@@ -1,9 +1,10 @@
-"""Records inside a batch (Kafka's record format, magic 2): packing for clients, unpacking for who must look inside.
+"""Records inside a batch (Kafka's record format, magic 2): encoding and decoding.
 
     length varint | attributes 1 | timestamp delta varlong | offset delta varint
     | key length varint, key | value length varint, value | headers count varint, (key, value)...
 
-Varints are zigzag. The broker's produce, fetch and replication paths never come here.
+Varints are zigzag. The broker decodes records only where it must, as in compaction: produce, fetch and replication need
+only the batch's header.
 """
 
 from collections.abc import Iterator, Sequence
@@ -22,26 +23,20 @@ from ottla.records.batch import (
     validate_batch,
 )
 from ottla.records.buffer import Buffer
-from ottla.records.compression import (
-    MAX_DECOMPRESSED_BYTES,
-    Compression,
-    codec,
-    compress,
-    decompress,
-)
+from ottla.records.compression import MAX_DECOMPRESSED_BYTES, Compression, codec, compress, decompress
 from ottla.records.errors import CorruptBatchError, InvalidRecordError, UnsupportedCompressionError
 
 Header = tuple[str, bytes | None]
 
 RECORD_BYTES_MIN = 7
-"""Length, attributes, two deltas, two lengths, headers count: one byte each."""
+"""The minimum size of a record: length, attributes, two deltas, two lengths, headers count, with one byte each."""
 RECORDS_MAX = 2**31 - 1
 UNREADABLE = (CorruptBatchError, InvalidRecordError, UnsupportedCompressionError)
-"""What decoding raises. Of a batch whose CRC is right it is the producer's doing, and no damage."""
+"""The errors of decoding. If the batch's CRC is right, the producer has caused them, not damage."""
 
 
 class Record(NamedTuple):
-    """One record as a consumer sees it. `value` None is a tombstone."""
+    """A record as returned to consumers. A `value` of None is a tombstone."""
 
     offset: int
     timestamp_ms: int
@@ -61,7 +56,7 @@ def _varint(number: int) -> bytes:
 
 
 _TABLE_SIZE = 8192
-# Those of one byte, then those of two: made so in a third of the time.
+# The one-byte varints, then the two-byte ones; building them like this takes a third of the time.
 _VARINTS = [bytes((low,)) for low in range(0, 128, 2)] + [
     bytes((low, high)) for high in range(1, 128) for low in range(128, 256, 2)
 ]
@@ -70,7 +65,7 @@ _NO_HEADERS = _varint(0)
 
 
 def varint(number: int) -> bytes:
-    """Zigzag varint of a signed 64-bit number."""
+    """Return the zigzag varint of a signed 64-bit number."""
     return _VARINTS[number] if 0 <= number < _TABLE_SIZE else _varint(number)
 
 
@@ -87,7 +82,7 @@ def _encode_headers(headers: Sequence[Header]) -> bytes:
 
 
 class BatchBuilder:
-    """Collects records and seals them into one batch. The first one's timestamp is the batch's base."""
+    """Collects records and builds one batch. The first record's timestamp is the batch's base timestamp."""
 
     __slots__ = ("_base_timestamp", "_max_timestamp", "_parts", "_size", "count")
 
@@ -98,13 +93,7 @@ class BatchBuilder:
         self._max_timestamp = NO_TIMESTAMP
         self.count = 0
 
-    def append(
-        self,
-        timestamp_ms: int,
-        key: bytes | None,
-        value: bytes | None,
-        headers: Sequence[Header] = (),
-    ) -> int:
+    def append(self, timestamp_ms: int, key: bytes | None, value: bytes | None, headers: Sequence[Header] = ()) -> int:
         """Add a record; returns its offset relative to the batch."""
         base = self._base_timestamp
         if base is None:
@@ -139,12 +128,12 @@ class BatchBuilder:
 
     @property
     def size(self) -> int:
-        """Bytes of the batch so far, before compression."""
+        """The size of the batch so far in bytes, before compression."""
         return self._size
 
     @property
     def max_timestamp_ms(self) -> int:
-        """The largest timestamp so far, -1 when empty."""
+        """The largest timestamp so far, -1 if there are no records."""
         return self._max_timestamp
 
     def build(
@@ -159,7 +148,7 @@ class BatchBuilder:
         base_offset: int = 0,
         leader_epoch: int = -1,
     ) -> bytes:
-        """The batch's bytes. An empty builder is our caller's mistake."""
+        """Build the batch. The builder must not be empty."""
         assert self.count, "a batch without records"
         attributes = int(compression)
         attributes |= TRANSACTIONAL_BIT if transactional else 0
@@ -182,7 +171,7 @@ class BatchBuilder:
         return seal(header, compress(compression, b"".join(self._parts)))
 
     def drop_records(self) -> None:
-        """Let go of the records' bytes. `size` and `count` stay; nothing can be built any more."""
+        """Release the records' data. `size` and `count` stay; `build` can no longer be called."""
         self._parts = []
 
 
@@ -193,19 +182,15 @@ def encode_batch(
     base_offset: int = 0,
     leader_epoch: int = -1,
 ) -> bytes:
-    """One batch of (timestamp_ms, key, value, headers), without a producer id."""
+    """Build one batch of (timestamp_ms, key, value, headers), without a producer id."""
     builder = BatchBuilder()
     for record in records:
         builder.append(*record)
-    return builder.build(
-        compression=compression, base_offset=base_offset, leader_epoch=leader_epoch
-    )
+    return builder.build(compression=compression, base_offset=base_offset, leader_epoch=leader_epoch)
 
 
-def decode_batch(
-    buffer: Buffer, position: int = 0, *, max_bytes: int = MAX_DECOMPRESSED_BYTES
-) -> Iterator[Record]:
-    """The records of the batch at `position`, CRC checked first, unpacked to at most `max_bytes`.
+def decode_batch(buffer: Buffer, position: int = 0, *, max_bytes: int = MAX_DECOMPRESSED_BYTES) -> Iterator[Record]:
+    """Decode the records of the batch at `position` after checking its CRC; decompresses at most `max_bytes`.
 
     Raises CorruptBatchError, InvalidRecordError, UnsupportedCompressionError, some of them while iterating.
     """
@@ -214,32 +199,24 @@ def decode_batch(
 
 
 def unpack(
-    header: BatchHeader,
-    buffer: Buffer,
-    position: int = 0,
-    *,
-    max_bytes: int = MAX_DECOMPRESSED_BYTES,
+    header: BatchHeader, buffer: Buffer, position: int = 0, *, max_bytes: int = MAX_DECOMPRESSED_BYTES
 ) -> Iterator[Record]:
-    """The records of a batch whose CRC was checked. Raises as `decode_batch`."""
+    """Decode the records of a batch whose CRC was checked. Raises the errors of `decode_batch`."""
     return decode_records(header, unpacked(header, buffer, position, max_bytes=max_bytes))
 
 
 def unpacked(
-    header: BatchHeader,
-    buffer: Buffer,
-    position: int = 0,
-    *,
-    max_bytes: int = MAX_DECOMPRESSED_BYTES,
+    header: BatchHeader, buffer: Buffer, position: int = 0, *, max_bytes: int = MAX_DECOMPRESSED_BYTES
 ) -> bytes:
-    """The bytes of the records of a batch whose CRC was checked. Raises UnsupportedCompressionError and the like."""
+    """Decompress the records of a batch whose CRC was checked. Raises the errors of `decompress` and `codec`."""
     packed = memoryview(buffer)[position + HEADER_BYTES : position + header.size]
     return decompress(codec(header.compression), packed, max_bytes=max_bytes)
 
 
 def decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:
-    """The records in unpacked data. Raises InvalidRecordError while iterating.
+    """Decode uncompressed records. Raises InvalidRecordError while iterating.
 
-    Each has an offset of its own, whatever its producer says: where none is missing they are counted.
+    If no record is missing, offsets are counted, whatever the producer wrote, so that each record has its own.
     """
     _claimed(header, data)
     return _decode_records(header, data)
@@ -248,44 +225,64 @@ def decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:
 def _decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:
     base_offset, base_timestamp = header.base_offset, header.base_timestamp
     stamped = header.max_timestamp if header.is_log_append_time else None
-    position, before = 0, -1
+    position, before, size, new = 0, -1, len(data), tuple.__new__
     are_counted = _are_counted(header, honest=False)
     try:
         for place in range(header.records_count):
             length, position = read_varint(data, position)
             end = position + length
-            if length < RECORD_BYTES_MIN - 1 or end > len(data):
+            if length < RECORD_BYTES_MIN - 1 or end > size:
                 raise InvalidRecordError(f"a record claims {length} bytes")
-            delta, position = read_varint(data, position + 1)
+            # Most numbers have one byte and are decoded inline.
+            delta, position = data[position + 1], position + 2
+            if delta < 0x80:
+                delta = (delta >> 1) ^ -(delta & 1)
+            else:
+                delta, position = read_varint(data, position - 1)
             offset, position = read_varint(data, position)
-            key, position = _read_bytes(data, position, end)
-            value, position = _read_bytes(data, position, end)
-            headers, position = _read_headers(data, position, end)
+            length, position = data[position], position + 1
+            if length < 0x80 and not length & 1:
+                key: bytes | None = data[position : position + (length >> 1)]
+                position += length >> 1
+            else:
+                key, position = _read_bytes(data, position - 1, end)
+            length, position = read_varint(data, position)
+            if 0 <= length <= end - position:
+                value: bytes | None = data[position : position + length]
+                position += length
+            elif length == -1:
+                value = None
+            else:
+                raise InvalidRecordError(f"a field of a record claims {length} bytes")
+            if data[position]:
+                headers, position = _read_headers(data, position, end)
+            else:
+                headers, position = (), position + 1
             if position != end:
-                raise InvalidRecordError(f"a record of {length} bytes has {end - position} left")
+                raise InvalidRecordError(f"a record has {end - position} bytes left")
             if are_counted:
                 offset = place
             elif not before < offset <= header.last_offset_delta:
                 raise InvalidRecordError(f"a record claims offset delta {offset} after {before}")
             before = offset
             when = base_timestamp + delta if stamped is None else stamped
-            yield Record(base_offset + offset, when, key, value, headers)
+            # This is what Record(...) does, in a third of the time.
+            yield new(Record, (base_offset + offset, when, key, value, headers))
     except IndexError:
         raise _cut_off(header) from None
     _check_end(header, data, position)
 
 
 KeyedRecord = tuple[int, bytes | None, bool, int, int]
-"""Offset, key, whether there is a value, timestamp, and where the record ends in the data."""
+"""Offset, key, whether there is a value, timestamp, and the end position of the record in the data."""
 
 
-def keyed_records(
-    header: BatchHeader, data: bytes, *, honest: bool = False
-) -> Iterator[KeyedRecord]:
-    """What compaction wants to know, at half the price of `decode_records`. Raises the same for the same data.
+def keyed_records(header: BatchHeader, data: bytes, *, honest: bool = False) -> Iterator[KeyedRecord]:
+    """Decode only what compaction needs, in half the time of `decode_records`. Raises the same errors for the same
+    data.
 
-    honest: raise also when records claim other offsets than they have. Those would count as soon as one record of their
-    batch is gone.
+    honest: also raise an error if the offsets in the records are not their positions. These offsets would take
+    effect as soon as one record of the batch is removed.
     """
     base_offset, base_timestamp = header.base_offset, header.base_timestamp
     stamped = header.max_timestamp if header.is_log_append_time else None
@@ -298,7 +295,7 @@ def keyed_records(
             end = position + length
             if length < RECORD_BYTES_MIN - 1 or end > len(data):
                 raise InvalidRecordError(f"a record claims {length} bytes")
-            # Numbers of one byte, as most are, are read in place.
+            # Most numbers have one byte and are decoded inline.
             delta, position = data[position + 1], position + 2
             if delta < 0x80:
                 delta = (delta >> 1) ^ -(delta & 1)
@@ -335,7 +332,7 @@ def keyed_records(
 
 
 def _are_counted(header: BatchHeader, *, honest: bool) -> bool:
-    """Whether records get their offsets by their places: where none is missing, whatever they claim."""
+    """Return whether records get their offsets by position, whatever they contain: this is so if none is missing."""
     return not honest and header.records_count == header.last_offset_delta + 1
 
 
@@ -359,11 +356,16 @@ def _cut_off(header: BatchHeader) -> CorruptBatchError:
 
 
 def read_varint(data: bytes | bytearray, position: int) -> tuple[int, int]:
-    """(number, position behind it). Raises IndexError at the end of the data, InvalidRecordError."""
+    """Return (number, position after it). Raises IndexError at the end of the data, InvalidRecordError."""
     byte = data[position]
     if byte < 0x80:
         return (byte >> 1) ^ -(byte & 1), position + 1
     number, shift = byte & 0x7F, 7
+    byte = data[position + 1]
+    if byte < 0x80:
+        # Most other numbers have two bytes.
+        number |= byte << 7
+        return (number >> 1) ^ -(number & 1), position + 2
     while True:
         position += 1
         byte = data[position]

@@ -1,4 +1,4 @@
-"""Several batches one after the other, as a fetch returns them."""
+"""Several consecutive batches, as returned by a fetch."""
 
 import struct
 from collections.abc import Iterator
@@ -9,13 +9,13 @@ from ottla.records.compression import MAX_DECOMPRESSED_BYTES
 from ottla.records.errors import InvalidRecordError
 from ottla.records.record import UNREADABLE, Record, decode_batch
 
-# Base offset, batch length, and after epoch, magic, CRC and attributes the last offset delta.
+# Base offset, batch length and last offset delta. The fields between the last two are skipped.
 _SPAN = struct.Struct(">qi4x1x4x2xi")
 _LENGTH_OVERHEAD = 12
 
 
 class UnreadableBatchError(InvalidRecordError):
-    """The records from first_offset on, up to next_offset, cannot all be decoded."""
+    """Some records from first_offset up to next_offset, exclusive, cannot be decoded."""
 
     def __init__(self, message: str, header: BatchHeader) -> None:
         super().__init__(message)
@@ -24,7 +24,7 @@ class UnreadableBatchError(InvalidRecordError):
 
 
 def end_offset(batches: Buffer) -> int:
-    """The offset after the last record of whole batches. They must not be empty."""
+    """Return the offset after the last record of whole batches, of which there must be at least one."""
     position = 0
     size = len(batches)
     while True:
@@ -35,7 +35,7 @@ def end_offset(batches: Buffer) -> int:
 
 
 def decode_batches(batches: Buffer, *, max_bytes: int = MAX_DECOMPRESSED_BYTES) -> Iterator[Record]:
-    """All records, control batches left out. Raises UnreadableBatchError while iterating."""
+    """Decode all records except control records. Raises UnreadableBatchError while iterating."""
     for position, header in iter_headers(batches):
         if header.is_control:
             continue

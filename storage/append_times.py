@@ -1,8 +1,9 @@
-"""When a log took its records, by its leader's clock: retention, `segment.ms` and the lags of compaction count from it.
+"""Append times of a log, by its leader's clock. Retention, `segment.ms` and the compaction lags are based on them.
 
-Timestamps of records say nothing of it: a mirror and a back-fill bring old ones. Closed segments keep the time beside
-their time index, the checkpoint has the active one's, and a replica gets it with the records. The time of the start
-counts when a crash left none: too late costs room, too early costs records.
+Record timestamps are unsuitable: mirroring and backfills produce old ones. Closed segments store the time in their
+time index, the checkpoint has that of the active segment, and a replica receives it with the records. If a crash has
+lost it, the time of the start is used: a time that is too late wastes disk space, one that is too early loses
+records.
 """
 
 from collections.abc import Sequence
@@ -13,27 +14,27 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.segment import Segment
 
 UNNOTED_MS_MAX = 3_600_000
-"""So long after an append its time is written down, if nothing else has a checkpoint made before."""
+"""An append time is written to the checkpoint at most this long after the append."""
 
 
 class AppendTimes(NamedTuple):
-    """Wall clock: when the segment that holds some records was begun, and when it was last added to."""
+    """Wall-clock times of a segment: its creation and its last append."""
 
     begun_ms: int
     last_ms: int
 
 
 def of_rescanned(segment: Segment, saved: LogCheckpoint | None, now_ms: int) -> int:
-    """The last append to a segment without index files."""
+    """Return the last append time of a segment without index files."""
     if saved is None or saved.segment != (segment.name.sequence, segment.name.revision):
         return now_ms
     return min(saved.last_append_ms, now_ms) if segment.size <= saved.position else now_ms
 
 
-def settle_recovered(
-    segments: Sequence[Segment], saved: LogCheckpoint | None, config: LogConfig, now_ms: int
-) -> None:
-    """Correct what releases wrote down that took timestamps for append times, and find out when segments were begun."""
+def settle_recovered(segments: Sequence[Segment], saved: LogCheckpoint | None, config: LogConfig, now_ms: int) -> None:
+    """Correct append times from earlier releases, which stored record timestamps instead, and set the segments'
+    creation times.
+    """
     before_ms = now_ms
     for segment in segments:
         doubtful = (
@@ -47,13 +48,13 @@ def settle_recovered(
         if saved is not None and saved.segment[0] == segment.name.sequence:
             segment.created_ms = min(saved.created_ms, now_ms)
         else:
-            # Not before the last append to the segment before it.
+            # The segment was not created before the last append to the previous one.
             segment.created_ms = min(before_ms, segment.last_append_ms)
         before_ms = segment.last_append_ms
 
 
 def unnoted(active: Segment, saved: LogCheckpoint | None, now_ms: int) -> bool:
-    """Whether it is time to write down when the active segment took its records."""
+    """Return whether the active segment's append time should be written to the checkpoint now."""
     if not active.size:
         return False
     if saved is None or saved.segment[0] != active.name.sequence:

@@ -1,32 +1,33 @@
-"""A thread for work that may take minutes and that nobody waits for, so slow that those who serve do not notice it.
+"""A thread for work that may take minutes and that no request waits for. It is slow so as not to disturb the event
+loop.
 
-A thread that computes keeps the interpreter from all others for five milliseconds at a time, and one acknowledgement
-needs it several times. So this one works for half a millisecond and then sleeps for two. When it had to wait for the
-interpreter, a processor or the disk meanwhile, others need them, too: then it sleeps much longer.
+A computing thread keeps the interpreter lock for five milliseconds at a time, and a single acknowledgement needs
+the lock several times. So this thread works for half a millisecond and then sleeps for two. If it had to wait for
+the lock, a processor or the disk, the machine is busy, and it sleeps much longer.
 """
 
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from time import perf_counter, sleep, thread_time
 from typing import Generic, TypeVar
 
-from ottla.storage.steps import Steps
+from ottla.clock import real_time
+from ottla.storage.work_steps import Steps
 
 T = TypeVar("T")
 SLICE_S = 0.025
-"""So long until the loop is asked whether to go on."""
+"""The time after which the event loop is asked whether to continue."""
 WORK_S = 0.0005
 PAUSE_S = 0.002
 PER_WAITED = 10
-"""So much longer than it had to wait it sleeps."""
+"""The thread sleeps this many times as long as it had to wait."""
 PAUSE_MAX_S = 0.01
-"""Compaction must go on where a machine is always busy."""
+"""The longest sleep, so that compaction makes progress on a machine that is always busy."""
 
 
 async def to_the_end(work: asyncio.Future[T]) -> T:
-    """What a thread's work comes to. A task that is cancelled, however often, goes when it is over. Raises what it
-    raises.
+    """Wait for a thread's result. If the task is cancelled, however often, it still waits for the thread before it
+    ends. Raises the errors of the work.
     """
     cancelled: asyncio.CancelledError | None = None
     while not work.done():
@@ -36,19 +37,21 @@ async def to_the_end(work: asyncio.Future[T]) -> T:
             cancelled = error
     if cancelled is None:
         return work.result()
-    # The task that would hear of an error has gone, and asyncio would complain that nobody did.
+    # Retrieve the error: the caller is gone, and asyncio would log it as never retrieved.
     work.exception()
     raise cancelled
 
 
 class BackgroundThread:
-    """One thread for all that is given to it, in slices, so that a long piece does not hold up the others."""
+    """One thread for all background work, in slices, so that a long piece does not delay the others."""
 
     def __init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="background")
 
     async def run(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
-        """See Disk.in_background. When it ends nothing is worked on any more, also when it was cancelled."""
+        """Run the steps as Disk.in_background describes. After it ends, nothing is running any more, even if it was
+        cancelled.
+        """
         slices = _Slices(steps)
         loop = asyncio.get_running_loop()
         while True:
@@ -59,23 +62,23 @@ class BackgroundThread:
                 return None
 
     def close(self) -> None:
-        """Wait for what is under way and give the thread back."""
+        """Wait for running work and end the thread."""
         self._thread.shutdown(wait=True)
 
 
 class _Slices(Generic[T]):
-    """Steps, as the thread takes them."""
+    """The steps of one piece of work, as the thread runs them."""
 
     def __init__(self, steps: Steps[T]) -> None:
         self._steps = steps
         self.result: T | None = None
 
     def next(self) -> bool:
-        """Go on for SLICE_S; whether the work is done, with its `result`. Raises what it raises."""
-        now = perf_counter()
+        """Continue for SLICE_S. Returns whether the work is done, with its `result`. Raises the errors of the work."""
+        now = real_time.perf_counter()
         end = now + SLICE_S
         while now < end:
-            began, ran = now, thread_time()
+            began, ran = now, real_time.thread_time()
             pause = now + WORK_S
             while now < pause:
                 try:
@@ -83,8 +86,8 @@ class _Slices(Generic[T]):
                 except StopIteration as done:
                     self.result = done.value
                     return True
-                now = perf_counter()
-            waited = now - began - (thread_time() - ran)
-            sleep(min(PAUSE_S + PER_WAITED * max(waited, 0.0), PAUSE_MAX_S))
-            now = perf_counter()
+                now = real_time.perf_counter()
+            waited = now - began - (real_time.thread_time() - ran)
+            real_time.sleep(min(PAUSE_S + PER_WAITED * max(waited, 0.0), PAUSE_MAX_S))
+            now = real_time.perf_counter()
         return False

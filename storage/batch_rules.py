@@ -1,7 +1,7 @@
-"""What a leader asks of a producer's batch, and what of its header it corrects.
+"""Validation of a producer's batches by the leader, which also corrects their headers.
 
-Looking at every record would cost more than all else that a broker does. So the header and the sizes are judged, and
-the records only where something asks for it: the topic, or a header that cannot be true.
+Decoding every record would cost more than everything else that a broker does. So only the header and the sizes are
+checked; records are decoded only if the topic's settings require it or the header is implausible.
 """
 
 from ottla.records.batch import (
@@ -24,16 +24,16 @@ from ottla.storage.log_config import INT64_MAX, LogConfig
 
 _BROKERS_BITS = LOG_APPEND_TIME_BIT | DELETE_HORIZON_BIT
 LOOKED_INTO_MAX = 50_000
-"""Records of an append that are decoded: a tenth of a second of a thread. A megabyte of honest ones has fewer, a few
-hundred bytes of others have a million.
+"""The maximum number of records decoded per append, which takes a tenth of a second in a thread. A megabyte of usual
+records has fewer, but a few hundred crafted bytes can contain a million.
 """
 BATCHES_MAX = 2000
-"""In one piece: they are given their places while nobody else has a turn."""
+"""The maximum number of batches per append: they get their offsets in one step, which blocks the event loop."""
 _NOT_FOR_CLIENTS = CONTROL_BIT | TRANSACTIONAL_BIT
 
 
-class Doubts:
-    """Says which batches a log with these settings looks into."""
+class DecodingRules:
+    """Decides which batches must be decoded, by the settings of the log."""
 
     def __init__(self, config: LogConfig, now_ms: int) -> None:
         self._stamped = config.message_timestamp_type == "LogAppendTime"
@@ -42,7 +42,7 @@ class Doubts:
         self._all = config.records_check_enable or config.compacts or _old_is_refused(config)
 
     def about(self, header: BatchHeader) -> bool:
-        """Whether the settings ask for it, or the header cannot be true."""
+        """Return whether a batch must be decoded, because of the settings or an implausible header."""
         return bool(
             self._all
             or header.attributes & _BROKERS_BITS
@@ -51,17 +51,16 @@ class Doubts:
 
 
 def validated(data: bytearray, config: LogConfig, now_ms: int) -> list[tuple[int, BatchHeader]]:
-    """(position, header) of every batch that fills `data`, each fit for this log, wrong headers corrected in place.
+    """Return (position, header) of every batch in `data`, each valid for this log; wrong headers are corrected in
+    place.
 
     Raises CorruptBatchError, InvalidRecordError, BatchTooLargeError, InvalidTimestampError,
     UnsupportedCompressionError, TransactionalBatchError.
     """
-    doubts = Doubts(config, now_ms)
+    doubts = DecodingRules(config, now_ms)
     batches = list(iter_validated(data))
     if not 0 < len(batches) <= BATCHES_MAX:
-        raise InvalidRecordError(
-            f"{len(batches)} record batches for one partition: send 1 to {BATCHES_MAX} at a time"
-        )
+        raise InvalidRecordError(f"{len(batches)} record batches for one partition: send 1 to {BATCHES_MAX} at a time")
     looked_into = 0
     for index, (position, header) in enumerate(batches):
         _check(header, config)
@@ -70,49 +69,49 @@ def validated(data: bytearray, config: LogConfig, now_ms: int) -> list[tuple[int
             looked_into += header.records_count
             if looked_into > LOOKED_INTO_MAX:
                 raise InvalidRecordError(
-                    f"batches of {looked_into} records, into which this topic's settings make the leader look: send "
-                    f"{LOOKED_INTO_MAX} at a time at most"
+                    f"{looked_into} records in batches that the leader must decode because of this topic's settings: "
+                    f"send at most {LOOKED_INTO_MAX} at a time"
                 )
             batches[index] = position, _looked_into(data, position, header, config, now_ms)
     return batches
 
 
 def undecodable(error: CorruptBatchError) -> InvalidRecordError:
-    """The CRC is right: the producer has made it so, and to send it again would not help."""
+    """Return the error for records that cannot be decoded. The CRC is right, so the producer sent them like this, and a
+    retry would not help.
+    """
     return InvalidRecordError(f"the records of the batch cannot be read: {error}")
 
 
 def _check(header: BatchHeader, config: LogConfig) -> None:
-    """What the header says by itself."""
+    """Check the header on its own."""
     if header.size > config.max_message_bytes:
         raise BatchTooLargeError(
-            f"record batch of {header.size} bytes is above max.message.bytes={config.max_message_bytes}"
+            f"record batch of {header.size} bytes exceeds max.message.bytes={config.max_message_bytes}"
         )
     attributes, count = header.attributes, header.records_count
     if attributes & _NOT_FOR_CLIENTS:
         if attributes & CONTROL_BIT:
             raise InvalidRecordError("control records are written by brokers only")
-        raise TransactionalBatchError("this release has no transactions: send without one")
+        raise TransactionalBatchError("transactions are not supported by this release: send without one")
     if count != header.last_offset_delta + 1 or not count:
-        raise InvalidRecordError(
-            f"record batch with {count} records and last offset delta {header.last_offset_delta}"
-        )
+        raise InvalidRecordError(f"record batch with {count} records and last offset delta {header.last_offset_delta}")
     room = header.size - HEADER_BYTES
     if attributes & COMPRESSION_MASK:
         codec(header.compression)
         room = most_unpacked(room)
     if count * RECORD_BYTES_MIN > room:
         raise InvalidRecordError(
-            f"record batch of {header.size} bytes claims {count} records: so many cannot be in it"
+            f"record batch of {header.size} bytes claims to have {count} records: it is too small for them"
         )
 
 
 def _check_beginning(data: bytearray, begin: int, header: BatchHeader) -> None:
-    """What the first bytes behind the header cost next to nothing to say: the codec, and the first record's length."""
+    """Check the first bytes after the header, which is cheap: the codec's magic bytes, or the first record's length."""
     kind, room = header.attributes & COMPRESSION_MASK, header.size - HEADER_BYTES
     if kind:
         if not data.startswith(BEGINNINGS[kind], begin):
-            raise InvalidRecordError(f"this is no {Compression(kind).name.lower()} data")
+            raise InvalidRecordError(f"the data is not in {Compression(kind).name.lower()} format")
         return
     try:
         length, position = read_varint(data, begin)
@@ -122,7 +121,7 @@ def _check_beginning(data: bytearray, begin: int, header: BatchHeader) -> None:
     others = header.records_count - 1
     if length < RECORD_BYTES_MIN - 1 or left < others * RECORD_BYTES_MIN or (left and not others):
         raise InvalidRecordError(
-            f"{header.records_count} records in {room} bytes, and the first claims {length} of them"
+            f"{header.records_count} records in {room} bytes, but the first claims a length of {length}"
         )
 
 
@@ -131,19 +130,19 @@ def _old_is_refused(config: LogConfig) -> bool:
     return limited and config.message_timestamp_type == "CreateTime"
 
 
-def _looked_into(
-    data: bytearray, position: int, header: BatchHeader, config: LogConfig, now_ms: int
-) -> BatchHeader:
-    """The header as the records say it should be."""
+def _looked_into(data: bytearray, position: int, header: BatchHeader, config: LogConfig, now_ms: int) -> BatchHeader:
+    """Decode the records, check them, and return the corrected header."""
     stamped = config.message_timestamp_type == "LogAppendTime"
     if stamped and header.is_log_append_time:
-        raise InvalidTimestampError("only the leader says that a batch has the leader's time")
+        raise InvalidTimestampError("only the leader may set the timestamp type LogAppendTime in a batch")
     header = header._replace(attributes=header.attributes & ~_BROKERS_BITS)
     packed = memoryview(data)[position + HEADER_BYTES : position + header.size]
     newest, without_key = NO_TIMESTAMP, []
     try:
         unpacked = decompress(Compression(header.compression), packed)
-        records = keyed_records(header, unpacked, honest=config.compacts)
+        # Kafka refuses wrong offset deltas only in compressed batches, and returns them to readers in the others.
+        honest = config.compacts or config.records_check_enable
+        records = keyed_records(header, unpacked, honest=honest)
         for index, (_, key, _, when_ms, _) in enumerate(records):
             if when_ms > newest:
                 newest = when_ms
@@ -155,7 +154,8 @@ def _looked_into(
         raise undecodable(error) from error
     if config.compacts and without_key:
         raise InvalidRecordError(
-            f"a compacted topic takes only records with a key; {len(without_key)} of {header.records_count} have none",
+            f"a compacted topic accepts only records with a key; {len(without_key)} of {header.records_count} have "
+            "none",
             tuple(without_key),
         )
     return set_timestamps(data, position, header.attributes, newest)
@@ -165,11 +165,11 @@ def _check_time(timestamp_ms: int, config: LogConfig, now_ms: int) -> None:
     ahead = timestamp_ms - now_ms
     if 0 <= config.message_timestamp_after_max_ms < ahead:
         raise InvalidTimestampError(
-            f"record timestamp {timestamp_ms} lies {ahead} ms in the future; "
+            f"record timestamp {timestamp_ms} is {ahead} ms in the future; "
             f"message.timestamp.after.max.ms={config.message_timestamp_after_max_ms}"
         )
     if -ahead > config.message_timestamp_before_max_ms:
         raise InvalidTimestampError(
-            f"record timestamp {timestamp_ms} lies {-ahead} ms in the past; "
+            f"record timestamp {timestamp_ms} is {-ahead} ms in the past; "
             f"message.timestamp.before.max.ms={config.message_timestamp_before_max_ms}"
         )

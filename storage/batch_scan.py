@@ -1,36 +1,30 @@
-"""Walking over the batches in a file: to rebuild indexes, to find a place, to tell a torn tail from damage."""
+"""Scans the batches of a file: to rebuild indexes, to find an offset, and to tell a torn tail from damage."""
 
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from crc32c import crc32c
 
-from ottla.records.batch import (
-    CRC_FROM,
-    HEADER_BYTES,
-    MAGIC,
-    BatchHeader,
-    parse_header,
-)
+from ottla.records.batch import CRC_FROM, HEADER_BYTES, MAGIC, BatchHeader, parse_header
 from ottla.records.errors import CorruptBatchError
 from ottla.storage.disk import DiskFile
 
 SCAN_BYTES = 1024 * 1024
 SEEK_BYTES = 8 * 1024
 OFFSET_LEAP_MAX = 2**40
-"""A batch found behind damage is believed when its offset is at most so far ahead."""
+"""A batch found after damage is accepted only if its offset is at most this far ahead."""
 _MAGIC_AT = 16
 
 
 class Damage(NamedTuple):
-    """From `position` on, the file's bytes are no record batches."""
+    """From `position` on, the file has no valid record batches."""
 
     position: int
     reason: str
 
 
 class DamageError(Exception):
-    """Ends a scan; carries the Damage."""
+    """Ends a scan; `damage` describes why."""
 
     def __init__(self, damage: Damage) -> None:
         super().__init__(damage.reason)
@@ -40,9 +34,9 @@ class DamageError(Exception):
 def scan_batches(
     file: DiskFile, position: int, stop: int, *, verify: bool, chunk_bytes: int = SCAN_BYTES
 ) -> Iterator[tuple[int, BatchHeader]]:
-    """(position, header) of the batches in [position, stop), with `verify` their CRCs checked.
+    """Return (position, header) of the batches in [position, stop); `verify` checks their CRCs.
 
-    Offsets must rise. Raises DamageError at the first batch that is not whole and right, OSError.
+    Offsets must increase. Raises DamageError at the first incomplete or invalid batch, and OSError.
     """
     chunk, origin, next_offset = memoryview(b""), position, 0
     while position < stop:
@@ -72,38 +66,32 @@ def _read(file: DiskFile, position: int, stop: int, length: int) -> memoryview:
     return file.read(position, min(length, stop - position))
 
 
-def seek(
-    file: DiskFile, start: tuple[int, int], stop: int, offset: int, *, contiguous: bool
-) -> tuple[int, int] | None:
-    """(base offset, position) of the first batch from `start` (the same pair) that ends at or after `offset`.
+def seek(file: DiskFile, start: tuple[int, int], stop: int, offset: int, *, contiguous: bool) -> tuple[int, int] | None:
+    """Return (base offset, position) of the first batch that ends at or after `offset`. start: the same pair for the
+    batch at which the search begins.
 
-    None when all in the file end before. Raises DamageError, also for a gap in a `contiguous` log, and OSError.
+    Returns None if all batches end before. Raises DamageError, also for a gap in a `contiguous` log, and OSError.
     """
     expected = start[0]
-    # With gaps allowed, nothing but the CRC tells that a batch lies about its last offset.
+    # If gaps are allowed, only the CRC shows that a batch has a wrong last offset.
     batches = scan_batches(file, start[1], stop, verify=not contiguous, chunk_bytes=SEEK_BYTES)
     for position, header in batches:
         if contiguous and header.base_offset != expected:
-            raise DamageError(
-                Damage(position, f"offset {header.base_offset} where {expected} is due")
-            )
+            raise DamageError(Damage(position, f"offset {header.base_offset} instead of {expected}"))
         expected = header.next_offset
         if expected > offset:
             return header.base_offset, position
     return None
 
 
-def valid_batch_from(
-    file: DiskFile, position: int, stop: int, *, first_offset: int, next_offset: int
-) -> int | None:
-    """Position of a whole, undamaged batch of the log in [position, stop), None without one.
+def valid_batch_from(file: DiskFile, position: int, stop: int, *, first_offset: int, next_offset: int) -> int | None:
+    """Return the position of a complete, valid batch of the log in [position, stop), or None.
 
-    first_offset: of the file. next_offset: that of the batch which should begin at `position`.
+    first_offset: the first offset of the file. next_offset: the offset that the batch at `position` should have.
 
-    A torn write leaves nothing valid; damage in the middle does (FAST'18, protocol-aware recovery), and so does a
-    batch that is only out of place, because its offset, which lies outside the CRC, or its predecessor's is wrong. One
-    further on whose offset is not a later one lies within the torn one: records may carry batches, as those do that
-    wait for their time. Raises OSError.
+    A torn write has no valid batch after it; damage in the middle has one (FAST'18, protocol-aware recovery). A valid
+    batch at `position` itself is damage, too: an offset, which the CRC does not cover, is wrong. A later batch whose
+    offset is not higher is part of a torn record: records may contain batches, as delayed records do. Raises OSError.
     """
     origin = position
     while origin + HEADER_BYTES <= stop:
@@ -119,9 +107,7 @@ def valid_batch_from(
     return None
 
 
-def _is_batch(
-    file: DiskFile, window: bytes, begin: int, origin: int, stop: int, min_offset: int
-) -> bool:
+def _is_batch(file: DiskFile, window: bytes, begin: int, origin: int, stop: int, min_offset: int) -> bool:
     try:
         header = parse_header(window, begin)
     except CorruptBatchError:

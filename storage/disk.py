@@ -1,7 +1,7 @@
-"""The Disk seam: every touch of a disk in Ottla goes through it, so that the simulator can stand in its place.
+"""The Disk interface: all disk access in Ottla goes through it, so that the simulator can replace it.
 
-Appends and reads are synchronous (they meet the page cache: about 20 us for 64 KB); what waits for the platter
-(`sync`, `write_atomic`, removals) is awaited and never runs on the event loop. All paths are relative to the
+Appends and reads are synchronous (they use the page cache: about 20 us for 64 KB). Operations that wait for the
+device (`sync`, `write_atomic`, removals) are awaited and never run on the event loop. All paths are relative to the
 disk's root, with `/` between names.
 """
 
@@ -12,7 +12,7 @@ from typing import Protocol, TypeVar
 
 from ottla.records.buffer import Buffer
 from ottla.storage.errors import DiskFullError, TooManyFilesError
-from ottla.storage.steps import Steps
+from ottla.storage.work_steps import Steps
 
 T = TypeVar("T")
 
@@ -22,78 +22,78 @@ class DiskFile(Protocol):
 
     @property
     def path(self) -> str:
-        """Relative to the disk's root, as it was opened: a later rename does not show."""
+        """The path when the file was opened, relative to the disk's root; a later rename does not change it."""
         ...
 
     @property
     def size(self) -> int:
-        """Bytes in the file, synced or not."""
+        """The size of the file in bytes, synced or not."""
         ...
 
     def append(self, data: Buffer) -> None:
-        """Add bytes at the end: all of them, or none and OSError (a partial write is cut off again)."""
+        """Append all bytes, or none and raise OSError (a partial write is removed again)."""
         ...
 
     def read(self, position: int, length: int) -> memoryview:
-        """Up to `length` bytes from `position`; fewer at the end of the file. Raises OSError."""
+        """Read up to `length` bytes from `position`; fewer at the end of the file. Raises OSError."""
         ...
 
     def truncate(self, size: int) -> None:
-        """Cut the file to `size` bytes. Raises OSError."""
+        """Truncate the file to `size` bytes. Raises OSError."""
         ...
 
     def close(self) -> None:
-        """Give the file back to the system. Does not sync."""
+        """Close the file without a sync."""
         ...
 
 
 class DiskLock(Protocol):
-    """A lock on a data directory, held until closed or until the process is gone."""
+    """A lock on a data folder, held until it is closed or the process ends."""
 
     def close(self) -> None:
-        """Give the lock back."""
+        """Release the lock."""
         ...
 
 
 class Disk(Protocol):
-    """One data directory's disk."""
+    """The disk of one data folder."""
 
     def open(self, path: str, *, create: bool = False) -> DiskFile:
-        """Open a file, making it (and not its folders) when `create`. Raises FileNotFoundError, OSError."""
+        """Open a file; `create` creates it, but not its folders. Raises FileNotFoundError, OSError."""
         ...
 
     def list(self, path: str) -> Sequence[str]:
-        """Sorted names in a folder; empty when there is no such folder."""
+        """Return the sorted names in a folder; none if the folder does not exist."""
         ...
 
     def exists(self, path: str) -> bool:
-        """Whether a file or folder is there."""
+        """Return whether a file or folder exists."""
         ...
 
     def make_folder(self, path: str) -> None:
-        """Make a folder and its parents; durable with the first sync of a file in it."""
+        """Create a folder and its parents; durable with the first sync of a file in it."""
         ...
 
     def read_file(self, path: str) -> bytes:
-        """A small file, whole. Raises FileNotFoundError, OSError."""
+        """Read a small file. Raises FileNotFoundError, OSError."""
         ...
 
     def rename(self, source: str, target: str) -> None:
-        """Atomically; durable only after `sync_folder` of the parent."""
+        """Rename atomically; durable only after `sync_folder` of the parent."""
         ...
 
     async def sync(self, files: Sequence[DiskFile]) -> None:
-        """Make durable what had been appended to (or cut off) these files when the call was made, names included.
+        """Make durable what was appended to these files (or truncated) before the call, and their names.
 
-        One call is one group commit: the implementation picks the cheapest way. Raises OSError; after that nothing
-        may be assumed about the bytes since the last successful sync (Rebello et al., ATC'20).
+        One call is one group commit: the implementation chooses the cheapest method. Raises OSError; after that,
+        nothing is known about the bytes since the last successful sync (Rebello et al., ATC'20).
         """
         ...
 
     async def write_out(self, file: DiskFile) -> None:
-        """Have written what had been appended to a file, so that a later sync, also of others, has less to wait for.
+        """Write a file's data to the device, so that a later sync, also of other files, takes less time.
 
-        Nothing is durable by it. Raises OSError as `sync` does.
+        This makes nothing durable. Raises OSError as `sync` does.
         """
         ...
 
@@ -102,59 +102,59 @@ class Disk(Protocol):
         ...
 
     async def write_atomic(self, path: str, data: Buffer) -> None:
-        """Replace a small file: temporary file, fsync, rename, fsync of the folder. Old or new, never between."""
+        """Replace a small file atomically: temporary file, fsync, rename, fsync of the folder."""
         ...
 
     async def remove(self, path: str) -> None:
-        """Remove a file or a whole folder; no error when it is gone already. Durable when it returns."""
+        """Remove a file or a whole folder; no error if it does not exist. Durable on return."""
         ...
 
     async def work(self, job: Callable[[], T]) -> T:
-        """Run long work on this disk's files beside the loop; nobody else may touch what it touches meanwhile.
+        """Run long work on this disk's files in a thread; nothing else may use the same files in the meantime.
 
-        Waits for its end also when cancelled. Raises what it raises.
+        If cancelled, it still waits for the work to end. Raises the errors of the work.
         """
         ...
 
     async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
-        """As `steps.in_turn`, for work that may take minutes and that nobody waits for: beside the loop, and so that
-        neither the loop nor the syncs notice. Nobody else may touch what it touches meanwhile.
+        """Run work that may take minutes in the background, in steps as `run_steps_in_turn` does, without slowing down
+        the event loop or the syncs. Nothing else may use the same files in the meantime.
         """
         ...
 
     def lock(self, path: str) -> DiskLock:
-        """Lock a file against other processes. Raises DataDirectoryError naming the holder, OSError."""
+        """Lock a file against other processes. Raises DataDirectoryError naming the owner, and OSError."""
         ...
 
     def free_bytes(self) -> int:
-        """Room left for us on this disk."""
+        """Return the free space available to this process."""
         ...
 
     def total_bytes(self) -> int:
-        """Size of the volume, others' files included."""
+        """Return the size of the volume, including other users' files."""
         ...
 
 
-NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
+DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 NO_DESCRIPTORS = (errno.EMFILE, errno.ENFILE)
 
 
 def shortage(doing: str, error: OSError) -> DiskFullError | None:
-    """A shortage that may end costs a log nothing: of room on a disk, of descriptors for files.
+    """Return the error to raise for a temporary shortage of disk space or file descriptors; None for any other error.
 
-    Returns the error to raise in place of one that says so, None for any other. doing: what failed, as in "write x".
+    Such a shortage does not damage a log. doing: what failed, as in "write x".
     """
-    if error.errno in NO_ROOM:
-        return DiskFullError(f"could not {doing}: {error.strerror}; make room, nothing was lost")
+    if error.errno in DISK_FULL_ERRNOS:
+        return DiskFullError(f"could not {doing}: {error.strerror}; free some space, no data was lost")
     if error.errno == errno.EMFILE:
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         return TooManyFilesError(
-            f"could not {doing}: this process has all the {limit} files and connections open that it may (ulimit -n); "
-            f"it is tried again, nothing was lost"
+            f"could not {doing}: this process has reached its limit of {limit} open files and connections (ulimit "
+            "-n); it will be retried, no data was lost"
         )
     if error.errno == errno.ENFILE:
         return TooManyFilesError(
-            f"could not {doing}: the system has as many files open as it can (fs.file-max); it is tried again, nothing "
-            f"was lost"
+            f"could not {doing}: the system has reached its limit of open files (fs.file-max); it will be retried, no "
+            "data was lost"
         )
     return None

@@ -1,28 +1,28 @@
-"""What may go wrong with a partition log."""
+"""Errors of partition logs."""
 
 from ottla.errors import ErrorCode, OttlaError
 
 
 class OffsetOutOfRangeError(OttlaError):
-    """The offset lies before the log's start or beyond its end."""
+    """The offset is before the log's start or after its end."""
 
     code = ErrorCode.OFFSET_OUT_OF_RANGE
 
 
 class TransactionalBatchError(OttlaError):
-    """A batch that says it is part of a transaction. Kafka answers so whoever has not been let into one."""
+    """A batch is part of a transaction. Kafka sends this code to producers that are not authorized for transactions."""
 
     code = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 
 
 class InvalidTimestampError(OttlaError):
-    """A record stamped further in the future than `message.timestamp.after.max.ms` allows."""
+    """A record's timestamp is outside the topic's limits, or has the type LogAppendTime, which only leaders set."""
 
     code = ErrorCode.INVALID_TIMESTAMP
 
 
 class BatchTooLargeError(OttlaError):
-    """A record batch above `max.message.bytes`."""
+    """A record batch exceeds `max.message.bytes`."""
 
     code = ErrorCode.MESSAGE_TOO_LARGE
 
@@ -34,16 +34,16 @@ class OutOfOrderSequenceError(OttlaError):
 
 
 class InvalidProducerEpochError(OttlaError):
-    """A newer incarnation of this producer has written already."""
+    """A newer incarnation of this producer has already written."""
 
     code = ErrorCode.INVALID_PRODUCER_EPOCH
 
 
 class UnfamiliarProducerError(OttlaError):
-    """A sequence above zero from a producer of which the log knows nothing, for the first time.
+    """The first batch of an unknown producer has a sequence above zero. It is accepted when it is sent again.
 
-    Kafka has no code for it. Clients send again what is refused with this one, unchanged and in order; after
-    UNKNOWN_PRODUCER_ID some go on failing for ever.
+    Kafka has no code for this. After this one, clients retry the batches unchanged and in order; after
+    UNKNOWN_PRODUCER_ID some clients fail forever.
     """
 
     code = ErrorCode.NOT_ENOUGH_REPLICAS
@@ -51,34 +51,39 @@ class UnfamiliarProducerError(OttlaError):
 
 
 class LogOfflineError(OttlaError):
-    """The log met an IO error and is fenced: no append, no acknowledgement, until it is opened anew."""
+    """The log had an I/O error and is fenced: it accepts and acknowledges nothing until it is opened again."""
 
     code = ErrorCode.KAFKA_STORAGE_ERROR
     retriable = True
 
 
 class DiskFullError(LogOfflineError):
-    """No space left. Nothing was appended; the log is whole, reads go on and writes work again once there is room."""
+    """The disk is full. Nothing was appended; the log is intact, reads continue, and writes succeed again once there is
+    space.
+    """
 
 
 class TooManyFilesError(DiskFullError):
-    """No file can be opened at the moment, as with a full disk: nothing was done, and it works again by itself."""
+    """No file can be opened at the moment. As with a full disk, nothing was changed, and the log recovers
+    automatically.
+    """
 
 
 class LogDamagedError(OttlaError):
-    """Damage in the middle of a log, which is never cut away by itself."""
+    """Damage in the middle of a log, which is never removed automatically."""
 
     code = ErrorCode.KAFKA_STORAGE_ERROR
 
 
 class UnreadableFileError(OttlaError):
-    """A small file of facts is there but damaged. It is neither guessed at nor taken for empty, and nothing is
-    deleted because of it (NATS #7556)."""
+    """A small file exists but is damaged. Its content is never guessed or treated as empty, and nothing is deleted
+    because of it (NATS #7556).
+    """
 
     code = ErrorCode.KAFKA_STORAGE_ERROR
 
 
 class DataDirectoryError(OttlaError):
-    """The data folder cannot be used: locked, not writable, or another node's or cluster's."""
+    """The data folder cannot be used: it is locked, not writable, or belongs to another node or cluster."""
 
     code = ErrorCode.KAFKA_STORAGE_ERROR

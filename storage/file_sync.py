@@ -1,4 +1,4 @@
-"""The system calls that wait for the platter; they run in RealDisk's threads."""
+"""System calls that wait for the device; they run in RealDisk's threads."""
 
 import ctypes
 import fcntl
@@ -21,7 +21,7 @@ def _libc() -> ctypes.CDLL | None:
 
 
 def have_syncfs() -> bool:
-    """Whether `syncfs` is here and tells of write errors, which Linux does since 5.8."""
+    """Return whether `syncfs` exists and reports write errors, as Linux does since 5.8."""
     facts = os.uname()
     if facts.sysname != "Linux" or _libc() is None:
         return False
@@ -32,26 +32,27 @@ def have_syncfs() -> bool:
 
 
 def sync_file_system(fd: int) -> None:
-    """Everything dirty on the file system that `fd` is on. Raises OSError."""
+    """Sync the whole file system that `fd` is on. Raises OSError."""
     library = _libc()
-    assert library is not None, "have_syncfs was not asked"
+    assert library is not None, "have_syncfs was not called"
     if library.syncfs(fd):
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), "syncfs")
 
 
 def sync_data(fd: int) -> None:
-    """A file's bytes and its length. Raises OSError."""
+    """Sync a file's data and its length. Raises OSError."""
     if sys.platform == "darwin":
-        # Its fsync leaves them in the drive's cache.
+        # fsync on macOS leaves the data in the drive's cache.
         fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
     else:
         os.fdatasync(fd)
 
 
 def write_data(fd: int) -> None:
-    """A file's bytes as far as the device, without the journal and the device's own cache, for which others wait.
-    Where the system cannot do less they are synced. Raises OSError.
+    """Write a file's data to the device, without waiting for the journal and the device's cache.
+
+    If the system cannot do that, sync the data. Raises OSError.
     """
     library = _libc()
     if library is None or not hasattr(library, "sync_file_range"):
@@ -64,7 +65,7 @@ def write_data(fd: int) -> None:
 
 
 def sync_path(path: str) -> None:
-    """The names in a folder; one that is gone has none to keep. Raises OSError."""
+    """Sync the names in a folder; does nothing if the folder no longer exists. Raises OSError."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:

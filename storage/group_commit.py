@@ -1,4 +1,4 @@
-"""Group commit: many appends to many logs, one sync. One per disk, run by one supervised task."""
+"""Group commit: one sync for many appends to many logs. There is one instance per disk, run by one supervised task."""
 
 import asyncio
 from collections.abc import Callable
@@ -14,17 +14,13 @@ OnError = Callable[[PartitionLog, LogOfflineError], None]
 
 
 class GroupCommit:
-    """Syncs the logs that were asked for. `on_flushed` is called after a log's flushed_offset rose or its ticket
-    ended, `on_error` when a log was fenced; both on the loop, and they must not raise.
+    """Syncs the requested logs.
+
+    `on_flushed` is called after a log's flushed_offset has increased or its ticket has ended, `on_error` when a log
+    was fenced. Both run on the event loop and must not raise.
     """
 
-    def __init__(
-        self,
-        disk: Disk,
-        *,
-        on_flushed: OnFlushed | None = None,
-        on_error: OnError | None = None,
-    ) -> None:
+    def __init__(self, disk: Disk, *, on_flushed: OnFlushed | None = None, on_error: OnError | None = None) -> None:
         self._disk = disk
         self._on_flushed = on_flushed
         self._on_error = on_error
@@ -32,18 +28,18 @@ class GroupCommit:
         self._work = asyncio.Event()
         self._waiters: dict[PartitionLog, list[tuple[int, asyncio.Future[None]]]] = {}
         self.syncs = 0
-        """Syncs done so far."""
+        """The number of syncs so far."""
 
     def request(self, log: PartitionLog) -> None:
-        """There is something to sync in this log; a log with flush="os" or an offline one has nothing."""
+        """Request a sync of a log. Does nothing if the log has flush="os" or is offline."""
         if log.needs_flush:
             self._dirty[log] = None
             self._work.set()
 
     async def flushed(self, log: PartitionLog, end_offset: int) -> None:
-        """Ask and wait until everything before `end_offset` is durable. Raises LogOfflineError.
+        """Request a sync and wait until everything before `end_offset` is durable. Raises LogOfflineError.
 
-        A log cut below `end_offset` meanwhile has nothing left to wait for: that ends the wait too.
+        Also ends if the log was truncated below `end_offset` in the meantime.
         """
         if log.flushed_offset >= end_offset:
             return
@@ -63,7 +59,7 @@ class GroupCommit:
                 self._waiters.pop(log, None)
 
     async def run(self) -> None:
-        """Sync until cancelled. Errors of the disk fence logs and do not end it."""
+        """Sync until cancelled. Disk errors fence logs and do not end the task."""
         while True:
             await self._work.wait()
             self._work.clear()
@@ -78,7 +74,7 @@ class GroupCommit:
             elif log.needs_flush:
                 tickets[log] = log.begin_flush()
             else:
-                # A checkpoint has synced it meanwhile, and told nobody.
+                # A checkpoint has synced the log in the meantime, without notifying the waiters.
                 self._tell(log)
         return tickets
 
@@ -86,11 +82,9 @@ class GroupCommit:
         if not tickets:
             return
         try:
-            await self._disk.sync(
-                list(chain.from_iterable(ticket.files for ticket in tickets.values()))
-            )
+            await self._disk.sync(list(chain.from_iterable(ticket.files for ticket in tickets.values())))
         except OSError as error:
-            # Nobody can tell whose bytes were lost (Rebello et al., ATC'20).
+            # It is unknown which logs have lost data (Rebello et al., ATC'20).
             for log, ticket in tickets.items():
                 self._failed(log, log.fail_flush(ticket, error))
             return
@@ -114,7 +108,7 @@ class GroupCommit:
         if log.needs_flush:
             self.request(log)
         else:
-            # Asked for again while this sync was under way, which has covered it.
+            # It was requested again during this sync, which has covered it.
             self._dirty.pop(log, None)
         self._tell(log)
 
@@ -130,7 +124,7 @@ class GroupCommit:
         for _, future in self._waiters.get(log, ()):
             if not future.done():
                 future.set_exception(LogOfflineError(str(error)))
-                # The waiting task may have left: then nobody asks, and asyncio must not complain.
+                # The waiting task may have ended; asyncio must not complain about an error that was never retrieved.
                 future.exception()
         if self._on_error is not None:
             self._on_error(log, error)

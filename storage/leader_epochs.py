@@ -1,4 +1,4 @@
-"""Which leader epoch wrote which offsets: the compass for truncation (KIP-101, KIP-279, KIP-320). Pure."""
+"""The start offset of each leader epoch, which determines where to truncate (KIP-101, KIP-279, KIP-320). Pure."""
 
 from bisect import bisect_right
 from collections.abc import Iterable
@@ -9,7 +9,7 @@ UNDEFINED_OFFSET = -1
 
 
 class EpochEnd(NamedTuple):
-    """The largest known epoch not above the one asked for, and the first offset after it; -1, -1: unknown."""
+    """The largest known epoch that is not above the requested one, and the first offset after it; -1, -1 if unknown."""
 
     epoch: int
     end_offset: int
@@ -19,7 +19,7 @@ UNDEFINED = EpochEnd(UNDEFINED_EPOCH, UNDEFINED_OFFSET)
 
 
 class LeaderEpochs:
-    """Epoch -> first offset written in it, both strictly rising."""
+    """Epoch -> the first offset written in it, both strictly increasing."""
 
     __slots__ = ("_epochs", "_starts")
 
@@ -30,18 +30,18 @@ class LeaderEpochs:
             self.assign(epoch, start)
 
     def entries(self) -> list[tuple[int, int]]:
-        """(epoch, start offset), oldest first."""
+        """Return (epoch, start offset), oldest first."""
         return list(zip(self._epochs, self._starts, strict=True))
 
     @property
     def latest_epoch(self) -> int:
-        """The newest epoch, -1 for none."""
+        """The latest epoch, or -1."""
         return self._epochs[-1] if self._epochs else UNDEFINED_EPOCH
 
     def assign(self, epoch: int, start_offset: int) -> bool:
-        """Note that `epoch` begins at `start_offset`; older news is ignored. Returns whether anything changed.
+        """Note that `epoch` begins at `start_offset`; older epochs are ignored. Returns whether anything changed.
 
-        Epochs noted at or beyond that offset wrote nothing that is left, so they go.
+        Epochs that began at or after that offset have no records left, so they are removed.
         """
         if epoch <= self.latest_epoch or epoch < 0:
             return False
@@ -51,10 +51,10 @@ class LeaderEpochs:
         return True
 
     def end_offset_for(self, epoch: int, log_end: int) -> EpochEnd:
-        """KIP-101's question as KIP-279 refined it: where did the largest epoch <= `epoch` that I know of end?
+        """Return where the largest known epoch <= `epoch` ended: the request of KIP-101 as refined by KIP-279.
 
-        For the newest epoch that is the log end. An epoch older than everything known ends where the known ones
-        begin. An epoch newer than everything known is unknown: the asker knows more than we do.
+        The latest epoch ends at the log end. An epoch older than all known ones ends where these begin. An epoch
+        newer than all known ones is unknown: the requesting node knows more than this one.
         """
         if not self._epochs or epoch > self._epochs[-1] or epoch < 0:
             return UNDEFINED
@@ -66,18 +66,18 @@ class LeaderEpochs:
         return EpochEnd(self._epochs[index - 1], self._starts[index])
 
     def epoch_at(self, offset: int) -> int:
-        """The epoch that wrote `offset`, -1 when it lies before everything known."""
+        """Return the epoch in which `offset` was written, or -1 if it is before all known epochs."""
         index = bisect_right(self._starts, offset)
         return self._epochs[index - 1] if index else UNDEFINED_EPOCH
 
     def truncate_from_end(self, end_offset: int) -> None:
-        """The log was cut to end at `end_offset`."""
+        """Remove the epochs of a truncated log, which now ends at `end_offset`."""
         while self._starts and self._starts[-1] >= end_offset:
             self._starts.pop()
             self._epochs.pop()
 
     def truncate_from_start(self, start_offset: int) -> None:
-        """The log begins at `start_offset` now: the epoch that spans it begins there."""
+        """Adjust the epochs after the log's start has moved: the epoch that spans `start_offset` begins there."""
         keep = bisect_right(self._starts, start_offset) - 1
         if keep < 0:
             return
@@ -85,10 +85,10 @@ class LeaderEpochs:
         self._starts[0] = start_offset
 
     def clear(self) -> None:
-        """The log was emptied."""
+        """Remove all epochs after the log was emptied."""
         self._starts.clear()
         self._epochs.clear()
 
     def copy(self) -> "LeaderEpochs":
-        """An independent copy."""
+        """Return an independent copy."""
         return LeaderEpochs(self.entries())

@@ -1,27 +1,22 @@
-"""Appending to a log: a leader gives batches their places, a follower takes them as they are."""
+"""Appends to a log: a leader assigns offsets to batches, a follower keeps those that they have."""
 
 from typing import NamedTuple
 
-from ottla.records.batch import (
-    BatchHeader,
-    assign,
-    iter_validated,
-    parse_header,
-    set_log_append_time,
-)
+from ottla.records.batch import BatchHeader, assign, iter_validated, parse_header, set_log_append_time
 from ottla.records.buffer import Buffer
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.append_times import AppendTimes
-from ottla.storage.judged_batches import JudgedBatches, judged
 from ottla.storage.log_state import LogState
 from ottla.storage.producers.producer_state import WINDOW, BatchMark, ProducerStates
 from ottla.storage.segment import Placed
+from ottla.storage.validated_batches import ValidatedBatches, validate_batches
 
 
 class AppendInfo(NamedTuple):
-    """Where a buffer of batches lies in the log: [base_offset, end_offset).
+    """The offsets of appended batches: [base_offset, end_offset).
 
-    duplicate: it lay there before. append_time_ms: the leader's stamp under LogAppendTime, otherwise -1.
+    duplicate: they had been appended before. append_time_ms: the leader's timestamp under LogAppendTime, otherwise
+    -1.
     """
 
     base_offset: int
@@ -30,14 +25,12 @@ class AppendInfo(NamedTuple):
     append_time_ms: int
 
 
-def append_as_leader(
-    log: LogState, batches: Buffer | JudgedBatches, leader_epoch: int, now_ms: int
-) -> AppendInfo:
-    """See PartitionLog.append_as_leader."""
+def append_as_leader(log: LogState, batches: Buffer | ValidatedBatches, leader_epoch: int, now_ms: int) -> AppendInfo:
+    """Validate batches, assign offsets and append them, as PartitionLog.append_as_leader describes."""
     log.check_online()
     epochs, producers, config = log.epochs, log.producers, log.config
     assert leader_epoch >= epochs.latest_epoch, (leader_epoch, epochs.latest_epoch)
-    data, checked, _ = judged(batches, config, now_ms)
+    data, checked, _ = validate_batches(batches, config, now_ms)
     known = _find_duplicate(checked, producers)
     if known is not None:
         return AppendInfo(known[0], known[1], True, -1)
@@ -54,7 +47,7 @@ def append_as_leader(
 
 
 def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None) -> AppendInfo:
-    """See PartitionLog.append_as_follower."""
+    """Append a leader's batches unchanged, as PartitionLog.append_as_follower describes."""
     log.check_online()
     begun_ms, now = times or AppendTimes(log.clock_ms, log.clock_ms)
     log.set_clock(max(log.clock_ms, now))
@@ -79,7 +72,7 @@ def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None
 
 
 def _check_first_epoch(log: LogState, header: BatchHeader) -> None:
-    # Epochs noted at the log's end wrote nothing: a leader that never appended.
+    # Epochs that begin at the log's end have no records: their leaders never appended.
     epoch = header.partition_leader_epoch
     if epoch != log.epochs.latest_epoch:
         log.epochs.truncate_from_end(log.log_end_offset)
@@ -89,12 +82,10 @@ def _check_first_epoch(log: LogState, header: BatchHeader) -> None:
         )
 
 
-def _find_duplicate(
-    batches: list[tuple[int, BatchHeader]], producers: ProducerStates
-) -> tuple[int, int] | None:
-    """[base, end) of where all the batches were appended before, None when they are new.
+def _find_duplicate(batches: list[tuple[int, BatchHeader]], producers: ProducerStates) -> tuple[int, int] | None:
+    """Return [base, end) of batches that were all appended before, None if they are new.
 
-    Raises what ProducerStates.check raises; InvalidRecordError for a buffer that is partly a duplicate.
+    Raises the errors of ProducerStates.check, and InvalidRecordError if only some of them are duplicates.
     """
     if len(batches) == 1:
         mark = producers.check(batches[0][1])
@@ -109,16 +100,14 @@ def _find_duplicate(
     return marks[0].first_offset, marks[-1].last_offset + 1
 
 
-def _check_several(
-    batches: list[tuple[int, BatchHeader]], producers: ProducerStates
-) -> list[BatchMark | None]:
+def _check_several(batches: list[tuple[int, BatchHeader]], producers: ProducerStates) -> list[BatchMark | None]:
     idempotent = [header.producer_id for _, header in batches if header.producer_id >= 0]
     if not idempotent:
         return []
     if len(idempotent) > WINDOW:
         raise InvalidRecordError(
-            f"{len(idempotent)} batches of idempotent producers in one request; a retry could be told from new "
-            f"records only up to {WINDOW}"
+            f"{len(idempotent)} batches of idempotent producers in one request; duplicates can only be detected among "
+            f"up to {WINDOW}"
         )
     trial = producers.fork(set(idempotent))
     marks: list[BatchMark | None] = []
@@ -131,13 +120,11 @@ def _check_several(
 
 
 def _place(
-    data: bytearray,
-    batches: list[tuple[int, BatchHeader]],
-    base_offset: int,
-    leader_epoch: int,
-    stamp_ms: int,
+    data: bytearray, batches: list[tuple[int, BatchHeader]], base_offset: int, leader_epoch: int, stamp_ms: int
 ) -> list[Placed]:
-    """Patch offsets, epoch and, unless -1, the leader's stamp into `data`; returns where each batch lies now."""
+    """Write offsets, the epoch and, unless it is -1, the leader's timestamp into `data`; returns the new offsets of
+    each batch.
+    """
     placed: list[Placed] = []
     for position, header in batches:
         assign(data, position, base_offset, leader_epoch)
@@ -152,7 +139,8 @@ def _place(
 
 
 def _in_order(batches: Buffer, expected: int, folder: str) -> list[tuple[int, BatchHeader]]:
-    """(position, header) of a leader's batches: CRCs right, offsets from `expected` on, epochs never going back.
+    """Return (position, header) of a leader's batches after checking CRCs, offsets from `expected` on, and
+    non-decreasing epochs.
 
     Raises CorruptBatchError, InvalidRecordError.
     """
@@ -172,7 +160,7 @@ def _in_order(batches: Buffer, expected: int, folder: str) -> list[tuple[int, Ba
 
 
 def _has_gaps(batches: list[tuple[int, BatchHeader]], expected: int) -> bool:
-    """Whether an offset from `expected` on is missing before or between these batches."""
+    """Return whether an offset from `expected` on is missing before or between these batches."""
     for _, header in batches:
         if header.base_offset != expected:
             return True

@@ -1,4 +1,4 @@
-"""What a partition log writes down now and then, so that a start need not read the whole log: one file, atomically."""
+"""The checkpoint of a partition log: one atomically replaced file, so that a start need not read the whole log."""
 
 import msgspec
 
@@ -11,14 +11,21 @@ VERSION = 1
 
 
 class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
-    """Facts that were durable, or true of durable bytes, when this was written.
+    """The state of a log that was durable when this was written.
 
     recovery_point: every byte before this offset was synced.
-    sequence: the newest segment's at that moment; a cut is told by a newer segment that begins lower.
-    segment, position: sequence and revision of the segment that ended at the recovery point, and its size.
-    first_dirty_offset: compaction has worked through what lies before.
+
+    sequence: that of the newest segment at that moment. A truncation after it creates a newer segment that begins at a
+    lower offset.
+
+    segment, position: the sequence and revision of the segment that ended at the recovery point, and its size.
+
+    first_dirty_offset: compaction has processed everything before it.
+
     epochs, producers: leader epochs and producer states as of the recovery point.
-    append_times: those written down are of appends; False where a release may have put record timestamps there.
+
+    append_times: whether the stored times are append times; False if a release may have stored record timestamps
+    instead.
     """
 
     log_start_offset: int
@@ -38,7 +45,7 @@ _decoder = msgspec.msgpack.Decoder(LogCheckpoint)
 
 
 def load(disk: Disk, folder: str) -> LogCheckpoint | None:
-    """The folder's checkpoint, None when there is none. Raises UnreadableFileError."""
+    """Read the folder's checkpoint, None if there is none. Raises UnreadableFileError."""
     path = f"{folder}/{FILE_NAME}"
     found = checkpoint.read(disk, path)
     if found is None:

@@ -1,4 +1,4 @@
-"""Settings of one partition log, under Kafka's names for topics with `_` for `.`; Kafka's defaults."""
+"""The settings of a partition log, with Kafka's names for topics (`_` for `.`) and Kafka's defaults."""
 
 from typing import Literal
 
@@ -8,52 +8,57 @@ CompressionType = Literal["producer", "uncompressed", "gzip", "snappy", "lz4", "
 CleanupPolicy = Literal["delete", "compact", "compact,delete"]
 HOUR_MS = 3_600_000
 MAX_BATCH_BYTES = 16 << 20
-"""The largest record batch that any setting allows. All doors and the streams between nodes carry it in one piece, and
-while a node copies it nobody else is served."""
+"""The largest record batch that any setting allows. All listeners and the streams between nodes transfer it in one
+piece, and while a node copies it, other requests wait.
+"""
+MAX_MESSAGE_BYTES = MAX_BATCH_BYTES - (64 << 10)
+"""The maximum of `max.message.bytes`. Records that a group retries or gives up are copied to another topic with some
+additional headers: the copy of the largest record must fit there.
+"""
 INT64_MAX = 2**63 - 1
 
 
 class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """Times in milliseconds, sizes in bytes; -1 is "no limit" where Kafka has it so."""
+    """The settings of a log. Times are in milliseconds, sizes in bytes; -1 means "no limit" where it does in Kafka."""
 
     segment_bytes: int = 1024 * 1024 * 1024
-    """A new segment begins before the file would grow beyond this."""
+    """A new segment begins before the file would exceed this size."""
     segment_ms: int = 7 * 24 * HOUR_MS
-    """A new segment begins when the active one was begun this long ago, so that old records can go."""
+    """A new segment begins when the active one is this old, so that old records can be deleted."""
     index_interval_bytes: int = 4096
-    """One index entry for about so many bytes of records."""
+    """There is about one index entry for this many bytes of records."""
     segment_index_bytes: int = 10 * 1024 * 1024
-    """A new segment begins when the offset index of the active one is as large."""
+    """A new segment begins when the offset index of the active one has reached this size."""
     max_message_bytes: int = 1024 * 1024 + 12
-    """The largest record batch, compressed, that a leader takes (`max.message.bytes`)."""
+    """The largest record batch, compressed, that a leader accepts (`max.message.bytes`)."""
     retention_ms: int = 7 * 24 * HOUR_MS
-    """Segments whose last append was longer ago go; -1: never."""
+    """Segments whose last append was longer ago are deleted; -1: never."""
     retention_bytes: int = -1
-    """The oldest segments go while the log holds more than this; -1: no limit."""
+    """The oldest segments are deleted while the log exceeds this size; -1: no limit."""
     compression_type: CompressionType = "producer"
-    """The codec that batches are kept in; `producer`: as they came."""
+    """The codec in which batches are stored; `producer`: unchanged."""
     cleanup_policy: CleanupPolicy = "delete"
-    """Whether old records go by time and size, or because a newer record has their key."""
+    """Whether old records are deleted by time and size, or when a newer record has the same key."""
     delete_retention_ms: int = 24 * HOUR_MS
-    """How long a compacted log keeps tombstones for readers to see."""
+    """How long a compacted log keeps tombstones, so that readers can see them."""
     min_cleanable_dirty_ratio: float = 0.5
-    """Compaction waits until this part of the log was never compacted."""
+    """A log is compacted when at least this share of it was never compacted."""
     min_compaction_lag_ms: int = 0
-    """Records younger than this are not compacted away."""
+    """Records younger than this are not removed by compaction."""
     max_compaction_lag_ms: int = INT64_MAX
-    """A compacted log is compacted when a record that never was is as old, whatever its dirty ratio."""
+    """A log is compacted when a record that was never compacted has reached this age, whatever its dirty ratio."""
     message_timestamp_type: Literal["CreateTime", "LogAppendTime"] = "CreateTime"
-    """Whose clock stamps the records: the producer's or the leader's."""
+    """The clock of record timestamps: the producer's or the leader's."""
     message_timestamp_after_max_ms: int = HOUR_MS
-    """How far in the future a producer's timestamp may lie; -1: any (KIP-937)."""
+    """How far in the future a producer's timestamp may be; -1: any (KIP-937)."""
     message_timestamp_before_max_ms: int = INT64_MAX
-    """How far in the past a producer's timestamp may lie (KIP-937)."""
+    """How far in the past a producer's timestamp may be (KIP-937)."""
     records_check_enable: bool = False
-    """Whether every record is decoded before it is taken; what needs no more than the header is checked anyway."""
+    """Whether every record is decoded before it is accepted; the header is always checked."""
     producer_id_expiration_ms: int = 24 * HOUR_MS
-    """An idempotent producer that appended nothing for so long is forgotten."""
+    """The state of an idempotent producer is deleted when it has appended nothing for this long."""
     flush: Literal["sync", "os"] = "sync"
-    """sync: an acknowledged record was fsynced. os: it was handed to the operating system, as Kafka does."""
+    """sync: an acknowledged record was fsynced. os: it was passed to the operating system, as in Kafka."""
 
     @property
     def compacts(self) -> bool:
@@ -62,18 +67,18 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def deletes(self) -> bool:
-        """Whether old segments go by time and size."""
+        """Whether old segments are deleted by time and size."""
         return self.cleanup_policy != "compact"
 
     def __post_init__(self) -> None:
-        """Refuse nonsense. Raises ValueError naming the setting."""
+        """Validate the settings. Raises ValueError naming the setting."""
         for name, least in _LEAST.items():
             value = getattr(self, name)
             if value < least:
-                raise ValueError(f"{name} is {value}; the least is {least}")
+                raise ValueError(f"{name} is {value}; the minimum is {least}")
         if not 0 <= self.min_cleanable_dirty_ratio <= 1:
             raise ValueError(
-                f"min_cleanable_dirty_ratio is {self.min_cleanable_dirty_ratio}; it lies between 0 and 1"
+                f"min_cleanable_dirty_ratio is {self.min_cleanable_dirty_ratio}; it must be between 0 and 1"
             )
 
 

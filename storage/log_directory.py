@@ -1,12 +1,13 @@
-"""One node's data folder: whose it is, that nobody else uses it, and the partition logs in it.
+"""One node's data folder: its owner, its lock, and the partition logs in it.
 
     .lock                         held while a process uses the folder
     node.meta                     node id and cluster id
     .clean-shutdown               the last process closed every log; removed before anything is loaded
     <topic name>-<partition>/     a log; `partition.meta` holds the topic's UUID, which is its identity (KAFKA-12257)
-    <...>.<uuid>-<...>-delete/    a deleted log, on its way out
+    <...>.<uuid>-<...>-delete/    a deleted log whose files are being removed
+    <...>.<uuid>-<...>-stray/     a log that the metadata no longer contain; it is kept (stray_logs.py)
 
-A log that can't be read stays as it is, listed in `failed`: nothing is deleted because it was unreadable.
+A log that can't be read stays unchanged and is listed in `failed`: nothing is deleted because it is unreadable.
 """
 
 import asyncio
@@ -30,6 +31,7 @@ CLEAN_FILE = ".clean-shutdown"
 IDENTITY_FILE = "partition.meta"
 UNNAMED_FILE = f"{IDENTITY_FILE}.new"
 DELETED_SUFFIX = "-delete"
+STRAY_SUFFIX = "-stray"
 META_VERSION = 1
 CLOSING_AT_ONCE = 8
 _NAME_MAX = 255
@@ -37,7 +39,7 @@ _LOG_FOLDER = re.compile(r".+-\d+")
 
 
 class LogIdentity(msgspec.Struct, frozen=True):
-    """Which partition a log holds. `topic_id` is a UUID in its text form."""
+    """Identifies the partition of a log. `topic_id` is a UUID in its text form."""
 
     topic_name: str
     topic_id: str
@@ -45,12 +47,12 @@ class LogIdentity(msgspec.Struct, frozen=True):
 
     @property
     def folder(self) -> str:
-        """Where the log lies."""
+        """The name of the log's folder."""
         return f"{self.topic_name}-{self.partition}"
 
 
 class NodeMeta(msgspec.Struct, frozen=True):
-    """Whose data folder it is; the cluster is None until the first election chose its id."""
+    """The owner of a data folder; the cluster is None until the first election has chosen its id."""
 
     node_id: int
     cluster_id: str | None
@@ -64,13 +66,13 @@ class LogKey(NamedTuple):
 
 
 class LogDirectory:
-    """Use `open`, then `load`, then the logs; `close` at the end.
+    """The partition logs of a node. Call `open`, then `load`, and `close` at the end.
 
     logs: by (topic UUID, partition). failed: folder -> why its log could not be opened.
     """
 
     def __init__(self, disk: Disk, lock: DiskLock, meta: NodeMeta, *, was_clean: bool) -> None:
-        """Use `open`."""
+        """Use `open` instead."""
         self.disk = disk
         self.meta = meta
         self.was_clean = was_clean
@@ -78,17 +80,15 @@ class LogDirectory:
         self.identities: dict[LogKey, LogIdentity] = {}
         self.failed: dict[str, OttlaError] = {}
         self.loaded_ms = 0
-        """The wall clock, right or wrong, when the logs were opened."""
+        """The wall-clock time at which the logs were opened, even if the clock was wrong."""
         self._lock = lock
         self._extra: list[PartitionLog] = []
         self._removals: dict[str, None] = {}
         self._removal_wanted = asyncio.Event()
 
     @classmethod
-    async def open(
-        cls, disk: Disk, *, node_id: int, cluster_id: str | None = None
-    ) -> "LogDirectory":
-        """Lock the folder and make sure that it is this node's. Nothing is loaded yet.
+    async def open(cls, disk: Disk, *, node_id: int, cluster_id: str | None = None) -> "LogDirectory":
+        """Lock the folder and check that it belongs to this node. This loads no logs.
 
         Raises DataDirectoryError (in use, not writable, another node's or cluster's), UnreadableFileError.
         """
@@ -96,13 +96,14 @@ class LogDirectory:
             lock = disk.lock(LOCK_FILE)
         except OSError as error:
             raise DataDirectoryError(
-                f"the data folder is not writable: {error}; give this user the right to write there, or set "
-                "another folder"
+                f"the data folder is not writable: {error}; give this user write permission there, or set another "
+                "folder"
             ) from error
         try:
             meta = await _claim(disk, node_id, cluster_id)
             was_clean = disk.exists(CLEAN_FILE)
-            # Gone for good before anything is loaded: a crash while loading is no clean shutdown (KAFKA-10471).
+            # Remove it durably before anything is loaded: a crash while loading is not a clean shutdown
+            # (KAFKA-10471).
             await disk.remove(CLEAN_FILE)
         except OSError as error:
             lock.close()
@@ -113,13 +114,15 @@ class LogDirectory:
         return cls(disk, lock, meta, was_clean=was_clean)
 
     async def set_cluster_id(self, cluster_id: str) -> None:
-        """The cluster's id became known. Raises DataDirectoryError when the folder is another cluster's, OSError."""
+        """Record the cluster's id once it is known. Raises DataDirectoryError if the folder belongs to another cluster,
+        OSError.
+        """
         self.meta = await _claim(self.disk, self.meta.node_id, cluster_id)
 
     async def load(self, config_for: Callable[[LogIdentity], LogConfig], *, now_ms: int) -> None:
-        """Open every log in the folder and make durable what the last process left unsynced.
+        """Open every log in the folder, and sync what the last process left unsynced.
 
-        Logs that can't be opened end up in `failed`. Raises LogOfflineError when that sync fails.
+        Logs that can't be opened are listed in `failed`. Raises LogOfflineError when that sync fails.
         """
         self.loaded_ms = now_ms
         for folder in self.disk.list(""):
@@ -127,17 +130,19 @@ class LogDirectory:
                 self._remove_later(folder)
                 continue
             try:
-                identity = self._identity(folder)
+                identity = self.identity_of(folder) if _LOG_FOLDER.fullmatch(folder) else None
                 if identity is not None:
                     await self._open_log(folder, identity, config_for(identity), now_ms)
             except OttlaError as error:
                 self.failed[folder] = error
         await self._flush(list(self.logs.values()))
 
-    def _identity(self, folder: str) -> LogIdentity | None:
-        """None for a folder that is no log, or one whose making was cut short before anything was in it."""
-        if not _LOG_FOLDER.fullmatch(folder):
-            return None
+    def identity_of(self, folder: str) -> LogIdentity | None:
+        """Return the identity of the log in a folder; None if it is not a log, or one whose creation was interrupted
+        before it had content.
+
+        Raises UnreadableFileError.
+        """
         path = f"{folder}/{IDENTITY_FILE}"
         found = checkpoint.read(self.disk, path)
         if found is not None:
@@ -147,9 +152,7 @@ class LogDirectory:
                 raise UnreadableFileError(f"{path} is damaged: {error}") from error
         return None
 
-    async def _open_log(
-        self, folder: str, identity: LogIdentity, config: LogConfig, now_ms: int
-    ) -> PartitionLog:
+    async def _open_log(self, folder: str, identity: LogIdentity, config: LogConfig, now_ms: int) -> PartitionLog:
         key = LogKey(identity.topic_id, identity.partition)
         if key in self.logs:
             raise DataDirectoryError(
@@ -162,11 +165,9 @@ class LogDirectory:
         return log
 
     async def _opened(self, folder: str, config: LogConfig, now_ms: int) -> PartitionLog:
-        """After a crash everything since the last checkpoint is read."""
+        """Open a log in a thread, because after a crash everything since the last checkpoint is read."""
         return await self.disk.work(
-            lambda: PartitionLog.open(
-                self.disk, folder, config, clean=self.was_clean, now_ms=now_ms
-            )
+            lambda: PartitionLog.open(self.disk, folder, config, clean=self.was_clean, now_ms=now_ms)
         )
 
     async def _flush(self, logs: list[PartitionLog]) -> None:
@@ -183,13 +184,11 @@ class LogDirectory:
             dirty = [log for log in dirty if log.dirty]
 
     def get(self, topic_id: str, partition: int) -> PartitionLog | None:
-        """The log of a partition, if this node has one."""
+        """Return the log of a partition, if this node has it."""
         return self.logs.get(LogKey(topic_id, partition))
 
-    async def create_log(
-        self, identity: LogIdentity, config: LogConfig, *, now_ms: int = 0
-    ) -> PartitionLog:
-        """A new, empty log. Raises DataDirectoryError when its folder is taken, LogOfflineError, DiskFullError."""
+    async def create_log(self, identity: LogIdentity, config: LogConfig, *, now_ms: int = 0) -> PartitionLog:
+        """Create an empty log. Raises DataDirectoryError when its folder is in use, LogOfflineError, DiskFullError."""
         (made,) = await self.create_logs([(identity, config)], now_ms=now_ms)
         if isinstance(made, OttlaError):
             raise made
@@ -198,7 +197,9 @@ class LogDirectory:
     async def create_logs(
         self, wanted: Sequence[tuple[LogIdentity, LogConfig]], *, now_ms: int
     ) -> list[PartitionLog | OttlaError]:
-        """New, empty logs, made durable together; in place of one that cannot be made, what `create_log` raises."""
+        """Create empty logs and make them durable together. If one cannot be created, the result has the error of
+        `create_log` instead.
+        """
         made = [self._begin(identity, config, now_ms) for identity, config in wanted]
         begun = [each for each in made if isinstance(each, _Begun)]
         try:
@@ -215,14 +216,12 @@ class LogDirectory:
                 each.file.close()
         return [_outcome(each) for each in made]
 
-    def _begin(
-        self, identity: LogIdentity, config: LogConfig, now_ms: int
-    ) -> "_Begun | OttlaError":
+    def _begin(self, identity: LogIdentity, config: LogConfig, now_ms: int) -> "_Begun | OttlaError":
         key, folder = LogKey(identity.topic_id, identity.partition), identity.folder
-        assert key not in self.logs, f"{folder} is there already"
+        assert key not in self.logs, f"{folder} exists already"
         if self.disk.exists(f"{folder}/{IDENTITY_FILE}"):
             return DataDirectoryError(
-                f"folder {folder} holds another log; delete that one before making one for topic {identity.topic_id}"
+                f"folder {folder} has another log; delete that one before creating one for topic {identity.topic_id}"
             )
         try:
             log = PartitionLog.create(self.disk, folder, config, now_ms=now_ms)
@@ -237,12 +236,10 @@ class LogDirectory:
         self.logs[key], self.identities[key] = log, identity
         return _Begun(key, log, file)
 
-    async def open_extra(
-        self, folder: str, config: LogConfig, *, now_ms: int, start_offset: int = 0
-    ) -> PartitionLog:
-        """A log that is no topic's (the metadata log), made when missing; its content is durable on return.
+    async def open_extra(self, folder: str, config: LogConfig, *, now_ms: int, start_offset: int = 0) -> PartitionLog:
+        """Open a log that belongs to no topic (the metadata log), or create it; its content is durable on return.
 
-        Raises as PartitionLog.open and `load`.
+        Raises the errors of PartitionLog.open and `load`.
         """
         if self.disk.exists(f"{folder}/{IDENTITY_FILE}"):
             log = await self._opened(folder, config, now_ms)
@@ -258,7 +255,7 @@ class LogDirectory:
         return log
 
     async def delete_log(self, topic_id: str, partition: int) -> None:
-        """Take a log out of use at once; its files go in the background. No error when there is none.
+        """Close a log at once and remove its files in the background. No error if there is none.
 
         Raises LogOfflineError.
         """
@@ -268,22 +265,51 @@ class LogDirectory:
             return
         self._forget(key)
         await log.close(clean=False)
-        target = self._way_out(log.folder, key)
+        self._remove_later(await self._renamed(log.folder, key, DELETED_SUFFIX))
+
+    async def set_aside(self, topic_id: str, partition: int) -> str | None:
+        """Close a log and keep it under another name, which is returned. Returns None if there is none.
+
+        Raises LogOfflineError.
+        """
+        key = LogKey(topic_id, partition)
+        log = self.logs.get(key)
+        if log is None:
+            return None
+        self._forget(key)
         try:
-            self.disk.rename(log.folder, target)
+            await log.close()
+        except OttlaError as error:
+            # For example, the disk is full. The log will be opened as after a crash.
+            self.failed[log.folder] = error
+        target = await self._renamed(log.folder, key, STRAY_SUFFIX)
+        self.failed.pop(log.folder, None)
+        return target
+
+    async def delete_stray(self, folder: str, identity: LogIdentity) -> None:
+        """Delete a stray log permanently; its files are removed in the background. Raises LogOfflineError."""
+        key = LogKey(identity.topic_id, identity.partition)
+        self._remove_later(await self._renamed(folder, key, DELETED_SUFFIX))
+
+    async def _renamed(self, folder: str, key: LogKey, suffix: str) -> str:
+        """Rename a closed log's folder durably to a name that no log in use has. Raises LogOfflineError."""
+        target = self._free_name(folder, key, suffix)
+        try:
+            self.disk.rename(folder, target)
             await self.disk.sync_folder("")
         except OSError as error:
-            raise LogOfflineError(f"{log.folder} could not be deleted: {error}") from error
-        self._remove_later(target)
+            self.failed[folder] = LogOfflineError(f"{folder} could not be renamed: {error}")
+            raise self.failed[folder] from error
+        return target
 
-    def _way_out(self, folder: str, key: LogKey) -> str:
-        """A name that nothing else on its way out has. Of a long name the partition's number is cut off, and a replica
-        may go, come back and go again before its files are gone.
+    def _free_name(self, folder: str, key: LogKey, suffix: str) -> str:
+        """Return an unused name. It has a number because long names are truncated, and because a replica may be
+        removed, come back and be removed again before its old files are gone.
         """
         for number in count():
-            suffix = f".{key.topic_id}-{key.partition}-{number}{DELETED_SUFFIX}"
-            target = folder[: _NAME_MAX - len(suffix)] + suffix
-            if target not in self._removals and target not in self.failed:
+            ending = f".{key.topic_id}-{key.partition}-{number}{suffix}"
+            target = folder[: _NAME_MAX - len(ending)] + ending
+            if target not in self._removals and not self.disk.exists(target):
                 return target
         raise AssertionError("numbers do not end")
 
@@ -296,8 +322,8 @@ class LogDirectory:
         self._removal_wanted.set()
 
     async def run_removals(self) -> None:
-        """Remove deleted logs until cancelled; for one supervised task. Files that can't be removed are left for the
-        next start and listed in `failed`.
+        """Remove deleted logs until cancelled; run this in one supervised task. Files that can't be removed are listed
+        in `failed` and tried again at the next start.
         """
         while True:
             await self._removal_wanted.wait()
@@ -311,23 +337,24 @@ class LogDirectory:
                 self._removals.pop(folder, None)
 
     async def close(self, *, clean: bool = True) -> None:
-        """Close every log and, when all went well, note that the next start need not recover."""
+        """Close every log and, if all succeeded, mark the shutdown as clean, so that the next start needs no
+        recovery.
+        """
         try:
             slots = asyncio.Semaphore(CLOSING_AT_ONCE)
             async with asyncio.TaskGroup() as group:
                 closing = [
-                    group.create_task(self._close_log(log, clean, slots))
-                    for log in [*self.logs.values(), *self._extra]
+                    group.create_task(self._close_log(log, clean, slots)) for log in [*self.logs.values(), *self._extra]
                 ]
             if clean and all(task.result() for task in closing):
                 await self.disk.write_atomic(CLEAN_FILE, b"")
         except OSError as error:
-            raise DataDirectoryError(f"the clean shutdown could not be noted: {error}") from error
+            raise DataDirectoryError(f"the clean shutdown could not be recorded: {error}") from error
         finally:
             self._lock.close()
 
     async def _close_log(self, log: PartitionLog, clean: bool, slots: asyncio.Semaphore) -> bool:
-        """Whether the next start may trust the log."""
+        """Close a log. Returns whether the next start may trust it."""
         good = clean and log.offline is None
         async with slots:
             try:
@@ -339,14 +366,14 @@ class LogDirectory:
 
 
 class _Begun(NamedTuple):
-    """A new log. file: who it is; the log counts as made when that has its name on disk."""
+    """A new log. file: its identity file; the log exists once that file has its final name on disk."""
 
     key: LogKey
     log: PartitionLog
     file: DiskFile
 
     def take_name(self, disk: Disk) -> None:
-        """Raises OSError."""
+        """Give the identity file its final name. Raises OSError."""
         disk.rename(self.file.path, f"{self.log.folder}/{IDENTITY_FILE}")
 
 
@@ -357,7 +384,9 @@ def _outcome(made: _Begun | OttlaError) -> PartitionLog | OttlaError:
 
 
 async def _claim(disk: Disk, node_id: int, cluster_id: str | None) -> NodeMeta:
-    """Check the folder's owner, or become it. Raises DataDirectoryError, UnreadableFileError, OSError."""
+    """Check the folder's owner, or take ownership of a new folder. Raises DataDirectoryError, UnreadableFileError,
+    OSError.
+    """
     found = checkpoint.read(disk, META_FILE)
     meta = NodeMeta(node_id, cluster_id)
     if found is not None:
@@ -367,8 +396,7 @@ async def _claim(disk: Disk, node_id: int, cluster_id: str | None) -> NodeMeta:
             raise UnreadableFileError(f"{META_FILE} is damaged: {error}") from error
         if meta.node_id != node_id:
             raise DataDirectoryError(
-                f"the data folder belongs to node {meta.node_id}, this is node {node_id}; check node.id and the "
-                "folder"
+                f"the data folder belongs to node {meta.node_id}, this is node {node_id}; check node.id and the folder"
             )
         if cluster_id is None or meta.cluster_id == cluster_id:
             return meta

@@ -1,4 +1,4 @@
-"""How far a log is durable, and which segments may be synced next. No IO here but the renames that publish."""
+"""Tracks how far a log is durable and which segments may be synced next. Its only I/O is the renaming of segments."""
 
 from ottla.storage.disk import DiskFile
 from ottla.storage.segment import Segment
@@ -6,9 +6,11 @@ from ottla.storage.segment_files import SegmentFiles
 
 
 class FlushTicket:
-    """What one sync must cover, and what is durable after it. Made by `begin`, given back exactly once.
+    """One sync of a log: the files to sync, and what is durable afterwards. `begin` creates it, and it must be passed
+    exactly once to `complete` or `forget`.
 
-    files: to be synced, with their names. end_offset: everything before it is durable then; a cut lowers it.
+    files: those to sync, with their names. end_offset: everything before it is durable afterwards; a truncation lowers
+    it.
     """
 
     __slots__ = ("end_offset", "files", "segments")
@@ -32,12 +34,12 @@ class FlushState:
 
     @property
     def dirty(self) -> bool:
-        """Whether bytes or names wait for a sync."""
+        """Whether data or names wait for a sync."""
         last = self._segments[-1]
         return self.synced_offset < last.end_offset or not last.named
 
     def begin(self) -> FlushTicket:
-        """Everything that may be synced now: up to the first segment whose predecessor is not durable yet."""
+        """Return what may be synced now: everything up to the first segment whose predecessor is not durable yet."""
         segments, end = self._segments, self._segments[-1].end_offset
         for index, segment in enumerate(segments):
             if segment.name.provisional:
@@ -49,7 +51,7 @@ class FlushState:
         return ticket
 
     def complete(self, ticket: FlushTicket) -> None:
-        """The sync succeeded. Raises OSError when the next segment's name can't be published."""
+        """Note that the sync succeeded. Raises OSError when the next segment can't be renamed."""
         self._in_flight.remove(ticket)
         for segment in ticket.segments:
             segment.named = True
@@ -57,11 +59,11 @@ class FlushState:
         self.publish()
 
     def forget(self, ticket: FlushTicket) -> None:
-        """The sync failed or was given up: nothing is known to be durable by it."""
+        """Note that the sync failed or was abandoned: it has made nothing durable for certain."""
         self._in_flight.remove(ticket)
 
     def publish(self) -> None:
-        """Give its final name to the segment before which all is durable. Raises OSError."""
+        """Give a segment its final name once everything before it is durable. Raises OSError."""
         for segment in self._segments:
             if segment.name.provisional:
                 if self.synced_offset < segment.base_offset:
@@ -69,11 +71,11 @@ class FlushState:
                 self._files.publish(segment)
 
     def reset(self, offset: int) -> None:
-        """The log begins anew, empty, at `offset`."""
+        """Note that the log was emptied and continues at `offset`."""
         self.synced_offset = offset
 
     def cut(self, offset: int) -> None:
-        """The log ends at `offset` now; what is in flight proves nothing about what will be written behind it."""
+        """Note that the log was truncated to `offset`. Syncs in flight do not cover what is written there later."""
         self.synced_offset = min(self.synced_offset, offset)
         for ticket in self._in_flight:
             ticket.end_offset = min(ticket.end_offset, offset)

@@ -1,6 +1,6 @@
-"""Finding records of a log: by offset, and by time.
+"""Lookup of records by offset and by time.
 
-When timestamps do not rise, that may mean to look at every batch of a segment: it is done in steps.
+If timestamps do not increase, a lookup may have to read every batch of a segment, so it runs in steps.
 """
 
 from collections.abc import Callable, Iterator
@@ -14,15 +14,17 @@ from ottla.storage.batch_scan import DamageError, scan_batches
 from ottla.storage.errors import LogDamagedError, OffsetOutOfRangeError
 from ottla.storage.log_state import LogState
 from ottla.storage.segment import Segment
-from ottla.storage.steps import BATCHES_PER_STEP, RECORDS_PER_STEP, Steps, WithJobs, in_turn
+from ottla.storage.work_steps import BATCHES_PER_STEP, RECORDS_PER_STEP, Steps, WithJobs, run_steps_in_turn
 
 _EMPTY = memoryview(b"")
 AT_ONCE_BYTES = 8 << 10
-"""Compressed, and so 8 MB unpacked at most: that is done sooner than given to a thread."""
+"""Compressed batches up to this size are decompressed on the event loop. They decompress to at most 8 MB, which takes
+less time than starting a thread.
+"""
 
 
 class TimestampedOffset(NamedTuple):
-    """A record's place and time, and the epoch of the leader that wrote it."""
+    """A record's offset and timestamp, and the epoch of the leader that wrote it."""
 
     offset: int
     timestamp_ms: int
@@ -30,7 +32,7 @@ class TimestampedOffset(NamedTuple):
 
 
 class _Found(NamedTuple):
-    """What a search that ran to its end came to."""
+    """The result of a completed search."""
 
     place: TimestampedOffset | None
 
@@ -38,10 +40,8 @@ class _Found(NamedTuple):
 Search = Callable[[], WithJobs[TimestampedOffset | None]]
 
 
-def read(
-    log: LogState, offset: int, max_bytes: int, end_offset: int, min_one_batch: bool
-) -> memoryview:
-    """See PartitionLog.read."""
+def read(log: LogState, offset: int, max_bytes: int, end_offset: int, min_one_batch: bool) -> memoryview:
+    """Read whole batches, as PartitionLog.read describes."""
     if not log.log_start_offset <= offset <= log.log_end_offset:
         raise OffsetOutOfRangeError(
             f"{log.folder}: offset {offset} is outside {log.log_start_offset} to {log.log_end_offset}"
@@ -56,11 +56,7 @@ def read(
             if segment.base_offset >= end:
                 break
             data = segment.read(
-                max(offset, segment.base_offset),
-                max_bytes,
-                end_offset=end,
-                min_one=min_one_batch,
-                epochs=epochs,
+                max(offset, segment.base_offset), max_bytes, end_offset=end, min_one=min_one_batch, epochs=epochs
             )
             if len(data) or segment.end_offset > offset:
                 return data
@@ -70,30 +66,28 @@ def read(
 
 
 def appended_since(log: LogState, when_ms: int) -> int:
-    """See PartitionLog.appended_since."""
+    """Return the first offset of the first segment with an append at or after this time."""
     for segment in log.segments:
         if segment.last_append_ms >= when_ms:
             return max(segment.base_offset, log.log_start_offset)
     return log.log_end_offset
 
 
-async def offset_for_timestamp(
-    log: LogState, timestamp_ms: int, end_offset: int
-) -> TimestampedOffset | None:
-    """See PartitionLog.offset_for_timestamp."""
+async def offset_for_timestamp(log: LogState, timestamp_ms: int, end_offset: int) -> TimestampedOffset | None:
+    """Return the first record at or after a time."""
     return await _search(log, lambda: _first_at_or_after(log, timestamp_ms, end_offset))
 
 
 async def max_timestamp(log: LogState, end_offset: int) -> TimestampedOffset | None:
-    """See PartitionLog.max_timestamp."""
+    """Return the record with the largest timestamp."""
     return await _search(log, lambda: _largest(log, end_offset))
 
 
 async def _search(log: LogState, begin: Search) -> TimestampedOffset | None:
-    """Letting others run; begins anew when segments were cut, compacted or deleted meanwhile."""
+    """Run a search in steps; start over if segments were truncated, compacted or deleted in the meantime."""
     while True:
         try:
-            found = await in_turn(_to_the_end(begin()), log.unchanged())
+            found = await run_steps_in_turn(_to_the_end(begin()), log.unchanged())
         except OSError as error:
             raise log.failed("read", error) from error
         if found is not None:
@@ -105,10 +99,10 @@ def _to_the_end(steps: WithJobs[TimestampedOffset | None]) -> WithJobs[_Found]:
     return _Found(place)
 
 
-def _first_at_or_after(
-    log: LogState, timestamp_ms: int, end_offset: int
-) -> WithJobs[TimestampedOffset | None]:
-    """The first record in [log start, end_offset) stamped `timestamp_ms` or later. Raises LogDamagedError, OSError."""
+def _first_at_or_after(log: LogState, timestamp_ms: int, end_offset: int) -> WithJobs[TimestampedOffset | None]:
+    """Return the first record in [log start, end_offset) with a timestamp of at least `timestamp_ms`. Raises
+    LogDamagedError, OSError.
+    """
     for segment in list(log.segments):
         if segment.max_timestamp < timestamp_ms or segment.end_offset <= log.log_start_offset:
             continue
@@ -122,7 +116,7 @@ def _first_at_or_after(
                 break
             if header.max_timestamp < timestamp_ms:
                 continue
-            batch = _Batch(segment, position, header)
+            batch = _TimedBatch(segment, position, header)
             if batch.is_long:
                 yield batch
             for number, (offset, when) in enumerate(batch.times(), 1):
@@ -134,14 +128,16 @@ def _first_at_or_after(
 
 
 def _largest(log: LogState, end_offset: int) -> WithJobs[TimestampedOffset | None]:
-    """The first record with the largest timestamp in [log start, end_offset). Raises LogDamagedError, OSError."""
+    """Return the first record with the largest timestamp in [log start, end_offset). Raises LogDamagedError,
+    OSError.
+    """
     passed: set[int] = set()
     while True:
         place = yield from _largest_batch(log, end_offset, passed)
         if place is None:
             return None
         header = place[2]
-        batch = _Batch(*place)
+        batch = _TimedBatch(*place)
         if batch.is_long:
             yield batch
         for number, (offset, when) in enumerate(batch.times(), 1):
@@ -152,10 +148,10 @@ def _largest(log: LogState, end_offset: int) -> WithJobs[TimestampedOffset | Non
         passed.add(header.base_offset)
 
 
-def _largest_batch(
-    log: LogState, end_offset: int, passed: set[int]
-) -> Steps[tuple[Segment, int, BatchHeader] | None]:
-    """The first batch that says so, of those that were not looked into in vain."""
+def _largest_batch(log: LogState, end_offset: int, passed: set[int]) -> Steps[tuple[Segment, int, BatchHeader] | None]:
+    """Return the first batch with the largest timestamp in its header, except those in `passed`, whose records did not
+    have it.
+    """
     best, place = -1, None
     for segment in list(log.segments):
         if segment.base_offset >= end_offset or segment.end_offset <= log.log_start_offset:
@@ -174,7 +170,7 @@ def _largest_batch(
 
 
 def _first_candidate(log: LogState, segment: Segment, end_offset: int, passed: set[int]) -> int:
-    """No batch in [log start, end_offset) before this one has a larger timestamp than it and all after it."""
+    """Return the offset from which to search for the batch with the largest timestamp in [log start, end_offset)."""
     hint = segment.times.largest_before(end_offset)
     start = max(log.log_start_offset, segment.base_offset)
     if hint is None or hint[1] < start or hint[1] in passed:
@@ -192,8 +188,8 @@ def _headers(segment: Segment, offset: int) -> Iterator[tuple[int, BatchHeader]]
         raise LogDamagedError(f"{segment.path} is damaged: {error}") from error
 
 
-class _Batch:
-    """The times of one batch's records, unpacked in a thread when that may take long. Raises LogDamagedError."""
+class _TimedBatch:
+    """The timestamps of one batch's records; a thread decompresses large batches. Raises LogDamagedError."""
 
     def __init__(self, segment: Segment, position: int, header: BatchHeader) -> None:
         self._header = header
@@ -202,22 +198,20 @@ class _Batch:
         try:
             validate_batch(self._packed)
         except (CorruptBatchError, InvalidRecordError) as error:
-            raise LogDamagedError(
-                f"{segment.path} is damaged at byte {position}: {error}"
-            ) from error
+            raise LogDamagedError(f"{segment.path} is damaged at byte {position}: {error}") from error
 
     @property
     def is_long(self) -> bool:
-        """Whether others would notice."""
+        """Whether decompressing it would block the event loop noticeably."""
         return bool(self._header.compression) and self._header.size > AT_ONCE_BYTES
 
     def run(self) -> None:
-        """Unpack it."""
+        """Decompress the records."""
         with suppress(*UNREADABLE):
             self._data = unpacked(self._header, self._packed)
 
     def times(self) -> Iterator[tuple[int, int]]:
-        """Offset and time of the records that can be read: who looks for one goes past what a producer has broken."""
+        """Return offset and timestamp of the readable records: a lookup skips those that a producer has damaged."""
         if self._data is None:
             self.run()
         if self._data is not None:

@@ -1,4 +1,4 @@
-"""Keeping house in a log: what is too old goes, and what the next start wants to know is written down."""
+"""Maintenance of a log: deletes expired segments and writes the checkpoint for the next start."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -12,13 +12,13 @@ from ottla.storage.retention import SegmentFacts, expired
 from ottla.storage.segment import Segment
 
 INDEXES_WORTH_SAVING_BYTES = 1024 * 1024
-"""Below it a start rebuilds the active segment's indexes sooner than a stop writes them."""
+"""Below this size, rebuilding the active segment's indexes at the start is faster than writing them at the stop."""
 
 
 class LogMaintenance:
-    """Does the work on one log that waits for the disk: one checkpoint, deletion or replacement at a time.
+    """Does the maintenance work that waits for the disk: one checkpoint, deletion or replacement at a time.
 
-    saved: the checkpoint as it lies on the disk.
+    saved: the checkpoint that is on the disk.
     """
 
     def __init__(self, log: LogState, saved: LogCheckpoint | None) -> None:
@@ -27,7 +27,7 @@ class LogMaintenance:
         self._turn = asyncio.Lock()
 
     async def checkpoint(self, *, closing: bool = False) -> None:
-        """See PartitionLog.checkpoint."""
+        """Sync the log and write its checkpoint."""
         async with self._turn:
             await self._checkpoint(closing=closing)
 
@@ -38,7 +38,7 @@ class LogMaintenance:
             await _make_durable(log, facts.recovery_point)
             if log.cuts == cuts:
                 break
-            # The facts that were gathered are about bytes that are no more.
+            # The log was truncated, so the collected facts are no longer true.
         try:
             for segment in list(log.segments[:-1]):
                 await _settle(segment)
@@ -52,22 +52,20 @@ class LogMaintenance:
             raise log.failed("maintain", error) from error
 
     def checkpoint_is_due(self, now_ms: int) -> bool:
-        """See PartitionLog.checkpoint_is_due."""
+        """Return whether a checkpoint should be written now."""
         log, saved = self._log, self._saved
         settled = all(segment.settled for segment in log.segments[:-1])
         start = 0 if saved is None else saved.log_start_offset
-        return (
-            not settled
-            or start != log.log_start_offset
-            or append_times.unnoted(log.active, saved, now_ms)
-        )
+        return not settled or start != log.log_start_offset or append_times.unnoted(log.active, saved, now_ms)
 
     def has_noted(self, segment: Segment) -> bool:
-        """Whether the checkpoint on the disk is newer than a segment: a start takes others for cuts."""
+        """Return whether the checkpoint on the disk is newer than a segment. At a start, newer segments count as
+        truncations.
+        """
         return self._saved is not None and segment.name.sequence <= self._saved.sequence
 
     async def delete_expired(self, now_ms: int, high_watermark: int) -> int:
-        """See PartitionLog.delete_expired. The new start is durable before the first file goes."""
+        """Delete expired segments; returns how many. The new log start is durable before the first file is removed."""
         found = expired_segments(self._log, now_ms, high_watermark)
         if found:
             async with self._turn:
@@ -79,7 +77,7 @@ class LogMaintenance:
         doomed = [segment for segment in segments if segment in log.segments[:-1]]
         if not doomed:
             return
-        assert doomed == log.segments[: len(doomed)], "only the oldest segments may go"
+        assert doomed == log.segments[: len(doomed)], "only the oldest segments may be deleted"
         log.advance_log_start(max(log.log_start_offset, doomed[-1].end_offset))
         await self._checkpoint(closing=False)
         if log.segments[: len(doomed)] != doomed:
@@ -92,20 +90,18 @@ class LogMaintenance:
         except OSError as error:
             raise log.failed("maintain", error) from error
 
-    async def replace(
-        self, old: Sequence[Segment], fresh: Segment, still_good: Callable[[], bool]
-    ) -> bool:
-        """Put a rewritten segment, synced, in the place of those that its name makes void.
+    async def replace(self, old: Sequence[Segment], fresh: Segment, still_good: Callable[[], bool]) -> bool:
+        """Replace old segments with a rewritten, synced segment whose name makes them void.
 
-        False, and nothing has changed, when `still_good` says that the log is no longer the one that was rewritten.
-        Raises LogDamagedError, OSError.
+        Returns False, without a change, if `still_good` says that the log has changed since it was rewritten. Raises
+        LogDamagedError, OSError.
         """
         log = self._log
         async with self._turn:
             if not still_good():
                 return False
-            # The files that go with the data are there before it: else a crash would make it young, and forget
-            # producers.
+            # The side files are written before the data file gets its name: else a crash would reset the append times
+            # and lose producer states.
             producers = snapshot_of(old[0])
             fresh.snapshot = producers.encode() if producers is not None else None
             _take_times(fresh, old)
@@ -115,7 +111,7 @@ class LogMaintenance:
             if not still_good():
                 await log.files.remove(fresh.name)
                 return False
-            # From here to the swap nothing waits, so no reader and no cut comes between.
+            # There is no await from here to the swap, so no read or truncation can come between.
             log.files.name_rewritten(fresh)
             _take_times(fresh, old)
             log.replace(old, fresh)
@@ -126,7 +122,7 @@ class LogMaintenance:
 
 
 def expired_segments(log: LogState, now_ms: int, high_watermark: int) -> list[Segment]:
-    """Segments that may go by time, size or log start; oldest first, never the active one."""
+    """Return the segments that may be deleted by time, size or log start: oldest first, never the active one."""
     count = expired(
         [SegmentFacts(s.base_offset, s.end_offset, s.size, s.last_append_ms) for s in log.segments],
         log.config,
@@ -138,8 +134,8 @@ def expired_segments(log: LogState, now_ms: int, high_watermark: int) -> list[Se
 
 
 def roll_is_due(log: LogState, now_ms: int) -> bool:
-    """Whether the active segment is too old for the log's settings, or all of it was deleted: only old segments go, and
-    a log that takes no more records would keep this one for ever.
+    """Return whether the active segment should be closed: because it is too old for the log's settings, or because all
+    of it was deleted. Only closed segments are deleted, so a log without new records would keep it forever.
     """
     active, config = log.active, log.config
     age_ms = now_ms - active.created_ms
@@ -148,13 +144,13 @@ def roll_is_due(log: LogState, now_ms: int) -> bool:
     if config.deletes and config.retention_ms >= 0:
         due = due or now_ms - active.last_append_ms > config.retention_ms
     if config.compacts:
-        # The active segment never is.
+        # The active segment is never compacted.
         due = due or age_ms >= config.max_compaction_lag_ms
     return due and active.size > 0
 
 
 def correct_times(log: LogState, first_ms: int, last_ms: int, by_ms: int) -> None:
-    """See PartitionLog.correct_times."""
+    """Shift append times that were taken in a period in which the clock was wrong."""
     for segment in log.segments:
         if first_ms <= segment.created_ms <= last_ms:
             segment.created_ms += by_ms
@@ -182,7 +178,7 @@ def _facts(log: LogState) -> LogCheckpoint:
 
 
 async def _make_durable(log: LogState, offset: int) -> None:
-    """Sync until everything before `offset` is durable, or the log was cut below it. Raises LogOfflineError."""
+    """Sync until everything before `offset` is durable, or the log was truncated below it. Raises LogOfflineError."""
     flushed = log.flush_state
     while flushed.synced_offset < min(offset, log.log_end_offset) or flushed.dirty:
         ticket = log.begin_flush()
@@ -199,7 +195,7 @@ async def _make_durable(log: LogState, offset: int) -> None:
 
 
 async def _settle(segment: Segment) -> None:
-    """A segment that takes no more appends: indexes and snapshot on disk, out of memory when nobody reads it."""
+    """Write the indexes and the snapshot of a closed segment, and release them from memory if they are unused."""
     if not segment.settled:
         await segment.save_indexes()
         await save_snapshot(segment.disk, segment)
@@ -210,7 +206,9 @@ async def _settle(segment: Segment) -> None:
 
 
 def _take_times(fresh: Segment, old: Sequence[Segment]) -> None:
-    """They may be corrected while others wait: then they are written down again."""
+    """Copy the append times. `correct_times` may change them while `replace` waits for the disk; they are then written
+    again.
+    """
     times = old[0].created_ms, max(segment.last_append_ms for segment in old)
     if times != (fresh.created_ms, fresh.last_append_ms):
         fresh.created_ms, fresh.last_append_ms = times
@@ -218,7 +216,7 @@ def _take_times(fresh: Segment, old: Sequence[Segment]) -> None:
 
 
 async def _remove_void(log: LogState) -> None:
-    """Remove what a cut or a compaction made void, once that itself (a segment's name) is durable."""
+    """Remove the files that a truncation or a compaction made void, once the segment name that does so is durable."""
     if not all(segment.named for segment in log.segments):
         return
     await log.files.remove_void()

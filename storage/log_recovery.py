@@ -1,7 +1,7 @@
-"""Opening a partition log: which files make it up, where it ends, what its producers and leaders were.
+"""Opens a partition log: determines its segments, its end, and the state of its producers and leader epochs.
 
-A torn tail (bytes after the last whole batch, nothing valid behind them, past the recovery point) is cut: no record
-in it was acknowledged. Anything else that is not right is damage and refuses the log; it is never cut.
+A torn tail is truncated: bytes after the last complete batch and past the recovery point, without a valid batch after
+them. No record in it was acknowledged. Any other fault is damage: the log is refused and never truncated.
 """
 
 from collections.abc import Sequence
@@ -22,14 +22,14 @@ from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.segment import Segment
 from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName, resolve
-from ottla.storage.steps import at_once
 from ottla.storage.verified_bytes import VerifiedBytes
+from ottla.storage.work_steps import run_steps
 
 
 class RecoveredLog(NamedTuple):
-    """A log as it was opened.
+    """An opened log.
 
-    saved: the checkpoint as it lies on the disk. notes: what an operator should know (a tail was cut).
+    saved: the checkpoint that is on the disk. notes: messages for the operator (such as a truncated tail).
     """
 
     state: LogState
@@ -38,7 +38,7 @@ class RecoveredLog(NamedTuple):
 
 
 class _Recovery(msgspec.Struct):
-    """One run: the inputs, and what the checkpoint still says after later cuts are taken into account."""
+    """One recovery: its inputs, and the part of the checkpoint that is still valid after later truncations."""
 
     files: SegmentFiles
     config: LogConfig
@@ -46,23 +46,21 @@ class _Recovery(msgspec.Struct):
     saved: LogCheckpoint | None
     recovery_point: int
     verified: int = 0
-    """Bytes of the segment opened last that had been synced for certain."""
+    """The number of bytes of the last opened segment that were certainly synced."""
     dropped: bool = False
-    """Segments after a lost tail were dropped. A new segment must begin at the end before anything is appended, so that
-    they can't be taken for its continuation when the next start finds them still there.
+    """Whether segments after a lost tail were dropped. A new segment must then begin before any append. Otherwise the
+    next start might find the dropped ones and take them for a continuation.
     """
     notes: list[str] = msgspec.field(default_factory=list)
 
     @property
     def checkpoint_holds(self) -> bool:
-        """No cut below the checkpoint's recovery point happened since."""
+        """Whether there is a checkpoint, and the log was not truncated below its recovery point afterwards."""
         return self.saved is not None and self.saved.recovery_point == self.recovery_point
 
 
-def begin(
-    disk: Disk, folder: str, config: LogConfig, start_offset: int, *, now_ms: int
-) -> RecoveredLog:
-    """A new log with one empty segment. Raises DiskFullError, LogOfflineError."""
+def begin(disk: Disk, folder: str, config: LogConfig, start_offset: int, *, now_ms: int) -> RecoveredLog:
+    """Create a log with one empty segment. Raises DiskFullError, LogOfflineError."""
     name = SegmentName(start_offset, 0, resets=True, gaps=config.compacts)
     files = SegmentFiles(disk, folder)
     try:
@@ -72,9 +70,7 @@ def begin(
         short = shortage(f"create {folder}", error)
         raise short or LogOfflineError(f"{folder} cannot be created: {error}") from error
     if segment.file.size:
-        raise LogOfflineError(
-            f"{segment.path} holds {segment.file.size} bytes: it is not a new log"
-        )
+        raise LogOfflineError(f"{segment.path} has {segment.file.size} bytes: it is not a new log")
     state = LogState(
         files,
         config,
@@ -90,14 +86,12 @@ def begin(
     return RecoveredLog(state)
 
 
-def recover(
-    disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int
-) -> RecoveredLog:
-    """Open what lies in `folder`. Raises LogDamagedError, UnreadableFileError, LogOfflineError, OSError."""
+def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int) -> RecoveredLog:
+    """Open the log in `folder`. Raises LogDamagedError, UnreadableFileError, LogOfflineError, OSError."""
     saved, files = log_checkpoint.load(disk, folder), SegmentFiles(disk, folder)
     names = files.names()
     if not names:
-        raise LogDamagedError(f"{folder} holds no segment: its files were removed by someone else")
+        raise LogDamagedError(f"{folder} has no segment: its files were removed by another program")
     live, void = resolve(names)
     files.make_void(*void)
     newer = [name for name in names if saved is not None and name.sequence > saved.sequence]
@@ -167,23 +161,17 @@ def _open_segments(run: _Recovery, live: list[SegmentName], *, clean: bool) -> l
         # The lost tail was never synced, so nothing after it was acknowledged.
         run.files.make_void(*live[index + 1 :])
         run.dropped = True
-        run.notes.append(
-            f"{segment.path}: {len(live) - index - 1} unsynced segments after it dropped"
-        )
+        run.notes.append(f"{segment.path}: {len(live) - index - 1} unsynced segments after it dropped")
         break
     return segments
 
 
-def _load(
-    run: _Recovery, segment: Segment, following: SegmentName | None, *, clean: bool
-) -> Damage | None:
-    """Fill a segment's facts; the damage that stopped it, if any."""
+def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, clean: bool) -> Damage | None:
+    """Load a segment's state; returns the damage that stopped it, if any."""
     saved, size = run.saved, segment.file.size
     last = following is None
     at_point = (
-        saved is not None
-        and run.checkpoint_holds
-        and saved.segment == (segment.name.sequence, segment.name.revision)
+        saved is not None and run.checkpoint_holds and saved.segment == (segment.name.sequence, segment.name.revision)
     )
     verified = saved.position if at_point and saved is not None else 0
     below = following is not None and following.base_offset <= run.recovery_point
@@ -206,43 +194,39 @@ def _load(
 
 
 def _judge(run: _Recovery, segment: Segment, damage: Damage) -> None:
-    """Cut a torn tail; raise for anything else."""
+    """Truncate a torn tail; raise an error for any other damage."""
     where = f"{segment.path} is damaged at byte {damage.position} (offset {segment.end_offset}): {damage.reason}"
     if segment.end_offset < run.recovery_point:
         raise LogDamagedError(
-            f"{where}; it lies before offset {run.recovery_point}, up to which all had been synced; "
-            "nothing was cut, the other replicas have these records"
+            f"{where}; it is before offset {run.recovery_point}, up to which everything had been synced; nothing was "
+            "truncated, the other replicas have these records"
         )
     if damage.position < run.verified:
         raise LogDamagedError(
-            f"{where}; the first {run.verified} bytes had been synced; nothing was cut, the other replicas have "
+            f"{where}; the first {run.verified} bytes had been synced; nothing was truncated, the other replicas have "
             "these records"
         )
     size = segment.file.size
     valid = valid_batch_from(
-        segment.file,
-        damage.position,
-        size,
-        first_offset=segment.base_offset,
-        next_offset=segment.end_offset,
+        segment.file, damage.position, size, first_offset=segment.base_offset, next_offset=segment.end_offset
     )
     if valid is not None:
         raise LogDamagedError(
-            f"{where}; a valid batch lies at byte {valid}, so it is no torn tail; nothing was cut"
+            f"{where}; there is a valid batch at byte {valid}, so it is not a torn tail; nothing was truncated"
         )
-    run.notes.append(f"{where}; {size - segment.size} bytes of a torn write cut off")
+    run.notes.append(f"{where}; {size - segment.size} bytes of a torn write were truncated")
     segment.file.truncate(segment.size)
 
 
 def _rebuild(run: _Recovery, segments: list[Segment]) -> tuple[LeaderEpochs, ProducerStates]:
-    """(epochs, producers): the checkpoint's and what the batches since then add."""
+    """Return (epochs, producers): those of the checkpoint, updated with the batches since then."""
     saved, point = run.saved, run.recovery_point
     epochs = LeaderEpochs(saved.epochs if saved is not None else ())
     epochs.truncate_from_end(point)
     if saved is not None and run.checkpoint_holds:
         producers = ProducerStates.decode(saved.producers)
     else:
-        producers = at_once(producers_at(segments, point, run.now_ms))
+        producers = run_steps(producers_at(segments, point, run.now_ms))
     end = segments[-1].end_offset
-    at_once(replay(segments, point, end, producers, epochs, run.now_ms))
+    run_steps(replay(segments, point, end, producers, epochs, run.now_ms))
     return epochs, producers

@@ -1,4 +1,4 @@
-"""Producer states and leader epochs from the log itself: what a restart or a cut needs to know again."""
+"""Rebuilds producer states and leader epochs from the log after a restart or a truncation."""
 
 from collections.abc import Sequence
 
@@ -11,7 +11,7 @@ from ottla.storage.errors import LogDamagedError, UnreadableFileError
 from ottla.storage.leader_epochs import LeaderEpochs
 from ottla.storage.producers.producer_state import SNAPSHOT_VERSION, ProducerStates
 from ottla.storage.segment import Segment
-from ottla.storage.steps import BATCHES_PER_STEP, Steps
+from ottla.storage.work_steps import BATCHES_PER_STEP, Steps
 
 
 def replay(
@@ -44,7 +44,7 @@ def replay(
 
 
 def producers_at(segments: Sequence[Segment], offset: int, now_ms: int) -> Steps[ProducerStates]:
-    """The producers as of `offset`: the newest snapshot at or before it, and the batches from there on.
+    """Return the producers as of `offset`, from the latest snapshot at or before it and the batches since.
 
     Raises LogDamagedError, OSError.
     """
@@ -60,14 +60,14 @@ def producers_at(segments: Sequence[Segment], offset: int, now_ms: int) -> Steps
 
 
 def snapshot_of(segment: Segment) -> ProducerStates | None:
-    """The producers as of the segment's base offset, if they were written down and can be read."""
+    """Return the producers as of the segment's base offset, if there is a readable snapshot."""
     if segment.snapshot is not None:
         return ProducerStates.decode(segment.snapshot)
     try:
         found = checkpoint.read(segment.disk, segment.side_path("snapshot"))
         return ProducerStates.decode(found[1]) if found is not None else None
     except (UnreadableFileError, msgspec.DecodeError):
-        # An older one and more of the log give the same state.
+        # An older snapshot and more of the log give the same state.
         return None
 
 

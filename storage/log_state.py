@@ -1,7 +1,7 @@
-"""What one log is: its segments, where it begins and ends, how far it is durable, and whether it is fenced.
+"""The state of one log: its segments, start and end, how far it is durable, and whether it is fenced.
 
-What is done to a log stands above: `log_append`, `log_lookup`, `log_truncation`, `log_maintenance`, `compaction`. It
-reads these fields, and changes them by the methods here, so that they stay true to each other.
+The operations on a log are in higher modules: `log_append`, `log_lookup`, `log_truncation`, `log_maintenance`,
+`compaction`. They read these fields and change them only through the methods here, which keep them consistent.
 """
 
 from bisect import bisect_right
@@ -24,9 +24,9 @@ _base_offset = attrgetter("base_offset")
 
 
 class ShownOffsets(Protocol):
-    """Tells everybody where a log begins and ends, by attributes that only `LogState` writes.
+    """Has a log's start and end as attributes that only `LogState` writes.
 
-    They are read several times for each append and fetch: a property would cost each reader ten times as much.
+    They are read several times for each append and fetch, and a property would take ten times as long.
     """
 
     log_start_offset: int
@@ -34,11 +34,12 @@ class ShownOffsets(Protocol):
 
 
 class LogState:
-    """Owns the fields of one log: nobody else writes them.
+    """Owns the fields of one log: nothing else writes them.
 
-    segments: oldest first; the last one takes appends. sequence: the newest segment's. cuts: how often the log was cut.
-    gaps: offsets may be missing from new segments. first_dirty_offset: compaction has worked through what lies before.
-    clock_ms: the last wall-clock time that anyone told this log. offline: the error that fenced it (KAFKA-10778).
+    segments: oldest first; the last one accepts appends. sequence: that of the newest segment. cuts: how often the
+    log was truncated. gaps: new segments may have missing offsets. first_dirty_offset: compaction has processed
+    everything before it. clock_ms: the last wall-clock time that was passed to this log. offline: the error that
+    fenced it (KAFKA-10778).
     """
 
     __slots__ = (
@@ -94,73 +95,75 @@ class LogState:
         self._shown: ShownOffsets | None = None
 
     def show_in(self, shown: ShownOffsets) -> None:
-        """Keep the offsets there as they are here."""
+        """Keep the offsets in `shown` equal to those here."""
         self._shown = shown
         self._show()
 
     def _show(self) -> None:
-        """Ends whatever moves the log's start or end."""
+        """Update the published offsets. Every method that moves the log's start or end calls this last."""
         if self._shown is not None:
             self._shown.log_start_offset = self.log_start_offset
             self._shown.log_end_offset = self.log_end_offset
 
     @property
     def active(self) -> Segment:
-        """The segment that takes appends."""
+        """The segment that accepts appends."""
         return self.segments[-1]
 
     def segment_index(self, offset: int) -> int:
-        """Index of the segment that holds `offset`, the first one for an offset before all."""
+        """Return the index of the segment that contains `offset`, or 0 for an offset before all segments."""
         if self.segments[-1].base_offset <= offset:
             return len(self.segments) - 1
         return max(0, bisect_right(self.segments, offset, key=_base_offset) - 1)
 
     def unchanged(self) -> Callable[[], bool]:
-        """Tells later whether the segments of now are still the log's, uncut: what was read of them is true then."""
+        """Return a function that checks whether the present segments are still in the log and not truncated, so that
+        data read from them is still valid.
+        """
         cuts, segments = self.cuts, list(self.segments)
         return lambda: (self.cuts, self.segments[: len(segments)]) == (cuts, segments)
 
     def reconfigure(self, config: LogConfig) -> None:
-        """Go on with other settings."""
+        """Continue with other settings."""
         self.config = config
         self.gaps = self.gaps or config.compacts
 
     def set_clock(self, now_ms: int) -> None:
-        """Note what the wall clock shows: what is done next is done at that time."""
+        """Set the wall-clock time of the following operations."""
         self.clock_ms = now_ms
 
-    # The fence.
+    # Fencing.
 
     def check_online(self) -> None:
-        """Raises LogOfflineError."""
+        """Raise LogOfflineError if the log is fenced."""
         if self.offline is not None:
             raise LogOfflineError(str(self.offline))
 
     def fence(self, doing: str, error: OSError) -> LogOfflineError:
-        """No append and no acknowledgement from here on; returns the error to raise."""
+        """Fence the log: it accepts and acknowledges nothing from here on. Returns the error to raise."""
         if self.offline is None:
             self.offline = LogOfflineError(
-                f"{self.folder} is offline: could not {doing} it: {error}; it must be opened anew"
+                f"{self.folder} is offline: could not {doing} it: {error}; it must be opened again"
             )
         return self.offline
 
     def failed(self, doing: str, error: OSError) -> LogOfflineError:
-        """What to raise when something failed that changed nothing then: a full disk and the like cost this piece of
-        work, any other error fences the log.
+        """Return the error to raise for a failed operation that changed nothing. A shortage such as a full disk fails
+        only this operation; any other error fences the log.
         """
         return shortage(f"{doing} {self.folder}", error) or self.fence(doing, error)
 
     def close(self) -> None:
-        """Close the files; nothing is done to the log any more."""
+        """Close the files; the log accepts no further operations."""
         for segment in self.segments:
             segment.file.close()
         if self.offline is None:
             self.offline = LogOfflineError(f"{self.folder} is closed")
 
-    # Growing.
+    # Appending.
 
     def append(self, data: Buffer, placed: list[Placed], now_ms: int, begun_ms: int) -> None:
-        """Add batches that have their places; `begun_ms`: when their leader began the segment that holds them.
+        """Append batches that have their offsets. begun_ms: when their leader created the segment that contains them.
 
         Raises DiskFullError, LogOfflineError.
         """
@@ -187,7 +190,7 @@ class LogState:
         return active
 
     def roll(self, now_ms: int, *, gaps: bool = False) -> Segment:
-        """Begin a new segment at the log end; `gaps`: offsets may be missing from here on.
+        """Begin a new segment at the log end. gaps: offsets may be missing from here on.
 
         Raises DiskFullError, LogOfflineError.
         """
@@ -208,10 +211,11 @@ class LogState:
         self.segments.append(segment)
         return segment
 
-    # Getting shorter.
+    # Truncation.
 
     def cut(self, index: int, end: int, newest: tuple[int, int], producers: ProducerStates) -> None:
-        """End the log at `end`, within the segment at `index`. newest: see Segment.cut. producers: those of then.
+        """Truncate the log to `end`, within the segment at `index`. newest: as in Segment.cut. producers: those as of
+        `end`.
 
         Raises LogDamagedError, DiskFullError, LogOfflineError, OSError.
         """
@@ -221,10 +225,8 @@ class LogState:
         self._drop(index if end == segment.base_offset else index + 1)
         self._ends_at(end, producers)
 
-    def truncate_fully_and_start_at(
-        self, offset: int, producers: ProducerStates | None = None
-    ) -> None:
-        """Drop everything and begin again, empty, at `offset`. `producers`: those of records before it.
+    def truncate_fully_and_start_at(self, offset: int, producers: ProducerStates | None = None) -> None:
+        """Remove everything and continue, empty, at `offset`. producers: those of records before it.
 
         Raises DiskFullError, LogOfflineError.
         """
@@ -238,7 +240,7 @@ class LogState:
         self._show()
 
     def _drop(self, first: int) -> None:
-        """All segments from `first` on but the newest are void now."""
+        """Make all segments from `first` on void, except the newest."""
         for segment in self.segments[first:-1]:
             self.files.make_void(segment.name)
             segment.file.close()
@@ -255,9 +257,10 @@ class LogState:
         self._show()
 
     def advance_log_start(self, offset: int) -> bool:
-        """Records below `offset` are gone for readers; durable with the next checkpoint. Returns whether it moved.
+        """Hide the records below `offset` from readers; durable with the next checkpoint. Returns whether the start
+        moved.
 
-        Raises OffsetOutOfRangeError beyond the log end.
+        Raises OffsetOutOfRangeError if `offset` is beyond the log end.
         """
         if offset > self.log_end_offset:
             raise OffsetOutOfRangeError(
@@ -272,13 +275,13 @@ class LogState:
         return True
 
     def drop_oldest(self, count: int) -> None:
-        """So many segments that lie before the log's start are no part of it any more; their files are the caller's."""
+        """Remove the oldest `count` segments, which must be before the log's start; the caller removes their files."""
         del self.segments[:count]
 
     # Compaction.
 
     def replace(self, old: Sequence[Segment], fresh: Segment) -> None:
-        """Have one rewritten segment in the place of neighbours, which its name makes void."""
+        """Replace adjacent segments with one rewritten segment, whose name makes them void."""
         begin = self.segments.index(old[0])
         self.segments[begin : begin + len(old)] = [fresh]
         self.gaps = True
@@ -287,18 +290,18 @@ class LogState:
             self.files.make_void(segment.name)
 
     def compacted_to(self, offset: int) -> None:
-        """Compaction has worked through what lies before `offset`."""
+        """Note that compaction has processed everything before `offset`."""
         self.first_dirty_offset = max(self.first_dirty_offset, offset)
 
     # Durability.
 
     def begin_flush(self) -> FlushTicket:
-        """What the next sync must cover. Raises LogOfflineError."""
+        """Return what the next sync must cover. Raises LogOfflineError."""
         self.check_online()
         return self.flush_state.begin()
 
     def complete_flush(self, ticket: FlushTicket) -> None:
-        """The ticket's files are synced. Raises LogOfflineError."""
+        """Note that the ticket's files are synced. Raises LogOfflineError."""
         if self.offline is not None:
             self.flush_state.forget(ticket)
             return
@@ -308,10 +311,10 @@ class LogState:
             raise self.fence("publish a segment of", error) from error
 
     def fail_flush(self, ticket: FlushTicket, error: OSError) -> LogOfflineError:
-        """The sync failed: nothing is known about the bytes since the last good one, so the log is fenced."""
+        """Fence the log after a failed sync, because nothing is known about the bytes since the last successful one."""
         self.flush_state.forget(ticket)
         return self.fence("sync", error)
 
     def abandon_flush(self, ticket: FlushTicket) -> None:
-        """The sync was not waited for; another one will cover the same bytes."""
+        """Note that the sync was not waited for; another one will cover the same bytes."""
         self.flush_state.forget(ticket)

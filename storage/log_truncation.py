@@ -1,17 +1,17 @@
-"""Cutting a log: what lies at or after an offset goes, and with it what its producers did there."""
+"""Truncation of a log: removes everything at or after an offset, and its effects on the producer states."""
 
 from typing import NamedTuple
 
 from ottla.storage.log_replay import producers_at
 from ottla.storage.log_state import LogState
 from ottla.storage.producers.producer_state import ProducerStates
-from ottla.storage.steps import Steps, at_once, in_turn
+from ottla.storage.work_steps import Steps, run_steps, run_steps_in_turn
 
 
 class CutFacts(NamedTuple):
-    """What a cut at `end` has to know of a log that was cut so often.
+    """The facts that a truncation to `end` needs; valid while the log's `cuts` is unchanged.
 
-    newest: the last segment's largest timestamp and its batch's offset then.
+    newest: the last segment's largest timestamp after the truncation, and the offset of its batch.
     """
 
     end: int
@@ -21,7 +21,7 @@ class CutFacts(NamedTuple):
 
 
 def truncate_to(log: LogState, offset: int, known: CutFacts | None) -> None:
-    """See PartitionLog.truncate_to."""
+    """Remove everything at or after `offset`, as PartitionLog.truncate_to describes."""
     log.check_online()
     start = log.log_start_offset
     if offset < start:
@@ -34,23 +34,23 @@ def truncate_to(log: LogState, offset: int, known: CutFacts | None) -> None:
     try:
         end = log.segments[keep].cut_point(offset)[0]
         if end < start:
-            # The batch that spans the log's start goes: nothing is left.
+            # The batch that spans the log's start is removed, so nothing is left.
             log.truncate_fully_and_start_at(start, log.producers.before(start))
             return
         if known is None or (known.end, known.cuts) != (end, log.cuts):
-            # Also of a cut segment the producers must be known before it is cut.
-            known = at_once(_cut_facts(log, offset))
+            # The producer states must be known before the segment is truncated.
+            known = run_steps(_cut_facts(log, offset))
         log.cut(keep, end, known.newest, known.producers)
     except OSError as error:
         raise log.failed("read", error) from error
 
 
-async def before_cut(log: LogState, offset: int) -> CutFacts | None:
-    """See PartitionLog.before_cut."""
+async def facts_for_truncation(log: LogState, offset: int) -> CutFacts | None:
+    """Read in steps what `truncate_to` needs, as PartitionLog.before_cut describes."""
     if not log.log_start_offset <= offset < log.log_end_offset:
         return None
     try:
-        return await in_turn(_cut_facts(log, offset), log.unchanged())
+        return await run_steps_in_turn(_cut_facts(log, offset), log.unchanged())
     except OSError as error:
         raise log.failed("read", error) from error
 

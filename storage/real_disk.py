@@ -1,4 +1,4 @@
-"""The Disk of a running node: a folder of the operating system's file system."""
+"""The Disk of a running node: a folder in the operating system's file system."""
 
 import asyncio
 import errno
@@ -18,17 +18,17 @@ from ottla.storage.background import BackgroundThread, to_the_end
 from ottla.storage.disk import NO_DESCRIPTORS, DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError
 from ottla.storage.file_sync import have_syncfs, sync_data, sync_file_system, sync_path, write_data
-from ottla.storage.steps import Steps
+from ottla.storage.work_steps import Steps
 
 T = TypeVar("T")
 
 SYNC_THREADS = 4
 SYNCFS_FROM_FILES = 9
-"""From so many dirty files on one `syncfs` is cheaper than a `fdatasync` for each (DESIGN.md, measured)."""
+"""From this many dirty files on, one `syncfs` is cheaper than an `fdatasync` for each (measured)."""
 
 
 class RealFile:
-    """An open file; its descriptor stays open while a sync works on it."""
+    """An open file; its descriptor stays open while a sync uses it."""
 
     __slots__ = ("_closing", "_fd", "_path", "_pins", "_size")
 
@@ -41,16 +41,16 @@ class RealFile:
 
     @property
     def path(self) -> str:
-        """Relative to the disk's root, as it was opened."""
+        """The path when the file was opened, relative to the disk's root."""
         return self._path
 
     @property
     def size(self) -> int:
-        """Bytes in the file."""
+        """The size of the file in bytes."""
         return self._size
 
     def append(self, data: Buffer) -> None:
-        """Add bytes at the end: all or none. Raises OSError."""
+        """Append all bytes or none. Raises OSError."""
         length = len(data)
         written = os.write(self._usable(), data)
         if written != length:
@@ -72,12 +72,10 @@ class RealFile:
         try:
             os.ftruncate(self._fd, self._size)
         except OSError as error:
-            raise OSError(
-                errno.EIO, f"a partial write could not be undone: {error}", self._path
-            ) from cause
+            raise OSError(errno.EIO, f"a partial write could not be undone: {error}", self._path) from cause
 
     def read(self, position: int, length: int) -> memoryview:
-        """Up to `length` bytes from `position`. Raises OSError."""
+        """Read up to `length` bytes from `position`. Raises OSError."""
         data = os.pread(self._usable(), length, position)
         if len(data) == length or position + len(data) >= self._size:
             return memoryview(data)
@@ -94,24 +92,24 @@ class RealFile:
         return memoryview(b"".join(parts))
 
     def truncate(self, size: int) -> None:
-        """Cut the file to `size` bytes. Raises OSError."""
+        """Truncate the file to `size` bytes. Raises OSError."""
         os.ftruncate(self._usable(), size)
         self._size = size
 
     def close(self) -> None:
-        """Give the descriptor back, after the sync that may be working on it."""
+        """Close the descriptor, after the syncs that are using it."""
         self._closing = True
         self._close_if_free()
 
     def pin(self) -> int | None:
-        """Keep the descriptor open for a sync; None when the file is closed."""
+        """Keep the descriptor open for a sync; returns None if the file is closed."""
         if self._closing:
             return None
         self._pins += 1
         return self._fd
 
     def unpin(self) -> None:
-        """The sync is done."""
+        """Release the descriptor after a sync."""
         self._pins -= 1
         self._close_if_free()
 
@@ -133,16 +131,16 @@ class RealLock:
         self._fd = fd
 
     def close(self) -> None:
-        """Give the lock back."""
+        """Release the lock."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
 
 class RealDisk:
-    """A Disk in the folder `root`, which is made when missing. Raises DataDirectoryError.
+    """A Disk in the folder `root`, which is created if it does not exist. Raises DataDirectoryError.
 
-    Syncs run in threads of its own. It belongs to one event loop.
+    Syncs run in its own threads. It belongs to one event loop.
     """
 
     def __init__(self, root: Path | str, *, sync_threads: int = SYNC_THREADS) -> None:
@@ -163,7 +161,7 @@ class RealDisk:
         self._syncfs = have_syncfs()
 
     def close(self) -> None:
-        """Wait for syncs under way and give the threads back. Open files stay open."""
+        """Wait for running syncs and end the threads. Open files stay open."""
         self._threads.shutdown(wait=True)
         self._background.close()
         if self._root_fd >= 0:
@@ -184,18 +182,18 @@ class RealDisk:
         return file
 
     def list(self, path: str) -> Sequence[str]:
-        """Sorted names in a folder; empty when there is no such folder. Raises OSError."""
+        """Return the sorted names in a folder; none if the folder does not exist. Raises OSError."""
         try:
             return sorted(os.listdir(self._full(path)))
         except FileNotFoundError:
             return []
 
     def exists(self, path: str) -> bool:
-        """Whether a file or folder is there."""
+        """Return whether a file or folder exists."""
         return os.path.exists(self._full(path))
 
     def make_folder(self, path: str) -> None:
-        """Make a folder and its parents. Raises OSError."""
+        """Create a folder and its parents. Raises OSError."""
         full = self._full(path)
         if os.path.isdir(full):
             return
@@ -205,18 +203,18 @@ class RealDisk:
         self._names_changed(path)
 
     def read_file(self, path: str) -> bytes:
-        """A small file, whole. Raises FileNotFoundError, OSError."""
+        """Read a small file. Raises FileNotFoundError, OSError."""
         with open(self._full(path), "rb") as file:  # noqa: PTH123 - one small cold file
             return file.read()
 
     def rename(self, source: str, target: str) -> None:
-        """Atomically. Raises OSError."""
+        """Rename atomically. Raises OSError."""
         os.rename(self._full(source), self._full(target))
         self._names_changed(source)
         self._names_changed(target)
 
     async def sync(self, files: Sequence[DiskFile]) -> None:
-        """One group commit; see Disk.sync. Raises OSError."""
+        """Do one group commit, as Disk.sync describes. Raises OSError."""
         pinned: list[tuple[RealFile, int]] = []
         folders: dict[str, int] = {}
         for file in files:
@@ -233,7 +231,7 @@ class RealDisk:
         self._names_synced |= folders
 
     async def write_out(self, file: DiskFile) -> None:
-        """See Disk.write_out. Raises OSError."""
+        """Write a file's data to the device without making it durable. Raises OSError."""
         assert isinstance(file, RealFile)
         fd = file.pin()
         if fd is None:
@@ -248,9 +246,10 @@ class RealDisk:
         self._name_changes[folder] = self._name_changes.get(folder, 0) + 1
 
     def _dirty_folders(self, path: str) -> dict[str, int]:
-        """Folders above `path` whose names may not be durable, with the number of changes made so far.
+        """Return the folders above `path` whose names may not be durable, with the number of changes so far.
 
-        A folder that this process has not synced yet is one: the process before may have died before it did.
+        This includes every folder that this process has not synced yet: the previous process may have died before its
+        sync.
         """
         dirty: dict[str, int] = {}
         while path:
@@ -270,26 +269,26 @@ class RealDisk:
         except OSError as error:
             if error.errno not in NO_DESCRIPTORS or not self._syncfs:
                 raise
-            # A folder is opened to be synced; the root is open.
+            # Syncing a folder needs a new descriptor, but the root is already open.
             await self._run([partial(sync_file_system, self._root_fd)])
 
     async def work(self, job: Callable[[], T]) -> T:
-        """Run long work in a thread; see Disk.work."""
+        """Run long work in a thread."""
         return await to_the_end(asyncio.get_running_loop().run_in_executor(self._threads, job))
 
     async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
-        """Run work that takes minutes in a thread of its own; see Disk.in_background."""
+        """Run work that may take minutes in the background thread."""
         return await self._background.run(steps, still_good)
 
     async def _run(self, jobs: Sequence[Callable[[], None]]) -> None:
-        """All jobs in the threads; waits for every one, also when cancelled, then raises the first error."""
-        batch = _Batch(asyncio.get_running_loop(), len(jobs))
+        """Run all jobs in the threads; waits for every one, even if cancelled, and then raises the first error."""
+        batch = _JobBatch(asyncio.get_running_loop(), len(jobs))
         for job in jobs:
             self._threads.submit(batch.work, job)
         try:
             await batch.over()
         except asyncio.CancelledError:
-            # The descriptors are in use until the threads are done.
+            # The threads use the descriptors until they are done.
             await batch.over()
             raise
         if batch.error is not None:
@@ -302,10 +301,10 @@ class RealDisk:
         self._names_synced |= folders
 
     async def write_atomic(self, path: str, data: Buffer) -> None:
-        """Replace a small file. Raises OSError; then the old content stands."""
+        """Replace a small file. Raises OSError and keeps the old content."""
         temporary = f"{self._full(path)}.{next(self._temporary)}.tmp"
         try:
-            # One job: who is cancelled between two would leave the file open.
+            # This is a single job: a cancellation between two jobs would leave the file open.
             await self._run([partial(_write_synced, temporary, data)])
             os.replace(temporary, self._full(path))
             self._names_changed(path)
@@ -316,14 +315,14 @@ class RealDisk:
         await self.sync_folder(_parent(path))
 
     async def remove(self, path: str) -> None:
-        """Remove a file or folder, durably; no error when it is gone. Raises OSError."""
+        """Remove a file or folder durably; no error if it does not exist. Raises OSError."""
         full = self._full(path)
         await self._run([partial(_remove, full)])
         self._names_changed(path)
         await self.sync_folder(_parent(path))
 
     def lock(self, path: str) -> DiskLock:
-        """Lock a file against other processes. Raises DataDirectoryError naming the holder, OSError."""
+        """Lock a file against other processes. Raises DataDirectoryError naming the owner, and OSError."""
         fd = os.open(self._full(path), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -333,8 +332,8 @@ class RealDisk:
             holder = os.pread(fd, 32, 0).decode(errors="replace").strip() or "unknown"
             os.close(fd)
             raise DataDirectoryError(
-                f"data folder {self.root} is in use by the process with pid {holder}; stop it, or give this node "
-                "a folder of its own"
+                f"data folder {self.root} is in use by the process with pid {holder}; stop it, or give this node a "
+                "folder of its own"
             ) from None
         except OSError:
             os.close(fd)
@@ -342,12 +341,12 @@ class RealDisk:
         return RealLock(fd)
 
     def free_bytes(self) -> int:
-        """Room left for us on this disk. Raises OSError."""
+        """Return the free space available to this process. Raises OSError."""
         facts = os.statvfs(self.root)
         return facts.f_bavail * facts.f_frsize
 
     def total_bytes(self) -> int:
-        """Size of the volume. Raises OSError."""
+        """Return the size of the volume. Raises OSError."""
         facts = os.statvfs(self.root)
         return facts.f_blocks * facts.f_frsize
 
@@ -374,9 +373,9 @@ def _remove(full: str) -> None:
             os.unlink(full)
 
 
-class _Batch:
-    """Jobs in threads and one who waits for all of them. It takes one turn of the loop, where `run_in_executor` and
-    `asyncio.wait` take four: this is the way of every acknowledgement.
+class _JobBatch:
+    """A batch of jobs in threads, and a waiter for all of them. It takes one iteration of the event loop, where
+    `run_in_executor` and `asyncio.wait` take four; every acknowledgement waits for this.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, jobs: int) -> None:
@@ -386,7 +385,7 @@ class _Batch:
         self._waiter: asyncio.Future[None] | None = None
 
     def work(self, job: Callable[[], None]) -> None:
-        """In a thread."""
+        """Run one job in a thread."""
         error: Exception | None = None
         try:
             job()
@@ -395,7 +394,7 @@ class _Batch:
         self._loop.call_soon_threadsafe(self._one_done, error)
 
     async def over(self) -> None:
-        """Wait until the last one is done."""
+        """Wait until all jobs are done."""
         if self._left:
             self._waiter = self._loop.create_future()
             await self._waiter

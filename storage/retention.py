@@ -1,7 +1,7 @@
-"""Which segments of a log may go, by time, by size and because they lie below the log's start. Pure.
+"""Determines which segments of a log have expired: by time, by size, or because they are below the log's start. Pure.
 
-Time is when the log took a segment's last batch, not what producers stamped on their records: a stamp of tomorrow
-would keep a segment for ever and one of last year would delete it at once (KAFKA-6482; KAFKA-20609).
+Time is when the log received a segment's last batch, not the record timestamps: a timestamp in the future would keep
+a segment forever, and one from last year would delete it at once (KAFKA-6482; KAFKA-20609).
 """
 
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ from ottla.storage.log_config import LogConfig
 
 
 class SegmentFacts(NamedTuple):
-    """One segment: [base_offset, end_offset), bytes, and when the log last appended to it (wall clock)."""
+    """One segment: [base_offset, end_offset), its size in bytes, and the time of its last append (wall clock)."""
 
     base_offset: int
     end_offset: int
@@ -20,14 +20,11 @@ class SegmentFacts(NamedTuple):
 
 
 def expired(
-    segments: Sequence[SegmentFacts],
-    config: LogConfig,
-    *,
-    now_ms: int,
-    high_watermark: int,
-    log_start_offset: int,
+    segments: Sequence[SegmentFacts], config: LogConfig, *, now_ms: int, high_watermark: int, log_start_offset: int
 ) -> int:
-    """How many of the oldest segments may go: never the active one, none that reaches past the high watermark."""
+    """Return how many of the oldest segments may be deleted: never the active one, none that reaches past the high
+    watermark.
+    """
     deletable = 0
     for segment in segments[:-1]:
         if segment.end_offset > high_watermark:
@@ -38,11 +35,7 @@ def expired(
         below_start += 1
     if not config.deletes:
         return below_start
-    return max(
-        below_start,
-        _by_time(segments[:deletable], config, now_ms),
-        _by_size(segments, deletable, config),
-    )
+    return max(below_start, _by_time(segments[:deletable], config, now_ms), _by_size(segments, deletable, config))
 
 
 def _by_time(segments: Sequence[SegmentFacts], config: LogConfig, now_ms: int) -> int:

@@ -1,4 +1,4 @@
-"""One data file of a partition log, with its sparse indexes."""
+"""A data file of a partition log, with its sparse indexes."""
 
 from sys import maxsize
 
@@ -12,8 +12,8 @@ from ottla.storage.indexes.offset_index import ENTRY_BYTES as OFFSET_ENTRY_BYTES
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.indexes.time_index import TimeIndex
 from ottla.storage.segment_name import SegmentName
-from ottla.storage.steps import BATCHES_PER_STEP, Steps, at_once
 from ottla.storage.verified_bytes import VerifiedBytes
+from ottla.storage.work_steps import BATCHES_PER_STEP, Steps, run_steps
 
 INDEX_VERSION = 1
 RELATIVE_OFFSET_MAX = 2**31 - 1
@@ -25,12 +25,12 @@ Placed = tuple[int, int, int, int]
 
 
 class Segment:
-    """A data file and what is known of it. The caller holds offsets, order and durability.
+    """A data file and its state. The caller keeps track of offsets, order and durability.
 
-    `size` and `end_offset` are where the log says the segment ends; the file may be longer after a cut that is
-    not durable yet. `last_append_ms` is wall clock: when a batch was last added. `named`: the final file name is
-    durable. `snapshot`: the producers as of the base offset, until it is written. `verified`: which bytes need no
-    checksum any more; None when this process has written all.
+    `size` and `end_offset` are the segment's end according to the log; the file may be longer after a truncation that
+    is not durable yet. `last_append_ms` is the wall-clock time of the last append. `named`: the final file name is
+    durable. `snapshot`: the producers as of the base offset, until it is written. `verified`: the bytes whose
+    checksums need not be verified again; None if this process has written all of them.
     """
 
     __slots__ = (
@@ -57,9 +57,7 @@ class Segment:
         "verified",
     )
 
-    def __init__(
-        self, disk: Disk, folder: str, name: SegmentName, file: DiskFile, interval: int
-    ) -> None:
+    def __init__(self, disk: Disk, folder: str, name: SegmentName, file: DiskFile, interval: int) -> None:
         self.disk = disk
         self._folder = folder
         self.name = name
@@ -84,17 +82,17 @@ class Segment:
 
     @property
     def path(self) -> str:
-        """The data file, relative to the disk's root."""
+        """The path of the data file, relative to the disk's root."""
         return f"{self._folder}/{self.name.file_name}"
 
     def side_path(self, suffix: str) -> str:
-        """A file that goes with the data: `index`, `timeindex`, `snapshot`."""
+        """Return the path of a side file: `index`, `timeindex`, `snapshot`."""
         return f"{self._folder}/{self.name.stem}.{suffix}"
 
     def append(self, data: Buffer, batches: list[Placed]) -> None:
-        """Add whole batches. Raises OSError; then nothing was added."""
+        """Append whole batches. Raises OSError, and nothing is appended then."""
         start = self.size
-        assert self.file.size == start, "append behind an unfinished cut"
+        assert self.file.size == start, "append after an unfinished truncation"
         self.file.append(data)
         for position, base, last, timestamp in batches:
             self._note(start + position, base, last, timestamp)
@@ -114,7 +112,7 @@ class Segment:
 
     @property
     def index(self) -> OffsetIndex:
-        """Loaded or rebuilt when it was let go. Raises LogDamagedError, OSError."""
+        """The offset index, which is loaded or rebuilt if it was released. Raises LogDamagedError, OSError."""
         if self._index is None:
             self._load()
         assert self._index is not None
@@ -122,7 +120,7 @@ class Segment:
 
     @property
     def times(self) -> TimeIndex:
-        """Loaded or rebuilt when it was let go. Raises LogDamagedError, OSError."""
+        """The time index, which is loaded or rebuilt if it was released. Raises LogDamagedError, OSError."""
         if self._times is None:
             self._load()
         assert self._times is not None
@@ -130,19 +128,13 @@ class Segment:
 
     @property
     def index_bytes(self) -> int:
-        """The size of the offset index; 0 while it is not in memory, as of closed segments."""
+        """The size of the offset index; 0 while it is not in memory, as for closed segments."""
         return 0 if self._index is None else len(self._index) * OFFSET_ENTRY_BYTES
 
     def read(
-        self,
-        offset: int,
-        max_bytes: int,
-        *,
-        end_offset: int,
-        min_one: bool,
-        epochs: tuple[int, int],
+        self, offset: int, max_bytes: int, *, end_offset: int, min_one: bool, epochs: tuple[int, int]
     ) -> memoryview:
-        """Whole, undamaged batches from the one that holds `offset` or is the first after it; may be empty.
+        """Read whole, undamaged batches from the one that contains `offset` or is the first after it; may be empty.
 
         Raises LogDamagedError when the first of them is damaged, OSError.
         """
@@ -181,22 +173,24 @@ class Segment:
         return chunk[:used]
 
     def locate(self, offset: int) -> tuple[int, int]:
-        """(base offset, position) of the batch that holds `offset` or is the first after it, or the segment's end.
+        """Return (base offset, position) of the batch that contains `offset` or is the first after it, or the segment's
+        end.
 
         Raises LogDamagedError, OSError.
         """
         return self._seek(offset) or (self.end_offset, self.size)
 
     def cut_point(self, offset: int) -> tuple[int, int]:
-        """(end offset, position) that a cut at `offset` leaves: behind the last batch that ends before `offset`.
+        """Return (end offset, position) after a truncation to `offset`: the end of the last batch that ends before
+        `offset`.
 
-        After compaction has left gaps, the end is that batch's, so that a segment always ends with a batch.
-        Raises LogDamagedError, OSError.
+        If compaction has left gaps, the end is that batch's, so that a segment always ends with a batch. Raises
+        LogDamagedError, OSError.
         """
         if not self.name.gaps:
             return self.locate(offset)
         end = self.base_offset
-        # From a batch that certainly ends before `offset`, if there is one.
+        # Start from a batch that certainly ends before `offset`, if there is one.
         start = self.index.floor(self.index.floor(offset)[0] - 1)[1]
         try:
             for position, header in scan_batches(self.file, start, self.size, verify=True):
@@ -218,15 +212,14 @@ class Segment:
 
     def _damaged(self, damage: Damage) -> LogDamagedError:
         return LogDamagedError(
-            f"{self.path} is damaged at byte {damage.position}: {damage.reason}; "
-            "the other replicas have these records"
+            f"{self.path} is damaged at byte {damage.position}: {damage.reason}; the other replicas have these records"
         )
 
     def rescan(self, verify_from: int, end_there: int | None = None) -> Damage | None:
-        """Rebuild end, indexes and timestamps from the file, checking CRCs from a position on.
+        """Rebuild end, indexes and timestamps from the file, checking CRCs from `verify_from` on.
 
-        `end_there` is the offset that is known to be due at that position.
-        Stops at damage and returns it: then `size` and `end_offset` are those of the undamaged part. Raises OSError.
+        end_there: the offset that is known to be at that position. Stops at damage and returns it: `size` and
+        `end_offset` are then those of the undamaged part. Raises OSError.
         """
         self._forget()
         epoch, stop = -1, self.file.size
@@ -236,9 +229,7 @@ class Segment:
                     if self._misplaced(header) or header.partition_leader_epoch < epoch:
                         return Damage(position, f"offset {header.base_offset} is out of place")
                     epoch = header.partition_leader_epoch
-                    self._note(
-                        position, header.base_offset, header.last_offset, header.max_timestamp
-                    )
+                    self._note(position, header.base_offset, header.last_offset, header.max_timestamp)
                     self._since_index += header.size
                     self.size = position + header.size
                 if not verify and end_there not in (None, self.end_offset):
@@ -261,11 +252,11 @@ class Segment:
         self.max_timestamp = self.max_timestamp_offset = -1
 
     def cut(self, offset: int, newest: tuple[int, int] | None = None) -> None:
-        """End before the batch that holds `offset`, in memory only: the file keeps its bytes.
+        """Truncate the segment before the batch that contains `offset`, in memory only: the file keeps its bytes.
 
-        `newest`: what `newest_before` says of it. Raises LogDamagedError, OSError.
+        newest: the result of `newest_before`. Raises LogDamagedError, OSError.
         """
-        newest = newest or at_once(self.newest_before(offset))
+        newest = newest or run_steps(self.newest_before(offset))
         self.end_offset, self.size = self.cut_point(offset)
         self.index.truncate(self.end_offset)
         self.times.truncate(self.end_offset)
@@ -274,7 +265,8 @@ class Segment:
         self.max_timestamp, self.max_timestamp_offset = newest
 
     def newest_before(self, offset: int) -> Steps[tuple[int, int]]:
-        """(largest timestamp, its batch's base offset) of the batches that end at or before `offset`; -1, -1 if none.
+        """Return (largest timestamp, its batch's base offset) of the batches that end at or before `offset`; -1, -1 if
+        none.
 
         Raises LogDamagedError, OSError.
         """
@@ -291,7 +283,7 @@ class Segment:
         return newest
 
     async def save_indexes(self) -> None:
-        """Write both index files, so that the next start need not scan. Raises LogDamagedError, OSError."""
+        """Write both index files, so that the next start need not scan the segment. Raises LogDamagedError, OSError."""
         offsets, timestamps = self.index, self.times
         if self.max_timestamp >= 0:
             timestamps.append(self.max_timestamp, self.max_timestamp_offset)
@@ -302,14 +294,15 @@ class Segment:
         await checkpoint.write(self.disk, self.side_path("timeindex"), times, INDEX_VERSION)
 
     def release_indexes(self) -> None:
-        """Let the indexes go from memory; they come back from their files when needed."""
+        """Release the indexes from memory; they are loaded from their files when needed."""
         self._index = self._times = None
         self._cursors.clear()
 
     def load_saved(self) -> bool:
-        """Take end, size and indexes from the index files; False when they are missing, damaged or of another size.
+        """Load end, size and indexes from the index files; returns False if they are missing, damaged or of another
+        size.
 
-        Indexes can be rebuilt from the data, so a damaged one is no error and nothing is lost with it.
+        Indexes can be rebuilt from the data, so a damaged one is not an error.
         """
         try:
             offsets = checkpoint.read(self.disk, self.side_path("index"))

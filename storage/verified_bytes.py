@@ -1,14 +1,14 @@
-"""Which parts of a file this process has found undamaged, so that their checksums are not computed again. Pure."""
+"""Tracks the parts of a file that this process has verified, so that their checksums are not computed again. Pure."""
 
 from bisect import bisect_left, bisect_right
 from sys import maxsize
 
 RANGES_MAX = 64
-"""Kept apart of one file: readers go forward, and what they have read grows together."""
+"""The maximum number of separate ranges per file. Readers move forward, so the ranges that they have read merge."""
 
 
 class VerifiedBytes:
-    """At first all from `start` on: what lies before was written by another process."""
+    """Verified ranges. At first this is everything from `start` on; an earlier process has written the part before."""
 
     __slots__ = ("_begins", "_ends")
 
@@ -17,12 +17,12 @@ class VerifiedBytes:
         self._ends = [maxsize]
 
     def after(self, position: int) -> int:
-        """How many bytes from `position` on are known to be good."""
+        """Return how many bytes from `position` on are verified."""
         index = bisect_right(self._begins, position) - 1
         return max(0, self._ends[index] - position) if index >= 0 else 0
 
     def add(self, begin: int, end: int) -> None:
-        """These are good, too."""
+        """Mark a range as verified."""
         first, behind = bisect_left(self._ends, begin), bisect_right(self._begins, end)
         if first < behind:
             begin, end = min(begin, self._begins[first]), max(end, self._ends[behind - 1])

@@ -1,7 +1,53 @@
-"""What holds for all tests."""
+"""What holds for all tests: hypothesis' settings, and how `.ci/run` avoids to run a test twice."""
 
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
 from hypothesis import HealthCheck, settings
 
 # How long an example takes says how busy the machine is.
 settings.register_profile("busy", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("busy")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Two runs that share their work."""
+    group = parser.getgroup("ottla's own tests")
+    group.addoption("--write-passed", type=Path, help="write the names of the tests that pass")
+    group.addoption("--skip-passed", type=Path, help="leave out the tests that this file names")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Only the process that gets the results of all workers writes them."""
+    if (file := config.getoption("write_passed")) and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(_Passed(file))
+
+
+class _Passed:
+    """Writes down which tests have passed."""
+
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        self._names: list[str] = []
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.when == "call" and report.passed:
+            self._names.append(report.nodeid)
+
+    def pytest_sessionfinish(self) -> None:
+        self._file.write_text("\n".join(self._names), encoding="utf-8")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """A test that passed with fewer histories inside (`sampled`) runs again with all of them."""
+    if file := config.getoption("skip_passed"):
+        passed = set(file.read_text(encoding="utf-8").splitlines())
+        done = [each for each in items if each.nodeid in passed and each.get_closest_marker("sampled") is None]
+        _deselect(config, items, done)
+
+
+def _deselect(config: pytest.Config, items: list[pytest.Item], done: Sequence[pytest.Item]) -> None:
+    config.hook.pytest_deselected(items=done)
+    left_out = set(done)
+    items[:] = [each for each in items if each not in left_out]

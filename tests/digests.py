@@ -1,7 +1,8 @@
 """Do two versions of the code do the same? `python -m tests.digests [COUNT]` in both, and compare.
 
 Each line is the digest of what happened in so many histories: every message of the quorums, every outcome of groups,
-everything that went over the network between whole brokers. A change that only moves code changes none of them.
+everything that went over the network between whole brokers. A change that only moves code or renames a
+class changes none of them.
 """
 
 import hashlib
@@ -9,6 +10,7 @@ import random
 import sys
 from collections.abc import Callable
 
+import msgspec
 import structlog
 
 from ottla.lab.loop import simulate
@@ -18,35 +20,36 @@ from tests.kraft.raft.simulation import Simulation
 from tests.simulation.scenario import run_scenario
 
 COUNT = 100
+ENCODER = msgspec.msgpack.Encoder(order="deterministic")
+"""Writes the values of a message's fields. No name of a class is among them: renaming one changes no digest."""
 
 
-def quorum(seed: int) -> str:
+def quorum(seed: int) -> bytes:
     """Every message of five voters and a spare."""
     simulation = Simulation(seed, voters=5, spares=1, trace=True)
     simulation.play(random_acts(random.Random(seed), 300, 6))
     simulation.converge()
-    return repr(simulation.sent)
+    return ENCODER.encode(simulation.sent)
 
 
-def group(seed: int) -> str:
+def group(seed: int) -> bytes:
     """How often what happened."""
-    return repr(sorted(groups(seed, breaks=bool(seed % 2)).items()))
+    return ENCODER.encode(groups(seed, breaks=bool(seed % 2)))
 
 
-def brokers(seed: int) -> str:
+def brokers(seed: int) -> bytes:
     """What was sent, and when."""
-    outcome = simulate(run_scenario(seed))
-    return f"{outcome.trace} {outcome.acked} {outcome.virtual_s!r}"
+    return ENCODER.encode(simulate(run_scenario(seed)))
 
 
-HISTORIES: tuple[Callable[[int], str], ...] = (quorum, group, brokers)
+HISTORIES: tuple[Callable[[int], bytes], ...] = (quorum, group, brokers)
 
 
-def digest(history: Callable[[int], str], count: int) -> str:
+def digest(history: Callable[[int], bytes], count: int) -> str:
     """Of the histories with the seeds below `count`."""
     found = hashlib.sha256()
     for seed in range(count):
-        found.update(history(seed).encode())
+        found.update(history(seed))
     return found.hexdigest()
 
 

@@ -28,9 +28,7 @@ def tracked() -> list[Path]:
 def written_python() -> list[Path]:
     """The modules that people write."""
     return [
-        path
-        for path in tracked()
-        if path.suffix == ".py" and not GENERATED.search(path.relative_to(ROOT).as_posix())
+        path for path in tracked() if path.suffix == ".py" and not GENERATED.search(path.relative_to(ROOT).as_posix())
     ]
 
 

@@ -1,4 +1,4 @@
-"""The requests that are understood, by Kafka's numbers."""
+"""The supported requests, with Kafka's numbers."""
 
 from enum import IntEnum
 

@@ -1,7 +1,7 @@
-"""Which versions of which requests are understood.
+"""The supported versions of each request.
 
-What is advertised and what is spoken differ in one place: Produce is advertised from version 0, because an old
-librdkafka turns compression off when it is not (KAFKA-18659); versions below 3 are refused all the same.
+The advertised versions differ from the supported ones in one place: Produce is advertised from version 0, because old
+versions of librdkafka disable compression otherwise (KAFKA-18659); versions below 3 are still refused.
 """
 
 from collections.abc import Mapping
@@ -57,7 +57,7 @@ MESSAGES: Mapping[int, tuple[int, int]] = {
     ApiKey.LIST_CONFIG_RESOURCES: (0, 1),
     ApiKey.DESCRIBE_TOPIC_PARTITIONS: (0, 0),
 }
-"""The versions whose bytes are understood, first and last: what `wire.messages` is generated for."""
+"""The first and last version that can be decoded; `wire.messages` is generated for these."""
 
 ADVERTISED: Mapping[int, tuple[int, int]] = {**MESSAGES, ApiKey.PRODUCE: (0, 11)}
-"""What ApiVersions says."""
+"""The versions in the ApiVersions response."""

@@ -1,7 +1,7 @@
-"""Readers and writers for the messages, compiled from their descriptions when first needed.
+"""Readers and writers for messages, compiled from their descriptions on first use.
 
-Nothing is allocated by a length that has not arrived: a count or a length is compared with the bytes that are left
-first. Tagged fields that are not known are skipped, as KIP-482 demands.
+Counts and lengths are compared with the number of remaining bytes before anything is allocated. Unknown tagged fields
+are skipped, as KIP-482 requires.
 """
 
 import struct
@@ -39,17 +39,14 @@ _NO_UUID = bytes(16)
 
 
 def decode(message: type[M], version: int, flexible: bool, data: memoryview) -> M:
-    """A message that begins `data`. Raises WireError.
+    """Decode the message at the start of `data`. Raises WireError.
 
-    What follows it is left alone, as Kafka leaves it: librdkafka 2.16 sends three bytes too many when it asks for all
-    topics.
+    Bytes after it are ignored, as in Kafka: librdkafka 2.16 sends three extra bytes when it requests all topics.
     """
     try:
         found, _ = reader_of(message, version, flexible)(data, 0)
     except (struct.error, IndexError):
-        raise WireError(
-            f"{message.__name__} v{version} is cut off after {len(data)} bytes"
-        ) from None
+        raise WireError(f"{message.__name__} v{version} is cut off after {len(data)} bytes") from None
     except UnicodeDecodeError as error:
         raise WireError(f"{message.__name__} v{version}: {error}") from None
     assert isinstance(found, message)
@@ -57,18 +54,18 @@ def decode(message: type[M], version: int, flexible: bool, data: memoryview) -> 
 
 
 class _Encoded(bytes):
-    """A part of an array, as it is to be written."""
+    """An encoded item of an array."""
 
 
 def encoded(part: M, version: int, flexible: bool) -> M:
-    """A part of an array, encoded: it is put in its place, as often as one likes, in messages of that version. Nothing
-    can be read from it.
+    """Encode an item of an array. The result can be used repeatedly in messages of that version, but its fields cannot
+    be read.
     """
     return cast("M", _Encoded(encode(part, version, flexible)))
 
 
 def encode(message: Message, version: int, flexible: bool) -> bytearray:
-    """A message as bytes."""
+    """Encode a message."""
     out = bytearray()
     writer_of(type(message), version, flexible)(out, message)
     return out
@@ -76,16 +73,10 @@ def encode(message: Message, version: int, flexible: bool) -> bytearray:
 
 @cache
 def reader_of(message: type[Message], version: int, flexible: bool) -> Reader:
-    """Reads one version of a class."""
+    """Return a function that reads one version of a class."""
     present = [each for each in message.FIELDS if each.since <= version <= each.until]
-    plain = [
-        (each.name, _field_reader(each, version, flexible)) for each in present if each.tag < 0
-    ]
-    tagged = {
-        each.tag: (each.name, _field_reader(each, version, flexible))
-        for each in present
-        if each.tag >= 0
-    }
+    plain = [(each.name, _field_reader(each, version, flexible)) for each in present if each.tag < 0]
+    tagged = {each.tag: (each.name, _field_reader(each, version, flexible)) for each in present if each.tag >= 0}
 
     def read(data: memoryview, position: int) -> tuple[Message, int]:
         values: dict[str, Any] = {}
@@ -98,26 +89,20 @@ def reader_of(message: type[Message], version: int, flexible: bool) -> Reader:
     return read
 
 
-def _read_tagged(
-    data: memoryview, position: int, known: dict[int, tuple[str, Reader]], values: dict[str, Any]
-) -> int:
+def _read_tagged(data: memoryview, position: int, known: dict[int, tuple[str, Reader]], values: dict[str, Any]) -> int:
     count, position = read_uvarint(data, position)
     for _ in range(count):
         tag, position = read_uvarint(data, position)
         size, position = read_uvarint(data, position)
         end = position + size
         if end > len(data):
-            raise WireError(
-                f"tagged field {tag} claims {size} bytes, {len(data) - position} are left"
-            )
+            raise WireError(f"tagged field {tag} claims {size} bytes, {len(data) - position} are left")
         found = known.get(tag)
         if found is not None:
             name, read = found
             values[name], stop = read(data[:end], position)
             if stop != end:
-                raise WireError(
-                    f"tagged field {tag} ({name}) has {size} bytes, not {stop - position}"
-                )
+                raise WireError(f"tagged field {tag} ({name}) has {size} bytes, not {stop - position}")
         position = end
     return position
 
@@ -154,7 +139,7 @@ def _item_reader(field: Field, version: int, flexible: bool, nullable: bool) -> 
     if field.kind == "struct":
         assert field.item is not None
         inner = reader_of(field.item, version, flexible)
-        # A part of an array is never null.
+        # An item of an array is never null.
         return _nullable_struct(inner) if nullable and not field.array else inner
     if field.kind == "uuid":
         return _read_uuid
@@ -194,11 +179,9 @@ def _read_uuid(data: memoryview, position: int) -> tuple[UUID | None, int]:
 
 @cache
 def writer_of(message: type[Message], version: int, flexible: bool) -> Writer:
-    """Writes one version of a class."""
+    """Return a function that writes one version of a class."""
     present = [each for each in message.FIELDS if each.since <= version <= each.until]
-    plain = [
-        (each.name, _field_writer(each, version, flexible)) for each in present if each.tag < 0
-    ]
+    plain = [(each.name, _field_writer(each, version, flexible)) for each in present if each.tag < 0]
     blank = message() if any(each.tag >= 0 for each in present) else None
     tagged = sorted(
         (each.tag, each.name, _field_writer(each, version, flexible), getattr(blank, each.name))

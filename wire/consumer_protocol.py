@@ -1,7 +1,7 @@
-"""What the members of a consumer group tell each other, in Kafka's bytes: subscriptions and assignments.
+"""The messages between members of a consumer group, in Kafka's format: subscriptions and assignments.
 
-Both begin with a version; a newer one than ours is read as ours, as Kafka does, because later versions only append.
-Source: Kafka's clients/src/main/resources/common/message/ConsumerProtocol*.json.
+Both begin with a version. A newer version than ours is read as ours, as in Kafka, because later versions only append
+fields. Source: Kafka's clients/src/main/resources/common/message/ConsumerProtocol*.json.
 """
 
 import struct
@@ -18,7 +18,7 @@ _VERSION = struct.Struct(">h")
 M = TypeVar("M", bound=Message)
 
 
-class Partitions(Message):
+class SubscribedPartitions(Message):
     """Partitions of one topic."""
 
     topic: str = ""
@@ -31,37 +31,39 @@ class Partitions(Message):
 
 
 class ConsumerProtocolSubscription(Message):
-    """What a member wants. owned_partitions, generation_id: what it reads and since which generation; -1: not said."""
+    """A member's subscription. owned_partitions, generation_id: the partitions that it owns, and the generation in
+    which it got them; -1: not given.
+    """
 
     topics: tuple[str, ...] = ()
     user_data: bytes | None = None
-    owned_partitions: tuple[Partitions, ...] = ()
+    owned_partitions: tuple[SubscribedPartitions, ...] = ()
     generation_id: int = -1
     rack_id: str | None = None
 
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("topics", "string", 0, VERSION, array=True),
         Field("user_data", "bytes", 0, VERSION, nullable_since=0),
-        Field("owned_partitions", "struct", 1, VERSION, array=True, item=Partitions),
+        Field("owned_partitions", "struct", 1, VERSION, array=True, item=SubscribedPartitions),
         Field("generation_id", "int32", 2, VERSION),
         Field("rack_id", "string", 3, VERSION, nullable_since=3),
     )
 
 
 class ConsumerProtocolAssignment(Message):
-    """What a member has to read."""
+    """The partitions that are assigned to a member."""
 
-    assigned_partitions: tuple[Partitions, ...] = ()
+    assigned_partitions: tuple[SubscribedPartitions, ...] = ()
     user_data: bytes | None = None
 
     FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("assigned_partitions", "struct", 0, VERSION, array=True, item=Partitions),
+        Field("assigned_partitions", "struct", 0, VERSION, array=True, item=SubscribedPartitions),
         Field("user_data", "bytes", 0, VERSION, nullable_since=0),
     )
 
 
 def version_of(data: bytes) -> int:
-    """The version that bytes were written in, as far as it is known here. Raises WireError."""
+    """Return the version of encoded data, limited to the latest supported one. Raises WireError."""
     try:
         (version,) = _VERSION.unpack_from(data)
     except struct.error:
@@ -72,18 +74,18 @@ def version_of(data: bytes) -> int:
 
 
 def write(message: Message, version: int) -> bytes:
-    """One of these messages, with its version before it."""
+    """Encode one of these messages, preceded by its version."""
     out = bytearray(_VERSION.pack(version))
     writer_of(type(message), version, False)(out, message)
     return bytes(out)
 
 
 def read(kind: type[M], data: bytes) -> M:
-    """One of these messages. Raises WireError."""
+    """Decode one of these messages. Raises WireError."""
     version = version_of(data)
     try:
         found, _ = reader_of(kind, version, False)(memoryview(data), _VERSION.size)
     except (struct.error, IndexError, UnicodeDecodeError, WireError) as error:
-        raise WireError(f"{len(data)} bytes are no {kind.__name__}: {error}") from None
+        raise WireError(f"{len(data)} bytes are not a {kind.__name__}: {error}") from None
     assert isinstance(found, kind)
     return found

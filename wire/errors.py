@@ -1,9 +1,11 @@
-"""What is wrong with bytes that came in. It is always the peer's fault."""
+"""Errors of received data. They are always caused by the peer."""
 
 
 class WireError(Exception):
-    """Bytes that are no valid message. The connection they came by cannot be trusted to be in step any more."""
+    """The data is not a valid message. The connection must be closed, because the next message cannot be
+    found reliably.
+    """
 
 
 class UnsupportedVersionError(WireError):
-    """A request, or a version of one, that is not spoken here."""
+    """The request, or its version, is not supported."""

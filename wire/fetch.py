@@ -1,7 +1,7 @@
-"""Fetch's answer, by hand: a list of buffers, among them the record batches as the log handed them out.
+"""The Fetch response, encoded by hand: a list of buffers, which includes the record batches as read from the log.
 
-The request is small and is read like every other (`wire.messages.fetch`). Versions 4 to 17; 12 and later are flexible,
-13 and later name topics by id.
+The request is small and is decoded like every other (`wire.messages.fetch`). Versions 4 to 18; 12 and later are
+flexible, 13 and later identify topics by id.
 """
 
 import struct
@@ -25,7 +25,7 @@ _INT64 = struct.Struct(">q")
 
 
 class PartitionFetched(NamedTuple):
-    """One partition's share. leader_id, leader_epoch: who leads now, -1 when that is no news."""
+    """The result for one partition. leader_id, leader_epoch: the present leader, -1 if the client knows it."""
 
     partition: int
     error_code: int
@@ -39,7 +39,7 @@ class PartitionFetched(NamedTuple):
 
 
 class TopicFetched(NamedTuple):
-    """A topic's partitions. topic_id is None where the client asked by name."""
+    """The results for a topic. topic_id is None if the client used the name."""
 
     topic: str
     topic_id: UUID | None
@@ -55,7 +55,7 @@ def encode_fetched(
     endpoints: Sequence[NodeEndpoint] = (),
     throttle_ms: int = 0,
 ) -> list[Buffer]:
-    """The answer's body, in pieces; the records are the very buffers that were handed in."""
+    """Return the response's body, in pieces; the records are the same buffers that were passed in."""
     flexible = version >= FLEXIBLE
     pieces: list[Buffer] = []
     out = bytearray()
@@ -86,14 +86,12 @@ def encode_fetched(
 
 
 def _write_head(out: bytearray, each: PartitionFetched, version: int) -> None:
-    """Everything of a partition before its records, and their length."""
+    """Write the fields of a partition before its records, and the records' length."""
     flexible = version >= FLEXIBLE
-    out += _PARTITION.pack(
-        each.partition, each.error_code, each.high_watermark, each.last_stable_offset
-    )
+    out += _PARTITION.pack(each.partition, each.error_code, each.high_watermark, each.last_stable_offset)
     if version >= 5:
         out += _INT64.pack(each.log_start_offset)
-    # No aborted transactions: null.
+    # The list of aborted transactions is null.
     out += b"\x00" if flexible else b"\xff\xff\xff\xff"
     if version >= 11:
         out += _INT32.pack(each.preferred_read_replica)

@@ -1,8 +1,8 @@
-"""Whole frames out of a stream of bytes: four bytes of length, then that many.
+"""Extracts frames from a byte stream: four bytes of length, then the content.
 
-An idle connection holds no buffer: bytes come into a scratch buffer that all connections of a process share (they are
-received one after the other), and only the rest of a frame that has begun gets memory of its own, in proportion to
-what has arrived of it.
+An idle connection has no buffer of its own: data is received into a scratch buffer that all connections of a process
+share (they receive one after the other). Only an incomplete frame gets its own memory, in proportion to the data
+received so far.
 """
 
 import struct
@@ -13,11 +13,11 @@ _LENGTH = struct.Struct(">i")
 SCRATCH_BYTES = 256 * 1024
 FIRST_BYTES = 64 * 1024
 TRUST = 16
-"""A frame gets at most so many times the bytes that have arrived of it."""
+"""A frame gets at most this many times the memory of the data received so far."""
 
 
 class FrameAssembler:
-    """The receiving side of one connection. `scratch` is shared, `max_bytes` the longest frame that is taken."""
+    """The receiving side of one connection. `scratch` is shared; `max_bytes` is the maximum size of a frame."""
 
     __slots__ = ("_filled", "_frame", "_head", "_length", "_max_bytes", "_scratch")
 
@@ -31,22 +31,22 @@ class FrameAssembler:
 
     @property
     def held_bytes(self) -> int:
-        """Memory that the frame under way has."""
+        """The memory of the incomplete frame."""
         return len(self._frame) if self._frame is not None else 0
 
     def buffer(self) -> memoryview:
-        """Where the next bytes are to be received."""
+        """Return the buffer into which the next data must be received."""
         if self._frame is None:
             return memoryview(self._scratch)
         if self._filled == len(self._frame):
-            # A new one: whoever was given the old one may still hold it, and then it cannot grow.
+            # Allocate a new buffer: a caller may still have a view of the old one, which therefore cannot grow.
             grown = bytearray(min(self._length, TRUST * self._filled))
             grown[: self._filled] = self._frame
             self._frame = grown
         return memoryview(self._frame)[self._filled :]
 
     def received(self, count: int) -> list[memoryview]:
-        """`count` bytes came into `buffer()`. Returns the frames that are whole now. Raises WireError."""
+        """Process `count` bytes received into `buffer()`. Returns the complete frames. Raises WireError."""
         if self._frame is None:
             data = memoryview(self._scratch)[:count]
             return self._cut(data if not self._head else memoryview(self._head + data))
@@ -82,9 +82,9 @@ class FrameAssembler:
     def _complaint(self, first: memoryview, length: int) -> str:
         raw = bytes(first)
         if raw[:2] == b"\x16\x03":
-            return "this looks like TLS, and this listener speaks plain text"
+            return "this looks like TLS, but this listener expects plaintext"
         if raw in (b"GET ", b"POST", b"PUT ", b"HEAD"):
-            return "this looks like HTTP, and this listener speaks the Kafka protocol"
+            return "this looks like HTTP, but this listener expects the Kafka protocol"
         if raw == b"PRI ":
-            return "this looks like gRPC, and this listener speaks the Kafka protocol"
+            return "this looks like gRPC, but this listener expects the Kafka protocol"
         return f"a frame of {length} bytes; socket.request.max.bytes is {self._max_bytes}"

@@ -1,7 +1,7 @@
-"""Writes `wire/messages/`: one module an API, its classes covering all versions at once (`make wire`).
+"""Writes `wire/messages/`: one module per API, whose classes cover all versions at once (`make wire`).
 
-kio (Kafka's own schemas as Python classes, one a version) is the source. A name says again that Kafka counts in
-milliseconds, as in Kafka's documents.
+The source is kio (Kafka's own schemas as Python classes, one per version). Field names get the suffix `_ms` where
+Kafka counts in milliseconds.
 """
 
 import subprocess
@@ -28,25 +28,13 @@ from kio.static.constants import EntityType
 from ottla.wire.api_versions import MESSAGES
 
 FOLDER = Path(__file__).parent / "messages"
-KINDS = {
-    "error_code": "int16",
-    "timedelta_i32": "int32",
-    "timedelta_i64": "int64",
-    "datetime_i64": "int64",
-}
-TYPES = {
-    "bool": "bool",
-    "bytes": "bytes",
-    "records": "bytes",
-    "string": "str",
-    "uuid": "UUID",
-    "float64": "float",
-}
+KINDS = {"error_code": "int16", "timedelta_i32": "int32", "timedelta_i64": "int64", "datetime_i64": "int64"}
+TYPES = {"bool": "bool", "bytes": "bytes", "records": "bytes", "string": "str", "uuid": "UUID", "float64": "float"}
 ZEROS = {"bool": "False", "bytes": 'b""', "str": '""', "UUID": "UUID(int=0)", "float": "0.0"}
 
 
 class Seen(NamedTuple):
-    """A field as one version has it."""
+    """A field in one version."""
 
     name: str
     kind: str
@@ -58,7 +46,7 @@ class Seen(NamedTuple):
 
 
 class Merged:
-    """A field over all versions."""
+    """A field in all versions."""
 
     def __init__(self, seen: Seen, version: int) -> None:
         self.seen = seen
@@ -66,29 +54,29 @@ class Merged:
         self.nullable_since = version if seen.nullable else -1
 
     def add(self, seen: Seen, version: int) -> None:
-        """The field in a later version."""
+        """Add the field's definition in a later version."""
         old = self.seen
         same = (old.kind, old.tag, old.array, old.item) == (
             seen.kind, seen.tag, seen.array, seen.item,
         )  # fmt: skip
         assert same, (old, seen)
-        assert version == self.until + 1, f"{seen.name} was away before version {version}"
+        assert version == self.until + 1, f"{seen.name} is missing before version {version}"
         self.until = version
         if seen.nullable and self.nullable_since < 0:
             self.nullable_since = version
-        assert seen.nullable or self.nullable_since < 0, f"{seen.name} is not nullable any more"
+        assert seen.nullable or self.nullable_since < 0, f"{seen.name} is no longer nullable"
         self.seen = seen
 
 
 class Classes:
-    """The classes of one message, parts before the wholes that contain them."""
+    """The classes of one message, parts before the classes that contain them."""
 
     def __init__(self) -> None:
         self.fields: dict[str, list[Merged]] = {}
         self._done: set[tuple[str, int]] = set()
 
     def take(self, entity: type[Any], version: int) -> str:
-        """Merge one version of a class and of everything in it."""
+        """Merge one version of a class and of all its parts."""
         name = entity.__name__
         merged = self.fields.setdefault(name, [])
         if (name, version) in self._done:
@@ -107,7 +95,7 @@ class Classes:
         return name
 
     def rename(self, old: str, new: str) -> None:
-        """Request and response have parts of the same name."""
+        """Rename a class, because request and response may have parts of the same name."""
         self.fields[new] = self.fields.pop(old)
         for merged in self.fields.values():
             for each in merged:
@@ -115,7 +103,7 @@ class Classes:
                     each.seen = each.seen._replace(item=new)
 
     def in_order(self, name: str) -> list[str]:
-        """`name` and everything in it, parts first."""
+        """Return `name` and all its parts, parts first."""
         parts = [each.seen.item for each in self.fields[name] if each.seen.item]
         inner = [part for item in parts for part in self.in_order(item)]
         return list(dict.fromkeys([*inner, name]))
@@ -132,7 +120,7 @@ class Classes:
             kind = KINDS.get(raw, raw)
             if raw.startswith(("timedelta", "datetime")):
                 name = f"{name}_ms"
-        # kio makes None of the timestamp -1, which is a number like others here.
+        # kio converts the timestamp -1 to None; here it is a number like any other.
         nullable = is_optional(field) and kind != "int64"
         return Seen(
             name, kind, nullable, -1 if tag is None else tag, shape.is_array, item,
@@ -141,7 +129,7 @@ class Classes:
 
 
 def default_of(merged: Merged) -> str:
-    """The Python source of a field's default."""
+    """Return the Python source of a field's default."""
     seen = merged.seen
     value = seen.default
     if value is None and merged.nullable_since < 0:
@@ -170,17 +158,15 @@ def default_of(merged: Merged) -> str:
 
 
 def annotation_of(merged: Merged) -> str:
-    """The Python source of a field's type."""
+    """Return the Python source of a field's type."""
     seen = merged.seen
     name = seen.item or TYPES.get(seen.kind, "int")
     name = f"tuple[{name}, ...]" if seen.array else name
     return f"{name} | None" if merged.nullable_since >= 0 else name
 
 
-def class_source(
-    name: str, merged: list[Merged], base: str, root: tuple[int, int, int, int] | None
-) -> Iterator[str]:
-    """One class."""
+def class_source(name: str, merged: list[Merged], base: str, root: tuple[int, int, int, int] | None) -> Iterator[str]:
+    """Return the source of one class."""
     yield f"class {name}({base}):"
     yield f'    """Kafka\'s {name}."""'
     yield ""
@@ -212,7 +198,7 @@ def class_source(
 
 
 def module_source(key: int, first: int, last: int) -> str:
-    """One API's module."""
+    """Return the source of one API's module."""
     api = api_key_map[key]
     body: list[str] = []
     taken: set[str] = set()
@@ -270,9 +256,7 @@ def main() -> None:
     for key, (first, last) in sorted(MESSAGES.items()):
         (FOLDER / f"{api_key_map[key]}.py").write_text(module_source(key, first, last))
     subprocess.run([sys.executable, "-m", "ruff", "format", "--quiet", str(FOLDER)], check=True)
-    subprocess.run(
-        [sys.executable, "-m", "ruff", "check", "--quiet", "--fix", str(FOLDER)], check=True
-    )
+    subprocess.run([sys.executable, "-m", "ruff", "check", "--quiet", "--fix", str(FOLDER)], check=True)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What stands before every request and every response (Kafka protocol guide, "Headers"; KIP-482)."""
+"""The headers of requests and responses (Kafka protocol guide, "Headers"; KIP-482)."""
 
 import struct
 from typing import NamedTuple
@@ -13,9 +13,9 @@ _KEY_VERSION = struct.Struct(">hh")
 
 
 class RequestHeader(NamedTuple):
-    """What stands before each request (Kafka's RequestHeader, versions 1 and 2).
+    """The header of a request (Kafka's RequestHeader, versions 1 and 2).
 
-    `body_at`: where the body begins in the frame.
+    `body_at`: the position of the body in the frame.
     """
 
     api_key: int
@@ -26,7 +26,7 @@ class RequestHeader(NamedTuple):
 
 
 def key_and_version(frame: memoryview) -> tuple[int, int]:
-    """The first thing to know of a request. Raises WireError."""
+    """Return the API key and version of a request. Raises WireError."""
     if len(frame) < _START.size:
         raise WireError(f"a request of {len(frame)} bytes")
     key, version = _KEY_VERSION.unpack_from(frame)
@@ -34,10 +34,10 @@ def key_and_version(frame: memoryview) -> tuple[int, int]:
 
 
 def decode_request_header(frame: memoryview, *, flexible: bool) -> RequestHeader:
-    """Raises WireError."""
+    """Decode a request header. Raises WireError."""
     try:
         key, version, correlation_id = _START.unpack_from(frame)
-        # The client id keeps its old form in flexible versions (KIP-511).
+        # The client id keeps its old format in flexible versions (KIP-511).
         client, position = read_bytes(frame, _START.size, narrow=True)
         if flexible:
             position = skip_tagged(frame, position)
@@ -45,23 +45,25 @@ def decode_request_header(frame: memoryview, *, flexible: bool) -> RequestHeader
     except (struct.error, IndexError):
         raise WireError("a request header is cut off") from None
     except UnicodeDecodeError:
-        raise WireError("a client id is no UTF-8") from None
+        raise WireError("a client id is not UTF-8") from None
     return RequestHeader(key, version, correlation_id, name, position)
 
 
 def skip_tagged(data: memoryview, position: int) -> int:
-    """Where the tagged fields that begin at `position` end. Raises WireError, IndexError."""
+    """Return the position after the tagged fields that begin at `position`. Raises WireError, IndexError."""
     count, position = read_uvarint(data, position)
     for _ in range(count):
         _, position = read_uvarint(data, position)
         size, position = read_uvarint(data, position)
         position += size
         if position > len(data):
-            raise WireError("a tagged field reaches beyond its message")
+            raise WireError("a tagged field extends past the end of its message")
     return position
 
 
 def response_header(api_key: int, correlation_id: int, *, flexible: bool) -> bytes:
-    """ApiVersions keeps the old form for ever: its reader does not know yet what this broker speaks (KIP-511)."""
+    """Return a response header. ApiVersions always has the old format, because the client does not know the broker's
+    versions yet (KIP-511).
+    """
     head = _CORRELATION.pack(correlation_id)
     return head + b"\x00" if flexible and api_key != ApiKey.API_VERSIONS else head

@@ -1,6 +1,6 @@
-"""The smallest parts: varints, and byte strings with the length in front.
+"""Primitive types: varints, and byte strings with a length prefix.
 
-`narrow` byte strings (Kafka's STRING) have a length of two bytes outside of flexible versions, others of four.
+`narrow` byte strings (Kafka's STRING) have a two-byte length outside of flexible versions, others a four-byte length.
 """
 
 import struct
@@ -13,7 +13,9 @@ UVARINT_BYTES = 5
 
 
 def read_uvarint(data: memoryview, position: int) -> tuple[int, int]:
-    """An unsigned varint of at most 32 bits, and where it ends. Raises WireError, IndexError at the end of the data."""
+    """Return an unsigned varint of at most 32 bits and the position after it. Raises WireError, IndexError at the end
+    of the data.
+    """
     value = data[position]
     if value < 0x80:
         return value, position + 1
@@ -29,7 +31,7 @@ def read_uvarint(data: memoryview, position: int) -> tuple[int, int]:
 
 
 def write_uvarint(out: bytearray, value: int) -> None:
-    """An unsigned varint."""
+    """Write an unsigned varint."""
     while value >= 0x80:
         out.append(value & 0x7F | 0x80)
         value >>= 7
@@ -37,7 +39,7 @@ def write_uvarint(out: bytearray, value: int) -> None:
 
 
 def read_bytes(data: memoryview, position: int, narrow: bool) -> tuple[memoryview | None, int]:
-    """A byte string, None when it is null, and where it ends. Raises WireError, struct.error."""
+    """Return a byte string, None if it is null, and the position after it. Raises WireError, struct.error."""
     if narrow:
         (size,) = _INT16.unpack_from(data, position)
         position += 2
@@ -47,10 +49,8 @@ def read_bytes(data: memoryview, position: int, narrow: bool) -> tuple[memoryvie
     return _take(data, position, size)
 
 
-def read_compact_bytes(
-    data: memoryview, position: int, narrow: bool
-) -> tuple[memoryview | None, int]:
-    """The same with a varint of the length plus one. Raises WireError, IndexError."""
+def read_compact_bytes(data: memoryview, position: int, narrow: bool) -> tuple[memoryview | None, int]:
+    """Read a byte string whose length plus one is a varint. Raises WireError, IndexError."""
     raw, position = read_uvarint(data, position)
     if narrow and raw > 0x8000:
         raise WireError(f"a string claims {raw - 1} bytes")
@@ -69,7 +69,7 @@ def _take(data: memoryview, position: int, size: int) -> tuple[memoryview | None
 
 
 def write_bytes(out: bytearray, value: bytes | None, narrow: bool) -> None:
-    """A byte string or null."""
+    """Write a byte string or null."""
     size = -1 if value is None else len(value)
     out += _INT16.pack(size) if narrow else _INT32.pack(size)
     if value is not None:
@@ -77,7 +77,7 @@ def write_bytes(out: bytearray, value: bytes | None, narrow: bool) -> None:
 
 
 def write_compact_bytes(out: bytearray, value: bytes | None, narrow: bool) -> None:  # noqa: ARG001 - one signature
-    """The same with a varint of the length plus one."""
+    """Write a byte string whose length plus one is a varint, or null."""
     if value is None:
         out.append(0)
         return

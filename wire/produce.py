@@ -1,4 +1,4 @@
-"""Produce, by hand: record batches stay where they came in. Versions 3 to 11; 9 and later are flexible."""
+"""Produce, encoded by hand: record batches stay in the receive buffer. Versions 3 to 11; 9 and later are flexible."""
 
 import struct
 from collections.abc import Iterable, Sequence
@@ -17,7 +17,7 @@ from ottla.wire.primitives import (
 
 FLEXIBLE = 9
 LEADER_HINTS = 10
-"""From here on an answer may say who leads now (KIP-951)."""
+"""From this version on, a response may name the present leader (KIP-951)."""
 _ACKS_TIMEOUT = struct.Struct(">hi")
 _INT32 = struct.Struct(">i")
 _PARTITION = struct.Struct(">ihqqq")
@@ -25,7 +25,7 @@ _LEADER = struct.Struct(">ii")
 
 
 class PartitionRecords(NamedTuple):
-    """Whole record batches for one partition; None when the client sent none."""
+    """Whole record batches for one partition; None if the client sent none."""
 
     topic: str
     partition: int
@@ -33,7 +33,7 @@ class PartitionRecords(NamedTuple):
 
 
 class ProduceRequest(NamedTuple):
-    """A Produce request, its records as they came. timeout_ms: how long the in-sync replicas may take."""
+    """A Produce request with unchanged records. timeout_ms: how long to wait for the in-sync replicas."""
 
     transactional_id: str | None
     acks: int
@@ -42,7 +42,7 @@ class ProduceRequest(NamedTuple):
 
 
 class NodeEndpoint(NamedTuple):
-    """Where a leader named in an answer is reached."""
+    """The address of a leader that a response names."""
 
     node_id: int
     host: str
@@ -51,8 +51,10 @@ class NodeEndpoint(NamedTuple):
 
 
 class PartitionProduced(NamedTuple):
-    """What became of one partition's batches. leader_id, leader_epoch: who leads now, -1 when that is no news.
-    bad_records: which records, from 0, are why the batch was refused (KIP-467).
+    """The result for one partition's batches.
+
+    leader_id, leader_epoch: the present leader, -1 if the client knows it. bad_records: the indexes of the records,
+    from 0, that caused the refusal (KIP-467).
     """
 
     topic: str
@@ -68,13 +70,13 @@ class PartitionProduced(NamedTuple):
 
 
 def decode_produce(data: memoryview, version: int) -> ProduceRequest:
-    """Raises WireError."""
+    """Decode a Produce request. Raises WireError."""
     try:
         return _decode(data, version >= FLEXIBLE)
     except (struct.error, IndexError):
         raise WireError(f"Produce v{version} is cut off after {len(data)} bytes") from None
     except UnicodeDecodeError:
-        raise WireError(f"Produce v{version}: a name is no UTF-8") from None
+        raise WireError(f"Produce v{version}: a name is not UTF-8") from None
 
 
 def _decode(data: memoryview, flexible: bool) -> ProduceRequest:
@@ -87,7 +89,7 @@ def _decode(data: memoryview, flexible: bool) -> ProduceRequest:
     for _ in range(topics):
         name, position = read(data, position, True)
         if name is None:
-            raise WireError("Produce names a topic null")
+            raise WireError("Produce has a topic without a name")
         topic = str(name, "utf-8")
         count, position = _count(data, position, flexible)
         for _ in range(count):
@@ -116,12 +118,9 @@ def _count(data: memoryview, position: int, flexible: bool) -> tuple[int, int]:
 
 
 def encode_produced(
-    results: Sequence[PartitionProduced],
-    version: int,
-    endpoints: Iterable[NodeEndpoint],
-    throttle_ms: int = 0,
+    results: Sequence[PartitionProduced], version: int, endpoints: Iterable[NodeEndpoint], throttle_ms: int = 0
 ) -> bytearray:
-    """The answer's body. `endpoints`: of the leaders that `results` name."""
+    """Encode the response's body. `endpoints`: those of the leaders that `results` name."""
     flexible = version >= FLEXIBLE
     write = write_compact_bytes if flexible else write_bytes
     by_topic: dict[str, list[PartitionProduced]] = {}
@@ -181,14 +180,14 @@ def _write_count(out: bytearray, count: int, flexible: bool) -> None:
 
 
 def write_leader(out: bytearray, tag: int, leader_id: int, leader_epoch: int) -> None:
-    """A partition's tagged fields with nothing but who leads it (KIP-951)."""
+    """Write a partition's tagged fields, with only its present leader (KIP-951)."""
     out += bytes((1, tag, _LEADER.size + 1))
     out += _LEADER.pack(leader_id, leader_epoch)
     out.append(0)
 
 
 def write_endpoints(out: bytearray, endpoints: Sequence[NodeEndpoint]) -> None:
-    """A response's tagged fields with nothing but where leaders are reached (KIP-951)."""
+    """Write a response's tagged fields, with only the leaders' addresses (KIP-951)."""
     if not endpoints:
         out.append(0)
         return

@@ -1,6 +1,6 @@
-"""How a message is described: its fields, and the versions in which each is there.
+"""Descriptions of messages: their fields, and the versions in which each field exists.
 
-The descriptions stand in the generated classes of `wire.messages`; `wire.codec` turns them into readers and writers.
+The generated classes of `wire.messages` have these descriptions; `wire.codec` compiles them to readers and writers.
 Source of the format: Kafka's protocol guide, KIP-482 (tagged fields) and KIP-893 (nullable structs).
 """
 
@@ -9,14 +9,14 @@ from typing import ClassVar, NamedTuple
 import msgspec
 
 NEVER = 32767
-"""A version that does not exist: later than every other."""
+"""A version that does not exist: it is later than every other."""
 
 
 class Field(NamedTuple):
-    """One field. `kind`: a primitive's name, or "struct"; `item` is then its class.
+    """A field. `kind`: the name of a primitive type, or "struct"; `item` is then its class.
 
-    since, until: the versions that have it, both included. nullable_since: the first in which it may be null. tag: its
-    number when it travels among the tagged fields, -1 otherwise. array: whether it is a list of `kind`.
+    since, until: the first and last version that has it. nullable_since: the first version in which it may be null.
+    tag: its number if it is a tagged field, else -1. array: whether it is a list of `kind`.
     """
 
     name: str
@@ -30,13 +30,15 @@ class Field(NamedTuple):
 
 
 class Message(msgspec.Struct, kw_only=True, gc=False):
-    """A message, or a part of one. Fields of versions that the peer does not speak keep their defaults."""
+    """A message, or a part of one. Fields that do not exist in the peer's version keep their defaults."""
 
     FIELDS: ClassVar[tuple[Field, ...]] = ()
 
 
 class Request(Message):
-    """A request's body. VERSIONS: the first and the last that is understood; FLEXIBLE: from here on with KIP-482."""
+    """A request's body. VERSIONS: the first and last supported version; FLEXIBLE: the first flexible version
+    (KIP-482).
+    """
 
     API_KEY: ClassVar[int] = -1
     VERSIONS: ClassVar[tuple[int, int]] = (0, 0)

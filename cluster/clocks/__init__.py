@@ -1,1 +1,1 @@
-"""The clocks of a node, and which of them it goes by."""
+"""The clocks of a node and the choice of the time that it uses."""

@@ -1,30 +1,31 @@
-"""The time by which everything on a node's event loop goes."""
+"""The monotonic time of a node's event loop."""
 
 import asyncio
 from typing import Protocol
 
 
-class Loop(Protocol):
-    """What is needed of an event loop."""
+class EventLoopTime(Protocol):
+    """The part of an event loop that a clock needs."""
 
     def time(self) -> float:
-        """Seconds since some moment."""
+        """Return monotonic seconds."""
         ...
 
 
 class LoopClock:
-    """Tells the time of the event loop that it is made in.
+    """Reads the time of the event loop that it is created in.
 
-    Whoever reads it for every request keeps one: to ask for the running loop costs CPython 3.11 a system call.
+    Code that needs the time for every request keeps an instance: finding the running loop costs CPython 3.11 a system
+    call.
     """
 
-    def __init__(self, loop: Loop | None = None) -> None:
+    def __init__(self, loop: EventLoopTime | None = None) -> None:
         self._loop = loop or asyncio.get_running_loop()
 
     def now_s(self) -> float:
-        """Seconds since some moment; they never go back."""
+        """Return monotonic seconds."""
         return self._loop.time()
 
     def now_ms(self) -> int:
-        """The same in whole milliseconds."""
+        """Return monotonic whole milliseconds."""
         return int(self._loop.time() * 1000)

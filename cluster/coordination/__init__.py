@@ -1,1 +1,1 @@
-"""Coordinators: state machines kept in the partitions of a topic, each on the partition's leader."""
+"""Coordinators: state machines that are stored in the partitions of a topic and run on each partition's leader."""

@@ -1,17 +1,19 @@
-"""Records of a state machine as batches of its log. Pure."""
+"""Encodes state machine records as batches for the log. Pure."""
 
 from collections.abc import Sequence
 
-from ottla.cluster.coordination.machine import KeptRecord
+from ottla.cluster.coordination.state_machine import StateRecord
 from ottla.records.record import BatchBuilder
 
 RECORD_OVERHEAD_BYTES = 64
-"""More than a batch adds to a record's key and value."""
+"""Maximum number of bytes that a batch adds to a record's key and value."""
 
 
-def batches(records: Sequence[KeptRecord], wall_ms: int, max_bytes: int) -> bytes:
-    """Records that mean something together are one batch, which is kept whole or not at all. Where each stands alone
-    there may be more of them than a batch holds.
+def batches(records: Sequence[StateRecord], wall_ms: int, max_bytes: int) -> bytes:
+    """Encode records as batches.
+
+    Records that depend on each other form one batch, which is stored as a whole or not at all. If each record stands
+    alone, they may be split over several batches.
     """
     apart = all(each.stands_alone for each in records)
     done, builder = bytearray(), BatchBuilder()

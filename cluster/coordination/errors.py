@@ -1,10 +1,10 @@
-"""What a coordinator refuses with, whatever it coordinates; Kafka's codes."""
+"""Errors of all coordinators, with Kafka's error codes."""
 
 from ottla.errors import ErrorCode, OttlaError
 
 
 class CoordinatorError(OttlaError):
-    """The root of a coordinator's refusals."""
+    """The base class of coordinator errors."""
 
 
 class NotCoordinatorError(CoordinatorError):
@@ -15,22 +15,23 @@ class NotCoordinatorError(CoordinatorError):
 
 
 class CoordinatorLoadInProgressError(CoordinatorError):
-    """This broker has just become the coordinator and is still reading what was."""
+    """This broker has just become the coordinator and is still loading the state."""
 
     code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     retriable = True
 
 
 class CoordinatorNotAvailableError(CoordinatorError):
-    """There is no coordinator at the moment."""
+    """There is currently no coordinator."""
 
     code = ErrorCode.COORDINATOR_NOT_AVAILABLE
     retriable = True
 
 
 class StateTooLargeError(CoordinatorError):
-    """What is to be kept together does not fit into a batch of the log. Kafka's code, UNKNOWN_SERVER_ERROR, says less,
-    and clients treat both alike.
+    """Records that belong together do not fit into one batch of the log.
+
+    Kafka uses UNKNOWN_SERVER_ERROR here, which says less; clients treat both alike.
     """
 
     code = ErrorCode.MESSAGE_TOO_LARGE

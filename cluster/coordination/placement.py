@@ -1,4 +1,4 @@
-"""Which partition of `__consumer_offsets` a group belongs to: as Kafka computes it, so that its tools look there."""
+"""Assigns groups to partitions of `__consumer_offsets` as Kafka does, so that Kafka's tools find them."""
 
 import struct
 
@@ -6,7 +6,7 @@ _UNIT = struct.Struct(">H")
 
 
 def java_hash(text: str) -> int:
-    """String.hashCode of Java: over UTF-16 code units, in 32 bits with sign."""
+    """Return Java's String.hashCode: over UTF-16 code units, as a signed 32-bit number."""
     data = text.encode("utf-16-be", "surrogatepass")
     value = 0
     for (unit,) in _UNIT.iter_unpack(data):
@@ -15,5 +15,5 @@ def java_hash(text: str) -> int:
 
 
 def partition_for(group_id: str, partitions: int) -> int:
-    """0 to `partitions` - 1."""
+    """Return the partition of a group, from 0 to `partitions` - 1."""
     return (java_hash(group_id) & 0x7FFFFFFF) % partitions

@@ -1,4 +1,4 @@
-"""What coordinators need of the replicas of their broker."""
+"""The interface between coordinators and the replicas of their broker."""
 
 from collections.abc import Mapping
 from typing import Protocol
@@ -7,21 +7,21 @@ from ottla.cluster.replication.partition import Partition, TopicIdPartition
 
 
 class Replicas(Protocol):
-    """Has the partitions of a broker, and makes durable what is appended to them."""
+    """Holds the partitions of a broker and flushes what is appended to them."""
 
     @property
     def partitions(self) -> Mapping[TopicIdPartition, Partition]:
-        """All that this broker has, whoever leads them."""
+        """Return all partitions on this broker, whichever node leads them."""
         ...
 
     def request_flush(self, partition: Partition) -> None:
-        """Make what was appended durable with the next group commit."""
+        """Flush appended records with the next group commit."""
         ...
 
 
-class Served(Protocol):
-    """Finds the partitions that this broker may serve at the moment."""
+class ServablePartitions(Protocol):
+    """Finds the partitions that this broker may currently serve."""
 
     def serve(self, topic: str, index: int, /) -> Partition:
-        """A partition of this broker. Raises OttlaError."""
+        """Return a partition of this broker. Raises OttlaError."""
         ...

@@ -1,4 +1,4 @@
-"""All shards of one topic on this broker: they come and go with the leaderships of its partitions.
+"""Runs the shards of one topic, each on the leader of its partition.
 
 Model: Kafka's CoordinatorRuntime.
 """
@@ -11,10 +11,10 @@ from typing import Any, Generic, Protocol
 from ottla.callbacks import Callbacks
 from ottla.clock import Clock
 from ottla.cluster.coordination.errors import NotCoordinatorError
-from ottla.cluster.coordination.machine import MachineT, MachineT_co
 from ottla.cluster.coordination.placement import partition_for
-from ottla.cluster.coordination.replicas import Replicas, Served
-from ottla.cluster.coordination.shard import Shard
+from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
+from ottla.cluster.coordination.shard import CoordinatorShard
+from ottla.cluster.coordination.state_machine import MachineT, MachineT_co
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import OttlaError
@@ -24,39 +24,39 @@ from ottla.node_log import get_logger
 log = get_logger("coordination")
 
 
-class Guest(Protocol[MachineT_co]):
-    """Says what is coordinated."""
+class StateMachineFactory(Protocol[MachineT_co]):
+    """Creates the state machines that a runtime coordinates."""
 
     def new_machine(self) -> MachineT_co:
-        """One that knows nothing yet of what was kept."""
+        """Return a state machine without any loaded records."""
         ...
 
 
 class CoordinatorRuntime(Generic[MachineT]):
-    """Runs a state machine of its guest for each partition of a topic that this broker leads."""
+    """Runs one state machine for each partition of a topic that this broker leads."""
 
     def __init__(
         self,
         topic: str,
-        guest: Guest[MachineT],
+        factory: StateMachineFactory[MachineT],
         replicas: Replicas,
-        served: Served,
+        served: ServablePartitions,
         clock: Clock,
     ) -> None:
         self._name = topic
-        self._guest = guest
+        self._guest = factory
         self._replicas = replicas
         self._served = served
         self._clock = clock
         self._topic: TopicImage | None = None
-        self._shards: dict[TopicIdPartition, Shard[MachineT]] = {}
+        self._shards: dict[TopicIdPartition, CoordinatorShard[MachineT]] = {}
         self._tasks: asyncio.TaskGroup | None = None
         self._turn = asyncio.Lock()
         self.on_kept: Callbacks[MachineT, str, Sequence[Any]] = Callbacks()
-        """See Shard."""
+        """Runs when a shard has committed records of one key and applied them."""
 
     async def run(self) -> None:
-        """Load what comes, until cancelled."""
+        """Load new shards until cancelled."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 self._tasks = tasks
@@ -69,7 +69,7 @@ class CoordinatorRuntime(Generic[MachineT]):
                 shard.close()
 
     def roles_changed(self, image: MetadataImage) -> None:
-        """Replicas have taken the roles that an image gives them."""
+        """Open and close shards after the replicas have taken the roles in an image."""
         self._topic = image.topics_by_name.get(self._name)
         led = dict(self._led())
         for identity, shard in tuple(self._shards.items()):
@@ -81,8 +81,9 @@ class CoordinatorRuntime(Generic[MachineT]):
                 self._begin(identity)
 
     def lease_ended(self) -> None:
-        """Clients that wait for an answer are to look for the next coordinator. With another lease in the same leader
-        epoch what was kept is read again (`roles_changed`).
+        """Close all shards, so that waiting clients look for the next coordinator.
+
+        If the lease is renewed in the same leader epoch, `roles_changed` loads the state again.
         """
         shards, self._shards = self._shards, {}
         for shard in shards.values():
@@ -99,39 +100,45 @@ class CoordinatorRuntime(Generic[MachineT]):
 
     def _begin(self, identity: TopicIdPartition) -> None:
         partition = self._replicas.partitions[identity]
-        shard = Shard(partition, self._guest.new_machine(), self._replicas, self._clock)
+        shard = CoordinatorShard(partition, self._guest.new_machine(), self._replicas, self._clock)
         shard.on_kept = self.on_kept
         self._shards[identity] = shard
         if self._tasks is not None:
             self._tasks.create_task(self._load(shard))
 
-    async def _load(self, shard: Shard[MachineT]) -> None:
+    async def _load(self, shard: CoordinatorShard[MachineT]) -> None:
         try:
             await shard.load(self._turn)
         except OttlaError as error:
-            # It stays unavailable: what cannot be read is not guessed at.
+            # The shard stays unavailable, because a part of its state is missing.
             log.error("coordinator cannot load", partition=shard.partition.name, error=str(error))
 
-    def shard(self, key: str) -> Shard[MachineT]:
-        """The shard that a key belongs to. Raises NotCoordinatorError."""
+    def shard(self, key: str) -> CoordinatorShard[MachineT]:
+        """Return the shard of a key. Raises NotCoordinatorError."""
         topic = self._topic
         if topic is None:
-            raise NotCoordinatorError(f"there is no {self._name} yet: ask for the coordinator")
+            raise NotCoordinatorError(f"{self._name} does not exist yet: look up the coordinator")
         number = partition_for(key, len(topic.partitions))
         self._require_role(number)
         shard = self._shards.get(TopicIdPartition(topic.topic_id, number))
         if shard is None:
-            raise NotCoordinatorError(
-                f"this node has just begun to lead {self._name}-{number}: try again"
-            )
+            raise NotCoordinatorError(f"this node has just begun to lead {self._name}-{number}: try again")
         return shard
 
-    def shards(self) -> list[Shard[MachineT]]:
-        """All that there are, some of them still loading."""
+    def has(self, key: str) -> bool:
+        """Return whether this broker's last known roles make it the coordinator of a key, with or without a lease."""
+        topic = self._topic
+        if topic is None:
+            return False
+        number = partition_for(key, len(topic.partitions))
+        return TopicIdPartition(topic.topic_id, number) in self._shards
+
+    def shards(self) -> list[CoordinatorShard[MachineT]]:
+        """Return all shards, including those that are still loading."""
         return list(self._shards.values())
 
-    def served(self) -> list[Shard[MachineT]]:
-        """All that this broker may serve at the moment."""
+    def served(self) -> list[CoordinatorShard[MachineT]]:
+        """Return the shards that this broker may currently serve."""
         found = []
         for identity, shard in self._shards.items():
             with suppress(NotCoordinatorError):
@@ -140,7 +147,7 @@ class CoordinatorRuntime(Generic[MachineT]):
         return found
 
     def _require_role(self, number: int) -> None:
-        """Raises NotCoordinatorError unless this broker may serve a partition as its leader."""
+        """Raise NotCoordinatorError unless this broker may serve a partition as its leader."""
         try:
             self._served.serve(self._name, number).leader()
         except OttlaError as error:

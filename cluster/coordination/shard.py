@@ -1,4 +1,7 @@
-"""One state machine on the leader of its partition: what was kept is loaded, what is decided is kept, then told."""
+"""Runs one state machine on the leader of its partition.
+
+It loads the stored records, appends new decisions, and answers once they are committed.
+"""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -15,10 +18,10 @@ from ottla.cluster.coordination.errors import (
     NotCoordinatorError,
     StateTooLargeError,
 )
-from ottla.cluster.coordination.machine import Event, MachineT, Request, ToldPlaces
-from ottla.cluster.coordination.moment import Moment
 from ottla.cluster.coordination.replicas import Replicas
-from ottla.cluster.coordination.step import Answer, Step, Ticket
+from ottla.cluster.coordination.state_machine import CoordinatorEvent, CoordinatorRequest, MachineT, TracksOffsets
+from ottla.cluster.coordination.step import CoordinatorReply, CoordinatorStep, PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.replication.partition import Partition
 from ottla.errors import OttlaError
@@ -32,36 +35,36 @@ log = get_logger("coordination")
 AnswerT = TypeVar("AnswerT")
 LOAD_BYTES = 1 << 20
 RECORDS_PER_STEP = 1000
-"""Two or three milliseconds."""
+"""Takes two or three milliseconds."""
 
 
-class Shard(Generic[MachineT]):
-    """Keeps a state machine in the log of a partition, for one leader epoch."""
+class CoordinatorShard(Generic[MachineT]):
+    """Stores a state machine in the log of a partition, for one leader epoch."""
 
-    def __init__(
-        self, partition: Partition, machine: MachineT, replicas: Replicas, clock: Clock
-    ) -> None:
+    def __init__(self, partition: Partition, machine: MachineT, replicas: Replicas, clock: Clock) -> None:
         self.partition = partition
         self.leader_epoch = partition.leader_epoch
         self.machine = machine
-        self._places: ToldPlaces | None = machine if isinstance(machine, ToldPlaces) else None
+        self._places: TracksOffsets | None = machine if isinstance(machine, TracksOffsets) else None
         self._replicas = replicas
         self._clock = clock
-        self._tickets: dict[Ticket[Any], asyncio.Future[Any]] = {}
+        self._tickets: dict[PendingReply[Any], asyncio.Future[Any]] = {}
         self._numbers = count(1)
         self._deadlines = Deadlines()
         self._timer: asyncio.TimerHandle | None = None
         self._loaded = False
         self.closed = asyncio.Event()
         self.on_kept: Callbacks[MachineT, str, Sequence[Any]] = Callbacks()
-        """Records of a part are committed, and the machine has taken them in."""
+        """Runs when records of one key are committed and the machine has applied them."""
 
-    def _now(self) -> Moment:
-        return Moment(self._clock.now_ms(), self._clock.wall_ms())
+    def _now(self) -> Timestamps:
+        return Timestamps(self._clock.now_ms(), self._clock.wall_ms())
 
     async def load(self, turn: asyncio.Lock) -> None:
-        """Read everything that was kept, in steps; a step has the `turn`, which the shards of a broker share, so that
-        others on the loop wait for one of them at a time. All is committed before anybody is answered from it.
+        """Read all stored records in steps.
+
+        Each step holds the lock `turn`, which the shards of a broker share, so that other tasks on the event loop
+        wait for only one step at a time. Requests are answered only after everything read is committed.
         """
         began_ms, end = self._clock.now_ms(), self.partition.log.log_end_offset
         steps, found = self._read(end), 0
@@ -86,7 +89,7 @@ class Shard(Generic[MachineT]):
         tell("coordinator loaded", partition=self.partition.name, records=found, took_ms=took_ms)
 
     def _read(self, end: int) -> Iterator[int]:
-        """Everything before `end`, in steps of so many records."""
+        """Read everything before `end`, yielding the number of records after each step."""
         offset, taken, now = self.partition.log.log_start_offset, 0, self._now()
         while offset < end:
             found = self.partition.read(offset, LOAD_BYTES, end_offset=end)
@@ -116,44 +119,42 @@ class Shard(Generic[MachineT]):
             self.partition.on_commit.discard(moved.set)
 
     def close(self) -> None:
-        """The leader epoch is over: waiting clients are told to look for the new coordinator."""
+        """Stop because the leader epoch is over. Waiting requests fail, and clients look for the new coordinator."""
         self.closed.set()
         if self._timer is not None:
             self._timer.cancel()
         tickets, self._tickets = self._tickets, {}
         for future in tickets.values():
             fail(future, self._not_coordinator())
-        # Tasks that wait for the load look again.
+        # Wake up the tasks that wait for the load.
         self.partition.on_commit.run()
 
     def require_loaded(self) -> MachineT:
-        """The state machine, to read from. Raises NotCoordinatorError, CoordinatorLoadInProgressError."""
+        """Return the state machine for reading. Raises NotCoordinatorError, CoordinatorLoadInProgressError."""
         if self.closed.is_set() or self.partition.leader_epoch != self.leader_epoch:
             raise self._not_coordinator()
         if not self._loaded:
-            raise CoordinatorLoadInProgressError(
-                f"this node is still reading {self.partition.name}: try again"
-            )
+            raise CoordinatorLoadInProgressError(f"this node is still reading {self.partition.name}: try again")
         return self.machine
 
     def kept_at(self, offset: int) -> bytes | None:
-        """The value of a committed record; None when compaction has taken it away. Raises what the log raises."""
+        """Return the value of a committed record, or None when compaction has removed it. Raises the log's errors."""
         found = self.partition.read(offset, 1, end_offset=self.partition.high_watermark)
         for record in decode_batches(found.batches):
             if record.offset == offset:
                 return record.value
         return None
 
-    async def ask(self, request: Request[MachineT, AnswerT]) -> AnswerT:
-        """Decide, keep, and wait for the answer. Raises CoordinatorError."""
+    async def ask(self, request: CoordinatorRequest[MachineT, AnswerT]) -> AnswerT:
+        """Process a request, store its records, and wait for the answer. Raises CoordinatorError."""
         machine = self.require_loaded()
-        ticket: Ticket[AnswerT] = Ticket(next(self._numbers))
+        pending_reply: PendingReply[AnswerT] = PendingReply(next(self._numbers))
         future: asyncio.Future[AnswerT] = asyncio.get_running_loop().create_future()
-        self._tickets[ticket] = future
+        self._tickets[pending_reply] = future
         try:
-            step = request.decide(machine, ticket, self._now())
+            step = request.decide(machine, pending_reply, self._now())
         except OttlaError:
-            self._tickets.pop(ticket, None)
+            self._tickets.pop(pending_reply, None)
             raise
         key = request.key
         self._perform(step, key)
@@ -161,17 +162,17 @@ class Shard(Generic[MachineT]):
         try:
             return await future
         finally:
-            self._tickets.pop(ticket, None)
+            self._tickets.pop(pending_reply, None)
 
-    def tell(self, event: Event[MachineT]) -> None:
-        """Let the machine know, if it is loaded."""
+    def tell(self, event: CoordinatorEvent[MachineT]) -> None:
+        """Pass an event to the machine, if it is loaded."""
         if self._loaded and not self.closed.is_set():
             key = event.key
             for step in event.steps(self.machine, self._now()):
                 self._perform(step, key)
             self._schedule(key)
 
-    def _perform(self, step: Step[Any], key: str | None) -> None:
+    def _perform(self, step: CoordinatorStep[Any], key: str | None) -> None:
         if self.closed.is_set():
             return
         if not step.records:
@@ -181,10 +182,7 @@ class Shard(Generic[MachineT]):
         max_bytes = self.partition.log.config.max_message_bytes
         try:
             appended = self.partition.append_as_leader(
-                batches(step.records, now.wall_ms, max_bytes),
-                acks_all=True,
-                now_wall_ms=now.wall_ms,
-                now_ms=now.now_ms,
+                batches(step.records, now.wall_ms, max_bytes), acks_all=True, now_wall_ms=now.wall_ms, now_ms=now.now_ms
             )
             self._replicas.request_flush(self.partition)
             done = self.partition.committed(appended)
@@ -205,8 +203,8 @@ class Shard(Generic[MachineT]):
 
         done.add_done_callback(settled)
 
-    def _kept(self, step: Step[Any], key: str | None, offset: int) -> None:
-        """offset: of the first record, if there is any."""
+    def _kept(self, step: CoordinatorStep[Any], key: str | None, offset: int) -> None:
+        """Apply a committed step. offset: the offset of its first record, or -1 if it has none."""
         if self.closed.is_set():
             return
         if self._places is not None:
@@ -219,11 +217,11 @@ class Shard(Generic[MachineT]):
         if key is not None:
             self.on_kept.run(self.machine, key, step.records)
 
-    def _lost(self, step: Step[Any], error: OttlaError, key: str | None) -> None:
+    def _lost(self, step: CoordinatorStep[Any], error: OttlaError, key: str | None) -> None:
         if self.closed.is_set():
             return
         cause = self._cause(error)
-        self._send([Answer(ticket, cause) for ticket, _ in step.answers])
+        self._send([CoordinatorReply(pending_reply, cause) for pending_reply, _ in step.answers])
         if step.lost is not None:
             self._perform(step.lost(cause), key)
             self._schedule(key)
@@ -232,13 +230,13 @@ class Shard(Generic[MachineT]):
         if isinstance(error, NotLeaderOrFollowerError):
             return self._not_coordinator()
         if isinstance(error, BatchTooLargeError):
-            # To ask again would not help.
+            # A retry would not help.
             return StateTooLargeError(f"{self.partition.name}: {error}")
         return CoordinatorNotAvailableError(f"{self.partition.name}: {error}")
 
-    def _send(self, answers: list[Answer]) -> None:
-        for ticket, response in answers:
-            future = self._tickets.pop(ticket, None)
+    def _send(self, answers: list[CoordinatorReply]) -> None:
+        for pending_reply, response in answers:
+            future = self._tickets.pop(pending_reply, None)
             if future is None or future.done():
                 continue
             if isinstance(response, OttlaError):
@@ -254,7 +252,7 @@ class Shard(Generic[MachineT]):
             self._set_timer()
 
     def _set_timer(self) -> None:
-        """One timer for all deadlines: at the earliest."""
+        """Restart the one timer for the earliest of all deadlines."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -267,7 +265,7 @@ class Shard(Generic[MachineT]):
         self._timer = None
         now = self._now()
         for key in self._deadlines.due(now.now_ms):
-            # A deadline that was put off meanwhile finds nothing to do.
+            # If the deadline was postponed, this does nothing.
             self._perform(self.machine.expire(key, now), key)
             at_ms = self.machine.next_deadline_ms(key)
             if at_ms is not None:
@@ -275,6 +273,4 @@ class Shard(Generic[MachineT]):
         self._set_timer()
 
     def _not_coordinator(self) -> NotCoordinatorError:
-        return NotCoordinatorError(
-            f"this node does not coordinate what {self.partition.name} keeps any more"
-        )
+        return NotCoordinatorError(f"this node no longer coordinates {self.partition.name}")

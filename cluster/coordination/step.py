@@ -1,8 +1,8 @@
-"""What a state machine makes of one request: records to keep, and answers that wait until they are kept. Pure.
+"""The result of a request to a state machine: records to store, and answers to send afterwards. Pure.
 
-An answer belongs to a `Ticket`, which the shard made for the request. Answers of a step with records go out when its
-records are committed in this leader epoch; when they are not, every ticket of the step fails with the cause
-(KAFKA-20634: the high watermark of another epoch answers nobody).
+Each answer belongs to a `PendingReply`, which the shard created for the request. The answers of a step are sent once
+its records are committed in this leader epoch. If they are not, every pending reply of the step fails with the cause
+(KAFKA-20634: another epoch's high watermark completes no request).
 """
 
 from collections.abc import Callable
@@ -15,58 +15,56 @@ from ottla.errors import OttlaError
 
 AnswerT = TypeVar("AnswerT")
 RecordT = TypeVar("RecordT")
-StepT = TypeVar("StepT", bound="Step[Any]")
+StepT = TypeVar("StepT", bound="CoordinatorStep[Any]")
 
 
-class Ticket(int, Generic[AnswerT]):
-    """Stands for one request that waits, and says of what type its answer is."""
+class PendingReply(int, Generic[AnswerT]):
+    """Identifies one waiting request and carries the type of its answer."""
 
     __slots__ = ()
 
 
-class Answer(NamedTuple):
-    """An answer to one request: a response, or why there is none."""
+class CoordinatorReply(NamedTuple):
+    """An answer to one request: a response or an error."""
 
-    ticket: Ticket[Any]
+    pending_reply: PendingReply[Any]
     response: Any
 
 
-class Step(msgspec.Struct, Generic[RecordT]):
-    """What a state machine decided: records to keep, answers to give, and what follows.
+class CoordinatorStep(msgspec.Struct, Generic[RecordT]):
+    """The decision of a state machine: records to store, answers to send, and follow-up steps.
 
-    `kept`: what to do to the state once the records are committed, `lost`: when they will not be.
+    `kept` changes the state once the records are committed; `lost` does so when they cannot be.
     """
 
     records: list[RecordT] = msgspec.field(default_factory=list)
-    answers: list[Answer] = msgspec.field(default_factory=list)
+    answers: list[CoordinatorReply] = msgspec.field(default_factory=list)
     kept: Callable[[], Self] | None = None
     lost: Callable[[OttlaError], Self] | None = None
 
-    def answer(self, ticket: Ticket[AnswerT], response: AnswerT | OttlaError) -> Self:
+    def answer(self, pending_reply: PendingReply[AnswerT], response: AnswerT | OttlaError) -> Self:
         """Add an answer."""
-        self.answers.append(Answer(ticket, response))
+        self.answers.append(CoordinatorReply(pending_reply, response))
         return self
 
     def extend(self, other: Self) -> None:
-        """Take in a step that keeps nothing."""
-        assert not other.records, "steps with records stand for themselves"
+        """Merge a step without records into this one."""
+        assert not other.records, "steps with records cannot be merged"
         self.answers += other.answers
 
     def after(self, first: Self) -> Self:
-        """Give the answers of another step before its own; that one keeps nothing."""
+        """Send the answers of another step, which has no records, before this one's."""
         self.answers[:0] = first.answers
         return self
 
     def when_lost(self, then: Callable[[OttlaError], Self]) -> None:
-        """Do more when the records will not be kept; it answers but keeps nothing."""
+        """Add another step, with answers but no records, for the case that the records cannot be committed."""
         before = self.lost
         assert before is not None
         self.lost = partial(_both, before, then)
 
 
-def _both(
-    first: Callable[[OttlaError], StepT], second: Callable[[OttlaError], StepT], cause: OttlaError
-) -> StepT:
+def _both(first: Callable[[OttlaError], StepT], second: Callable[[OttlaError], StepT], cause: OttlaError) -> StepT:
     step = first(cause)
     step.extend(second(cause))
     return step

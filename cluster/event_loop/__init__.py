@@ -1,1 +1,1 @@
-"""How the one event loop of a node stays free for everybody."""
+"""Tools that keep a node's single event loop responsive."""

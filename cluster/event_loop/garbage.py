@@ -1,12 +1,12 @@
-"""Python's garbage collector, kept from stopping a node for long.
+"""Limits how long Python's garbage collector stops a node.
 
-A full collection looks at all that lives, and everybody waits: with 10,000 subscriptions for half a second and more,
-which costs a node its lease. So objects that have lived through a long collection are not looked at again. They still
-go when nothing refers to them; only those that refer to each other in a circle stay, until everything is looked at
-once: after a while, or when much has come to it. Calls that break off leave such circles, some kilobytes each.
+A full collection visits all live objects and blocks the event loop: half a second and more with 10,000 subscriptions,
+which costs a node its lease. So objects that have survived a long collection are frozen, and later collections skip
+them. Reference counting still frees them; only reference cycles stay until the next unfrozen collection, which runs
+after a while or when many objects have been frozen. Cancelled calls leave such cycles, some kilobytes each.
 
-Python begins by itself when many more objects were made than freed. Thousands of streams replace theirs all the time:
-then it begins seldom, and has much to look at. So a node begins often enough by itself.
+Python starts a collection when many more objects were created than freed. Thousands of streams keep replacing their
+objects, so collections would be rare and long. Therefore a node starts them itself, at short intervals.
 """
 
 import asyncio
@@ -16,16 +16,18 @@ from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
 OFTEN_S = 0.25
+QUIET_S = 1.0
+"""Interval while so few objects are created that Python itself has not collected anything in the meantime."""
 LONG_S = 0.0007
-FORGIVE_S = 3600.0
-"""Between two looks at everything."""
+UNFREEZE_S = 3600.0
+"""Longest time between two collections of all objects, including the frozen ones."""
 FORGIVE_OBJECTS = 1_000_000
-"""As many more that are not looked at bring the next look at everything sooner: some 200 MB, if all are garbage."""
+"""This many additional frozen objects cause an earlier full collection: some 200 MB if all of them are garbage."""
 FULL = 2
 
 
-class Collector(Protocol):
-    """What is needed of the module `gc`."""
+class GarbageCollector(Protocol):
+    """The functions of the module `gc` that are used here."""
 
     def freeze(self) -> None: ...
     def unfreeze(self) -> None: ...
@@ -33,20 +35,20 @@ class Collector(Protocol):
     def get_objects(self, generation: int) -> list[Any]: ...
 
 
-class Pauses:
-    """Told of each collection by `gc.callbacks`."""
+class CollectionPauses:
+    """A callback for `gc.callbacks` that freezes objects after long collections."""
 
-    def __init__(self, collector: Collector, now_s: Callable[[], float]) -> None:
+    def __init__(self, collector: GarbageCollector, now_s: Callable[[], float]) -> None:
         self._collector = collector
         self._now_s = now_s
         self._began_s = 0.0
-        # When the oldest was frozen that nobody has looked at since.
+        # When objects were first frozen after the last `unfreeze`.
         self._frozen_s: float | None = None
-        # How many were frozen when everything had been looked at, and how many since they were counted.
+        # The frozen objects at the last full collection, and those frozen since the last count.
         self._whole = self._added = 0
 
     def __call__(self, phase: str, info: Mapping[str, Any]) -> None:
-        """A collection starts or stops."""
+        """Handle the start or the end of a collection."""
         if info["generation"] != FULL:
             return
         now_s = self._now_s()
@@ -54,7 +56,7 @@ class Pauses:
             self._began_s = now_s
             return
         took_long = now_s - self._began_s > LONG_S
-        if self._frozen_s is not None and self._must_forgive(self._frozen_s, now_s):
+        if self._frozen_s is not None and self._must_unfreeze(self._frozen_s, now_s):
             self._frozen_s = None
             self._collector.unfreeze()
         elif took_long:
@@ -64,26 +66,28 @@ class Pauses:
                 self._frozen_s, self._added = now_s, 0
                 self._whole = self._collector.get_freeze_count()
 
-    def _must_forgive(self, frozen_s: float, now_s: float) -> bool:
-        if now_s - frozen_s > FORGIVE_S:
+    def _must_unfreeze(self, frozen_s: float, now_s: float) -> bool:
+        if now_s - frozen_s > UNFREEZE_S:
             return True
         if self._added <= FORGIVE_OBJECTS:
             return False
-        # Most of them may have gone since. To count takes a tenth of a second.
+        # Most of them may have been freed since. Counting takes a tenth of a second.
         self._added = 0
         return self._collector.get_freeze_count() > self._whole + FORGIVE_OBJECTS
 
 
 def keep_pauses_short() -> None:
-    """For the whole process, from now on."""
-    # Objects that the imports have made stay.
+    """Limit collection pauses for the whole process, from now on."""
+    # Objects created by imports live as long as the process.
     gc.collect()
     gc.freeze()
-    gc.callbacks.append(Pauses(gc, time.perf_counter))
+    gc.callbacks.append(CollectionPauses(gc, time.perf_counter))
 
 
 async def collect_often() -> None:
-    """What was made in the meantime is looked at, until cancelled."""
+    """Collect garbage at short intervals until cancelled."""
+    quiet = False
     while True:
-        await asyncio.sleep(OFTEN_S)
+        await asyncio.sleep(QUIET_S if quiet else OFTEN_S)
+        quiet = not any(gc.get_count()[1:])
         gc.collect()

@@ -1,4 +1,4 @@
-"""Long work on the event loop, cut so that everybody else gets a turn."""
+"""Iteration over long collections that yields to the event loop."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
@@ -7,11 +7,11 @@ from typing import TypeVar
 T = TypeVar("T")
 
 SLICE = 100
-"""Things of a microsecond or two each: a scrape may hold the loop for 2 ms, and is to need a fraction of it."""
+"""Items of one or two microseconds each. A scrape may hold the loop for 2 ms and should need a fraction of that."""
 
 
 async def in_slices(items: Iterable[T]) -> AsyncIterator[T]:
-    """The same items, with a turn for others now and then. They must not change meanwhile."""
+    """Yield the items, with regular yields to the event loop. The items must not change during the iteration."""
     for number, each in enumerate(items, 1):
         yield each
         if number % SLICE == 0:

@@ -1,7 +1,7 @@
-"""A broker's life in the cluster: it registers, renews its lease, and asks to leave.
+"""A broker's registration, lease renewal and controlled shutdown.
 
-The lease also binds the broker itself: when the controller has not confirmed it for a session, somebody else may lead
-its partitions by now, and it refuses to serve them (bugs.md I7).
+A broker whose lease the controller has not confirmed for a session timeout refuses to serve its partitions, because
+another node may lead them by now (bugs.md I7).
 """
 
 import asyncio
@@ -23,15 +23,15 @@ log = get_logger("lease")
 REGISTER_TIMEOUT_S = 5.0
 REGISTER_PAUSE_S = 0.1
 ASKING_MAX = 4
-"""Heartbeats whose answers are waited for. A late answer confirms the lease, too: where a busy node answers slowly, the
-next question does not wait for it.
+"""The maximum number of unanswered heartbeats. When a busy controller answers slowly, the next heartbeat does not wait
+for the answer, which still renews the lease.
 """
 URGENT_S = 0.05
-"""Between two heartbeats of a broker that waits to be let in, or to be let go."""
+"""The heartbeat interval of a broker that waits to be unfenced or to finish a controlled shutdown."""
 
 
 class BrokerLease:
-    """Registers this broker with the controller and renews its right to lead. `clock` hears how it compares."""
+    """Registers this broker with the controller and renews its lease. `clock` learns its offset from the answers."""
 
     def __init__(
         self,
@@ -47,9 +47,9 @@ class BrokerLease:
         self.on_begin: Callbacks[()] = Callbacks()
         self.on_end: Callbacks[()] = Callbacks()
         self.on_service: Callbacks[bool] = Callbacks()
-        """Whether `in_service` holds now."""
+        """Runs with the new value of `in_service`."""
         self.on_registration: Callbacks[()] = Callbacks()
-        """The broker has an epoch that it had not before."""
+        """Runs when the broker has a new broker epoch."""
         self._controller = controller
         self._incarnation = incarnation
         self._metadata = metadata
@@ -59,10 +59,10 @@ class BrokerLease:
         self._session_timeout_ms = session_timeout_ms
         self._suspect_ms = suspect_ms
         self._confirmed_ms: int | None = None
-        # The last moment of the lease, as things stand.
+        # The end of the lease, as currently known.
         self._end_ms = -1
         self._deposed_ms: int | None = None
-        # When this broker last wished something else of its fence: what was asked before says nothing of it.
+        # When this broker last changed its wish to be fenced: answers to earlier heartbeats do not reflect it.
         self._wished_ms = -1
         self._fenced = True
         self._leaving = False
@@ -72,27 +72,30 @@ class BrokerLease:
         self._soon = asyncio.Event()
         self._held = False
         self.in_service = False
-        """Whether the others count on this broker: it has a lease, is not fenced, and has not asked to be."""
+        """Whether other nodes count on this broker: it has a lease, is not fenced, and has not asked to be."""
         self._look_at_end = asyncio.Event()
         self._unknown = False
-        self._unheard = False
+        self._unreported = False
         self._asking: dict[asyncio.Task[None], None] = {}
         self.full_brokers: Collection[int] = ()
-        """Whose disks take no records, as the controller told last."""
+        """The brokers whose disks are full, as of the controller's last answer."""
         self.registered = asyncio.Event()
         self.unfenced = asyncio.Event()
         self.may_stop = asyncio.Event()
 
     @property
     def holds(self) -> bool:
-        """Whether the controller has confirmed this broker within the session timeout, and, where this node was the
-        controller itself, whether its successor can not have fenced it yet.
+        """Return whether the controller has confirmed this broker within the session timeout.
+
+        If this node was the controller itself, the lease ends before its successor can fence it.
         """
         return self._now_ms() <= self._end_ms
 
     def deposed(self) -> None:
-        """This node is the controller no longer: what it confirmed to itself is worth no more than the short lease that
-        a successor gives to its predecessor (BrokerLeases.take_over).
+        """Shorten the lease because this node is no longer the controller.
+
+        The lease that it granted to itself ends no later than the short one that the next controller grants to its
+        predecessor (BrokerLeases.take_over).
         """
         if self._deposed_ms is None:
             self._deposed_ms = self._now_ms()
@@ -101,33 +104,35 @@ class BrokerLease:
         self._soon.set()
 
     def leave(self) -> None:
-        """Ask for a controlled shutdown: leaderships move first, then `may_stop` is set."""
+        """Request a controlled shutdown: leaderships move first, then `may_stop` is set."""
         self._leaving = True
         self._soon.set()
 
     def give_up(self) -> None:
-        """This broker cannot serve all its replicas any more: be fenced, so that others lead, until a restart."""
+        """Ask to be fenced until a restart, because this broker can no longer serve all its replicas."""
         if not self._gave_up:
-            log.error("asking to be fenced: a log is lost; restart this node when its disk is well")
+            log.error("asking to be fenced: a log is lost; restart this node once its disk works")
         self._gave_up = True
         self._wish_changed()
 
     def disk_full(self, full: bool) -> None:
-        """This broker can take no records, or can again: others that have room should lead."""
+        """Report whether the disk is full, so that brokers with free space take over leadership."""
         self._full = full
         self._soon.set()
 
     def cannot_follow(self, behind: bool) -> None:
-        """The metadata log does not go on here, or does again: be fenced meanwhile.
+        """Ask to be fenced while this broker cannot apply the metadata log.
 
-        Who does not hear that another leads follows nobody, and each record would wait for it.
+        Without the metadata it would not learn about new leaders and would not follow them, and every commit would wait
+        for it.
         """
         self._behind = behind
         self._wish_changed()
 
     async def released(self, timeout_s: float) -> bool:
-        """Wait for the controller to let this broker go: false after `timeout_s`, or once there is no controller to
-        ask any more.
+        """Wait until the controller allows the shutdown.
+
+        Returns False after `timeout_s`, or once no controller can be reached.
         """
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
@@ -141,11 +146,11 @@ class BrokerLease:
         return self.may_stop.is_set()
 
     def renew_soon(self) -> None:
-        """Something changed that the controller should hear of before the next heartbeat is due."""
+        """Send the next heartbeat early because the controller should learn of a change."""
         self._soon.set()
 
     async def run(self) -> None:
-        """Register, then renew until cancelled. A refusal of the registration that no time can mend is raised."""
+        """Register, then renew until cancelled. Raises the error of a permanent refusal."""
         await self._register()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch_end())
@@ -175,7 +180,7 @@ class BrokerLease:
         self._soon.set()
 
     def _reckon_service(self) -> None:
-        """Before anybody else can know that it is over, when that is this broker's own wish."""
+        """Update `in_service`. When this broker asks to be fenced, the value changes before other nodes know."""
         is_answered = self._confirmed_ms is not None and self._confirmed_ms > self._wished_ms
         now = self._held and is_answered and not self._fenced and not self._wants_fence
         if now is not self.in_service:
@@ -183,13 +188,13 @@ class BrokerLease:
             self.on_service.run(now)
 
     async def _watch_end(self) -> None:
-        """Tell when the lease begins and when it ends: who waits for what only a lease can give must hear of it."""
+        """Run the callbacks when the lease begins and ends, for tasks that depend on it."""
         while True:
             if self.holds is not self._held:
                 self._held = not self._held
                 (self.on_begin if self._held else self.on_end).run()
                 self._reckon_service()
-            # Renewed meanwhile, it is looked at again when it would have ended.
+            # If the lease was renewed meanwhile, check again when it would have ended.
             left_s = (self._end_ms + 1 - self._now_ms()) / 1000 if self._held else None
             with suppress(TimeoutError):
                 async with asyncio.timeout(left_s):
@@ -197,11 +202,9 @@ class BrokerLease:
             self._look_at_end.clear()
 
     async def _rest(self) -> None:
-        """Until the next heartbeat is due: counted from the last one, whether it was answered or not."""
+        """Wait until the next heartbeat is due, counted from the last one whether it was answered or not."""
         soon_s = self._heartbeat_interval_s / 2
-        if (self._fenced and not self._wants_fence) or (
-            self._leaving and not self.may_stop.is_set()
-        ):
+        if (self._fenced and not self._wants_fence) or (self._leaving and not self.may_stop.is_set()):
             soon_s = min(soon_s, URGENT_S)
         try:
             async with asyncio.timeout(soon_s):
@@ -257,8 +260,8 @@ class BrokerLease:
                 log.warning("registering again", reason=str(error))
                 self._unknown = True
                 self._soon.set()
-            elif not self._unheard:
-                self._unheard = True
+            elif not self._unreported:
+                self._unreported = True
                 log.warning("lease not renewed", reason=str(error))
             return
         assert isinstance(reply, HeartbeatReply), reply
@@ -267,16 +270,16 @@ class BrokerLease:
             self._take(reply, asked_ms)
 
     def _overtaken(self, asked_ms: int) -> bool:
-        """Whether a later question was answered sooner."""
+        """Return whether a later heartbeat was answered earlier."""
         return self._confirmed_ms is not None and asked_ms < self._confirmed_ms
 
     def _take(self, reply: HeartbeatReply, asked_ms: int) -> None:
         if self._overtaken(asked_ms):
             return
-        if self._unheard:
-            self._unheard = False
+        if self._unreported:
+            self._unreported = False
             log.info("lease renewed")
-        # Counted from when we asked: the controller's session begins no earlier.
+        # Counted from the time of the request: the controller's session begins no earlier.
         self._confirmed_ms = asked_ms
         if self._deposed_ms is not None and asked_ms > self._deposed_ms:
             self._deposed_ms = None
@@ -284,10 +287,7 @@ class BrokerLease:
         if not self._held:
             self._look_at_end.set()
         if reply.fenced != self._fenced and not self._leaving:
-            log.info(
-                "fenced" if reply.fenced else "unfenced",
-                broker_epoch=self._incarnation.broker_epoch,
-            )
+            log.info("fenced" if reply.fenced else "unfenced", broker_epoch=self._incarnation.broker_epoch)
         self._fenced = reply.fenced
         self._reckon_service()
         self.full_brokers = reply.full

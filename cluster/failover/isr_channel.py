@@ -1,4 +1,4 @@
-"""The way of ISR proposals to the active controller."""
+"""Sends ISR proposals to the active controller."""
 
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.peers.incarnation import Incarnation
@@ -13,22 +13,20 @@ TIMEOUT_S = 2.0
 
 
 class IsrChannel:
-    """Asks the controller for other in-sync replicas, and knows whom it would refuse."""
+    """Proposes ISR changes to the controller and predicts which replicas it would refuse."""
 
-    def __init__(
-        self, controller: ControllerClient, incarnation: Incarnation, metadata: Metadata
-    ) -> None:
+    def __init__(self, controller: ControllerClient, incarnation: Incarnation, metadata: Metadata) -> None:
         self._controller = controller
         self._incarnation = incarnation
         self._metadata = metadata
 
     def eligible(self, node_id: int, broker_epoch: int) -> bool:
-        """See IsrController."""
+        """Return whether the newest image lists this broker epoch as eligible for an ISR."""
         broker = self._metadata.image.brokers.get(node_id)
         return broker is not None and broker.eligible and broker.broker_epoch == broker_epoch
 
     async def propose(self, proposals: list[WantedIsr]) -> list[IsrAnswer]:
-        """See IsrController."""
+        """Send the proposals to the controller in one request and return its answers."""
         request = requests.AlterPartition(
             node_id=self._incarnation.node_id,
             broker_epoch=self._incarnation.broker_epoch,

@@ -1,17 +1,20 @@
-"""What a new metadata image means for this broker: a pure difference of two images (Kafka's LocalReplicaChanges)."""
+"""The changes that a new metadata image requires on this broker: a pure difference of two images.
 
-from collections.abc import Iterator
+Model: Kafka's LocalReplicaChanges.
+"""
+
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 from uuid import UUID
 
 import msgspec
 
 from ottla.cluster.replication.partition import TopicIdPartition
-from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
+from ottla.kraft.metadata.image import MetadataImage, MetadataPosition, PartitionRegistration, TopicImage
 
 
 class LocalReplica(NamedTuple):
-    """A replica that this broker has, as the image wants it."""
+    """A replica on this broker, as described by the image."""
 
     identity: TopicIdPartition
     topic: str
@@ -19,11 +22,14 @@ class LocalReplica(NamedTuple):
 
 
 class LocalChanges(msgspec.Struct):
-    """What this broker has to do after a change of the metadata.
+    """The actions that a metadata change requires on this broker.
 
-    leaders, followers: replicas that begin a leader epoch in that role (or are new here). updated: replicas this broker
-    goes on leading in the same leader epoch, with another ISR or assignment. removed: replicas that are no longer
-    assigned here. deleted: replicas of topics that are gone.
+    leaders, followers: replicas that start a leader epoch in that role (or are new here).
+    updated: replicas that this broker still leads in the same leader epoch, with a new ISR or assignment.
+    removed: replicas that are no longer assigned here.
+    deleted: replicas of deleted topics.
+    stray: replicas that are missing from the metadata although they were never removed, because part of the metadata
+    was lost. Their logs are kept.
     """
 
     leaders: list[LocalReplica] = msgspec.field(default_factory=list)
@@ -31,14 +37,15 @@ class LocalChanges(msgspec.Struct):
     updated: list[LocalReplica] = msgspec.field(default_factory=list)
     removed: list[TopicIdPartition] = msgspec.field(default_factory=list)
     deleted: list[TopicIdPartition] = msgspec.field(default_factory=list)
+    stray: list[TopicIdPartition] = msgspec.field(default_factory=list)
 
     def __bool__(self) -> bool:
-        """Whether there is anything to do."""
-        return bool(self.leaders or self.followers or self.updated or self.removed or self.deleted)
+        """Return whether there is anything to do."""
+        return any(getattr(self, name) for name in self.__struct_fields__)
 
 
 def local_changes(old: MetadataImage, new: MetadataImage, node_id: int) -> LocalChanges:
-    """What `node_id` must do to get from one image to the next. Unchanged topics are told by identity and skipped."""
+    """Return the actions for `node_id` between two images. Unchanged topics are the same objects and are skipped."""
     changes = LocalChanges()
     if old.topics_by_id is new.topics_by_id:
         return changes
@@ -49,15 +56,34 @@ def local_changes(old: MetadataImage, new: MetadataImage, node_id: int) -> Local
     for topic_id, topic in old.topics_by_id.items():
         if topic_id not in new.topics_by_id:
             changes.deleted.extend(_mine(topic_id, topic, node_id))
+    if not new.continues(old.position):
+        changes.stray = [*changes.removed, *changes.deleted]
+        changes.removed, changes.deleted = [], []
+    return changes
+
+
+def unassigned_logs(
+    logs: Iterable[TopicIdPartition], image: MetadataImage, node_id: int, applied: MetadataPosition | None
+) -> LocalChanges:
+    """Decide at startup whether to delete or keep logs on the disk of `node_id` that `image` does not assign to it.
+
+    applied: the position up to which the node had applied the metadata log before, None when unknown. If `image`
+    continues that log, the partition was deleted or moved while the node was down. Otherwise the metadata that listed
+    it may have been lost.
+    """
+    changes = LocalChanges()
+    found = changes.stray
+    if applied is not None and image.continues(applied):
+        found = changes.removed
+    for identity in logs:
+        partition = image.partition(*identity)
+        if partition is None or node_id not in partition.replicas:
+            found.append(identity)
     return changes
 
 
 def _topic_changes(
-    changes: LocalChanges,
-    topic_id: UUID,
-    before: TopicImage | None,
-    topic: TopicImage,
-    node_id: int,
+    changes: LocalChanges, topic_id: UUID, before: TopicImage | None, topic: TopicImage, node_id: int
 ) -> None:
     for number, registration in topic.partitions.items():
         previous = before.partitions.get(number) if before is not None else None
@@ -70,9 +96,7 @@ def _topic_changes(
             continue
         replica = LocalReplica(identity, topic.name, registration)
         same_epoch = (
-            previous is not None
-            and node_id in previous.replicas
-            and previous.leader_epoch == registration.leader_epoch
+            previous is not None and node_id in previous.replicas and previous.leader_epoch == registration.leader_epoch
         )
         if registration.leader == node_id:
             (changes.updated if same_epoch else changes.leaders).append(replica)

@@ -1,29 +1,26 @@
-"""A topic's settings in force as its logs take them. Pure."""
+"""Effective topic settings in the form that partition logs use. Pure."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ottla.kraft.metadata.effective_config import (
-    Floors,
-    broker_value,
-    floors,
-    topic_config,
-    topic_value,
-)
+from msgspec import structs
+
+from ottla.kraft.metadata.effective_config import ConfigLayers, broker_value, config_layers, topic_config, topic_value
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, changed_configs
 from ottla.kraft.metadata.records import ResourceType
-from ottla.storage.log_config import LogConfig
+from ottla.retries.topic_names import takes_copies
+from ottla.storage.log_config import MAX_BATCH_BYTES, LogConfig
 
 
 class ReplicaSettings(NamedTuple):
-    """What a topic's replicas go by on this node."""
+    """The settings of a topic's replicas on this node."""
 
     log: LogConfig
     min_insync_replicas: int
 
 
 class TopicSettings:
-    """Works the settings out once a topic: with ten thousand partitions it would take longer than their leases."""
+    """Caches effective settings per topic: computing them for ten thousand partitions takes longer than a lease."""
 
     def __init__(self, node_id: int, static: Mapping[str, str]) -> None:
         self._node_id = node_id
@@ -32,32 +29,33 @@ class TopicSettings:
         self._found: dict[str, ReplicaSettings] = {}
 
     def of(self, topic: str, image: MetadataImage) -> ReplicaSettings:
-        """As an image has them."""
+        """Return the topic's settings in `image`."""
         self._forget_changed(image)
         found = self._found.get(topic)
         if found is None:
             if len(self._found) > len(image.topics_by_name):
-                # Topics come and go.
+                # Drop entries of deleted topics.
                 self._found.clear()
-            where = floors(image, topic=topic, node_id=self._node_id, static=self._static)
-            found = self._found[topic] = ReplicaSettings(
-                log_config(where), topic_value(where, "min.insync.replicas")
-            )
+            where = config_layers(image, topic=topic, node_id=self._node_id, static=self._static)
+            log = log_config(where)
+            if takes_copies(topic):
+                log = structs.replace(log, max_message_bytes=MAX_BATCH_BYTES)
+            found = self._found[topic] = ReplicaSettings(log, topic_value(where, "min.insync.replicas"))
         return found
 
     def _forget_changed(self, image: MetadataImage) -> None:
         old, self._image = self._image, image
-        if old.configs is image.configs and old.metadata_level == image.metadata_level:
+        if old.configs is image.configs:
             return
         changed = changed_configs(old.configs, image.configs)
-        if changed[ResourceType.BROKER] or old.metadata_level != image.metadata_level:
+        if changed[ResourceType.BROKER]:
             self._found.clear()
         for topic in changed[ResourceType.TOPIC]:
             self._found.pop(topic, None)
 
 
-def log_config(found: Floors) -> LogConfig:
-    """What the metadata log and this node's file say, for the log of one replica."""
+def log_config(found: ConfigLayers) -> LogConfig:
+    """Build the log configuration of one replica from the metadata log and this node's configuration file."""
     wanted = topic_config(found)
     return LogConfig(
         segment_bytes=wanted.segment_bytes,
@@ -68,9 +66,7 @@ def log_config(found: Floors) -> LogConfig:
         retention_ms=wanted.retention_ms,
         retention_bytes=wanted.retention_bytes,
         compression_type=wanted.compression_type,
-        cleanup_policy=(
-            "compact,delete" if wanted.cleanup_policy == "delete,compact" else wanted.cleanup_policy
-        ),
+        cleanup_policy=("compact,delete" if wanted.cleanup_policy == "delete,compact" else wanted.cleanup_policy),
         delete_retention_ms=wanted.delete_retention_ms,
         min_cleanable_dirty_ratio=wanted.min_cleanable_dirty_ratio,
         min_compaction_lag_ms=wanted.min_compaction_lag_ms,

@@ -1,7 +1,7 @@
-"""Brings this broker's replicas in line with each new metadata image: failover, seen from a broker.
+"""Applies each new metadata image to this broker's replicas: the broker's side of failover.
 
-Roles change in the same step in which an image comes, so nobody is served from a role that the newest image does not
-give this broker. Only what the disk has to do first comes later: logs that are to be made, logs that go.
+Roles change in the same step in which an image arrives, so no client is served in a role that the newest image does
+not give this broker. Only disk work happens later: creating and deleting logs.
 """
 
 import asyncio
@@ -12,19 +12,14 @@ from typing import NamedTuple
 
 from ottla.callbacks import Callbacks
 from ottla.clock import Clock
-from ottla.cluster.failover.local_changes import LocalChanges, LocalReplica, local_changes
+from ottla.cluster.failover.local_changes import LocalChanges, LocalReplica, local_changes, unassigned_logs
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.failover.throttles import throttle
-from ottla.cluster.logging.few_lines import FewLines
+from ottla.cluster.logging.repeated_lines import RepeatedLines
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
-from ottla.kraft.metadata.effective_config import broker_value, floors
-from ottla.kraft.metadata.image import (
-    EMPTY_IMAGE,
-    MetadataImage,
-    PartitionRegistration,
-    changed_configs,
-)
+from ottla.kraft.metadata.effective_config import broker_value, config_layers
+from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegistration, changed_configs
 from ottla.kraft.metadata.records import ResourceType
 from ottla.node_log import get_logger
 from ottla.storage.log_config import LogConfig
@@ -32,30 +27,36 @@ from ottla.storage.log_config import LogConfig
 log = get_logger("failover")
 
 RETRY_MISSING_S = 2.0
+LOST_METADATA = "the metadata does not name it, and metadata that this node had applied is lost"
 AT_ONCE = 50
-"""Replicas whose logs are made, or go, together: others get their turn after a few milliseconds."""
+"""Replicas whose logs are created or deleted together, so that other tasks run every few milliseconds."""
 
 
 class _Missing(NamedTuple):
-    """A replica whose log is to be made. cause: why this broker leads it, if it does; since_ms: monotonic."""
+    """A replica whose log must be created.
+
+    cause: why this broker leads it, if it does. since_ms: monotonic. offset: of the metadata that assigned it.
+    """
 
     topic: str
     cause: str
     since_ms: int
+    offset: int
+
+
+class _Leaving(NamedTuple):
+    """A replica that is no longer served. stray: its log is kept."""
+
+    reason: str
+    stray: bool = False
 
 
 class MetadataFollower:
-    """Does nothing until `begin`: a restarting broker must not act on what was true in its last life."""
+    """Applies images to the replicas, but only after `begin`: a restarted broker must not act on outdated metadata."""
 
-    def __init__(
-        self,
-        node_id: int,
-        replicas: ReplicaManager,
-        static: Mapping[str, str],
-        clock: Clock,
-    ) -> None:
+    def __init__(self, node_id: int, replicas: ReplicaManager, static: Mapping[str, str], clock: Clock) -> None:
         self.on_roles: Callbacks[MetadataImage] = Callbacks()
-        """The replicas have the roles that an image gives them."""
+        """Runs after the replicas have taken the roles in an image."""
         self._node_id = node_id
         self._replicas = replicas
         self._static = static
@@ -65,87 +66,107 @@ class MetadataFollower:
         self._newest = EMPTY_IMAGE
         self.begun = False
         self._missing: dict[TopicIdPartition, _Missing] = {}
-        # Replicas that are no longer served, and why; their data are still there.
-        self._leaving: dict[TopicIdPartition, str] = {}
+        # Replicas whose data has not been deleted yet.
+        self._leaving: dict[TopicIdPartition, _Leaving] = {}
+        self._metadata_lost = False
+        self._saved = True
         self._wake = asyncio.Event()
-        self._lines = FewLines(log)
+        self._lines = RepeatedLines(log)
 
     def begin(self) -> None:
-        """This broker is registered: act on the newest image from now on."""
+        """Apply the newest image and all later ones, now that this broker is registered."""
         self.begun = True
         self._take(self._newest)
 
     def metadata_changed(self, _old: MetadataImage, image: MetadataImage) -> None:
-        """There is a newer image: on return, no replica that is here has a role of an older one."""
+        """Apply a newer image. On return, no local replica has a role from an older one."""
         self._newest = image
         if self.begun:
             self._take(image)
 
     def lease_began(self) -> None:
-        """Roles that ended with the last lease, and are still this broker's, begin anew."""
+        """Run `on_roles` again, to restart what ended with the last lease."""
         if self.begun:
             self.on_roles.run(self._image)
 
     async def run(self) -> None:
-        """Do what the disk has to do for the images, until cancelled."""
+        """Create and delete logs as the images require, until cancelled."""
         while True:
             try:
-                async with asyncio.timeout(RETRY_MISSING_S if self._missing else None):
+                again = self._missing or not self._saved
+                async with asyncio.timeout(RETRY_MISSING_S if again else None):
                     await self._wake.wait()
             except TimeoutError:
                 pass
             self._wake.clear()
-            await self._delete_leaving()
-            await self._make_missing()
+            applied = self._image.position
+            await self._remove_leaving()
+            # A log that is unreadable now may be readable at the next start and must not count as deleted then.
+            unknown = self._metadata_lost and self._replicas.has_unreadable_logs
+            async with asyncio.TaskGroup() as tasks:
+                saved = tasks.create_task(self._replicas.save_applied(None if unknown else applied))
+                await self._make_missing(applied.offset, saved)
+            self._saved = saved.result()
 
     def _take(self, image: MetadataImage) -> None:
         old, self._image = self._image, image
         if old is EMPTY_IMAGE:
-            for identity in self._replicas.strays(self._is_mine):
-                self._leave(identity, "it was deleted, or went elsewhere, while this node was away")
+            self._leave_unassigned()
         if old.configs is not image.configs or old is EMPTY_IMAGE:
             self._configure(old)
         changes = local_changes(old, image, self._node_id)
         if changes:
             self._make(changes, old)
         if old.brokers is not image.brokers:
-            self._replicas.reconsider_joins()
+            if _eligible(image) < _eligible(old):
+                self._replicas.reconsider_waiting()
+            else:
+                self._replicas.reconsider_joins()
         self.on_roles.run(image)
 
-    def _is_mine(self, identity: TopicIdPartition) -> bool:
-        found = self._image.partition(*identity)
-        return found is not None and self._node_id in found.replicas
+    def _leave_unassigned(self) -> None:
+        applied = self._replicas.applied
+        self._metadata_lost = applied is None or not self._image.continues(applied)
+        found = unassigned_logs(self._replicas.logs(), self._image, self._node_id, applied)
+        for identity in found.removed:
+            self._leave(identity, "it was deleted or reassigned while this node was down")
+        for identity in found.stray:
+            self._leave(identity, LOST_METADATA, stray=True)
+        # Even when nothing is removed, the position must be stored.
+        self._wake.set()
 
     def _make(self, changes: LocalChanges, old: MetadataImage) -> None:
         for identity in changes.deleted:
             self._leave(identity, "the topic was deleted")
         for identity in changes.removed:
             self._leave(identity, "assigned to other brokers")
+        self._metadata_lost |= bool(changes.stray)
+        for identity in changes.stray:
+            self._leave(identity, LOST_METADATA, stray=True)
         for replica in changes.updated:
-            self._replicas.update(
-                replica.identity, replica.registration, self._min_insync_replicas(replica.topic)
-            )
+            self._replicas.update(replica.identity, replica.registration, self.min_insync_replicas(replica.topic))
         leading, now_ms = [], self._now_ms()
         for replica in (*changes.leaders, *changes.followers):
             before = old.partition(*replica.identity)
             cause = self._cause(old, before)
-            # Thousands may be new in one image, and in the first one all are.
+            # Logs of new replicas are created in the background: one image may add thousands.
             if before is not None and self._is_here(replica):
                 self._begin_epoch(replica)
                 leading.append((replica, cause))
             else:
-                self._missing[replica.identity] = _Missing(replica.topic, cause, now_ms)
-                self._wake.set()
+                self._missing[replica.identity] = _Missing(replica.topic, cause, now_ms, self._image.offset)
+        if changes.leaders or changes.followers:
+            self._wake.set()
         self._tell(leading, 0)
 
-    def _leave(self, identity: TopicIdPartition, reason: str) -> None:
+    def _leave(self, identity: TopicIdPartition, reason: str, *, stray: bool = False) -> None:
         self._missing.pop(identity, None)
         self._replicas.retire(identity)
-        self._leaving[identity] = reason
+        self._leaving[identity] = _Leaving(reason, stray)
         self._wake.set()
 
     def _is_here(self, replica: LocalReplica) -> bool:
-        """Whether a replica can take a role at once. One that is being deleted or made is the disk's for now."""
+        """Return whether a replica can take a role at once: its log is neither being deleted nor created."""
         identity, topic, _ = replica
         if identity in self._leaving or identity in self._missing:
             return False
@@ -154,25 +175,34 @@ class MetadataFollower:
     def _begin_epoch(self, replica: LocalReplica) -> None:
         identity, topic, registration = replica
         if registration.leader == self._node_id:
-            self._replicas.lead(identity, registration, self._min_insync_replicas(topic))
+            self._replicas.lead(identity, registration, self.min_insync_replicas(topic))
         else:
             self._replicas.follow(identity, registration)
 
-    async def _delete_leaving(self) -> None:
+    async def _remove_leaving(self) -> None:
         while self._leaving:
             some = dict(islice(self._leaving.items(), AT_ONCE))
-            await self._replicas.delete(some)
+            await self._replicas.set_aside({identity: each.reason for identity, each in some.items() if each.stray})
+            await self._replicas.delete({identity: each.reason for identity, each in some.items() if not each.stray})
             for identity in some:
                 del self._leaving[identity]
 
-    async def _make_missing(self) -> None:
-        """Logs that are not there yet, or could not be made the last time (a full disk, say)."""
-        missing, begun = tuple(self._missing), []
+    async def _make_missing(self, applied: int, saved: asyncio.Task[bool]) -> None:
+        """Create the logs that do not exist yet, or could not be created last time (a full disk, for example).
+
+        applied: the metadata offset that counts as applied after a power loss, once `saved` confirms that it is
+        durable. Until then no log accepts records, and logs assigned after it must wait: if that metadata were lost,
+        they would look as if they had been deleted.
+        """
+        missing = tuple(each for each, found in self._missing.items() if found.offset <= applied)
+        begun = []
         since_ms = min((each.since_ms for each in self._missing.values()), default=0)
         for first in range(0, len(missing), AT_ONCE):
-            begun += await self._make_some(missing[first : first + AT_ONCE])
+            begun += await self._make_some(missing[first : first + AT_ONCE], saved)
         self._tell(begun, self._now_ms() - since_ms)
-        # A log that is damaged, or finds no room, must not keep others from what they have.
+        if not await saved:
+            return
+        # A damaged log, or one without disk space, must not block access to replicas on other nodes.
         led = {
             each: found
             for each in missing
@@ -182,26 +212,31 @@ class MetadataFollower:
             and found.leader == self._node_id
         }
         if led:
-            await self._replicas.relieve(led)
+            await self._replicas.request_new_leaders(led)
 
     async def _make_some(
-        self, missing: Sequence[TopicIdPartition]
+        self, missing: Sequence[TopicIdPartition], saved: asyncio.Task[bool]
     ) -> list[tuple[LocalReplica, str]]:
-        """Make these logs and give their replicas their roles, which are returned with the causes."""
+        """Create these logs and give their replicas their roles once the assignment is durable (`saved`).
+
+        Returns the replicas with the causes of their roles.
+        """
         await self._replicas.prepare(
             (identity, each.topic, self._log_config(each.topic))
             for identity in missing
             if (each := self._missing.get(identity)) and identity not in self._leaving
         )
+        if not await saved:
+            return []
         begun = []
         for identity in missing:
-            # The metadata may have gone on: its role is the newest image's, or it is to be deleted first.
+            # The metadata may have changed: use the role in the newest image, unless the log must be deleted first.
             found = self._image.partition(*identity)
             if identity in self._leaving or identity not in self._replicas.partitions or not found:
                 continue
             each = self._missing.pop(identity)
             replica = LocalReplica(identity, each.topic, found)
-            # Its settings may have changed, too.
+            # The settings may have changed as well.
             self._configure_replica(identity, each.topic)
             self._begin_epoch(replica)
             begun.append((replica, each.cause))
@@ -210,16 +245,14 @@ class MetadataFollower:
         return begun
 
     def _configure(self, old: MetadataImage) -> None:
-        found = floors(self._image, node_id=self._node_id, static=self._static)
+        found = config_layers(self._image, node_id=self._node_id, static=self._static)
         self._replicas.set_lag_time_max(broker_value(found, "replica.lag.time.max.ms"))
-        self._replicas.throttle(
-            throttle(self._image, found, "leader"), throttle(self._image, found, "follower")
-        )
+        self._replicas.throttle(throttle(self._image, found, "leader"), throttle(self._image, found, "follower"))
         changed = changed_configs(old.configs, self._image.configs)
         if old is EMPTY_IMAGE or changed[ResourceType.BROKER]:
             topics: Iterable[str] = self._image.topics_by_name
         else:
-            # Thousands of topics may be here, and each new one may come with settings.
+            # There may be thousands of topics, and each new one may come with settings.
             topics = changed[ResourceType.TOPIC]
         for name in topics:
             topic = self._image.topics_by_name.get(name)
@@ -228,18 +261,17 @@ class MetadataFollower:
                     self._configure_replica(TopicIdPartition(topic.topic_id, number), name)
 
     def _configure_replica(self, identity: TopicIdPartition, topic: str) -> None:
-        self._replicas.configure(
-            identity, self._log_config(topic), self._min_insync_replicas(topic)
-        )
+        self._replicas.configure(identity, self._log_config(topic), self.min_insync_replicas(topic))
 
     def _log_config(self, topic: str) -> LogConfig:
         return self._settings.of(topic, self._image).log
 
-    def _min_insync_replicas(self, topic: str) -> int:
+    def min_insync_replicas(self, topic: str) -> int:
+        """Return a topic's `min.insync.replicas` in the newest image."""
         return self._settings.of(topic, self._image).min_insync_replicas
 
     def _tell(self, begun: Sequence[tuple[LocalReplica, str]], took_ms: int) -> None:
-        """Leaderships, with their causes."""
+        """Log new leaderships with their causes."""
         for replica, cause in begun:
             if replica.registration.leader == self._node_id:
                 self._lines.write(
@@ -264,3 +296,8 @@ class MetadataFollower:
         if broker.in_controlled_shutdown:
             return f"broker {previous} is shutting down"
         return f"moved from broker {previous}"
+
+
+def _eligible(image: MetadataImage) -> set[tuple[int, int]]:
+    """Return the node id and broker epoch of the brokers that may be in an ISR."""
+    return {(each.node_id, each.broker_epoch) for each in image.brokers.values() if each.eligible}

@@ -1,7 +1,8 @@
-"""Brokers that have just been fenced are still told to Kafka clients for a while.
+"""Keeps recently fenced brokers in the metadata sent to Kafka clients.
 
-librdkafka drops a broker that is not listed any more together with what it knows of its partitions, and takes a second
-to find their new leader, although the very same answer names it. It does not when the broker stays on the list.
+librdkafka drops a broker that is no longer listed, together with what it knows of that broker's partitions, and then
+takes a second to find their new leader, although the same answer names it. It does not do so while the broker is
+listed.
 """
 
 from ottla.clock import Clock
@@ -11,14 +12,14 @@ KEPT_MS = 60_000
 
 
 class RecentlyFenced:
-    """Remembers for a while which brokers were fenced: clients are still told their addresses."""
+    """Remembers which brokers were fenced recently, so that clients still receive their addresses."""
 
     def __init__(self, clock: Clock) -> None:
         self._now_ms = clock.now_ms
         self._fenced_ms: dict[int, int] = {}
 
     def metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
-        """The metadata has changed."""
+        """Record brokers that the new image fences and forget those that it unfences."""
         if old.brokers is new.brokers:
             return
         now_ms = self._now_ms()
@@ -30,6 +31,6 @@ class RecentlyFenced:
                 self._fenced_ms[node_id] = now_ms
 
     def nodes(self) -> set[int]:
-        """Those that were fenced less than a minute ago."""
+        """Return the brokers that were fenced less than a minute ago."""
         after_ms = self._now_ms() - KEPT_MS
         return {node_id for node_id, when_ms in self._fenced_ms.items() if when_ms > after_ms}

@@ -1,13 +1,16 @@
-"""Which replicas catch up slowly, and how fast, as the settings in force say (KIP-73). Pure."""
+"""Replication throttles from the effective settings (KIP-73). Pure."""
 
 from ottla.cluster.replication.replication_quota import Throttle
-from ottla.kraft.metadata.effective_config import Floors, broker_value
+from ottla.kraft.metadata.effective_config import ConfigLayers, broker_value
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import ResourceType
 
 
-def throttle(image: MetadataImage, found: Floors, role: str) -> Throttle:
-    """Of a node's replicas in the role `leader` or `follower`. found: the floors of this node."""
+def throttle(image: MetadataImage, found: ConfigLayers, role: str) -> Throttle:
+    """Return the throttle for a node's replicas in the role `leader` or `follower`.
+
+    found: this node's effective settings.
+    """
     key = f"{role}.replication.throttled.replicas"
     listed = {}
     for resource, values in image.configs.items():

@@ -1,1 +1,1 @@
-"""Consumer groups and their offsets: decided by pure state machines, kept in `__consumer_offsets`."""
+"""Consumer groups and their offsets: pure state machines whose records are stored in `__consumer_offsets`."""

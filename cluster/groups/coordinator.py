@@ -1,78 +1,73 @@
-"""The coordinator of the groups of one partition of `__consumer_offsets`, and of their positions. Pure.
+"""The coordinator of the groups and offsets in one partition of `__consumer_offsets`. Pure.
 
-Requests say what to keep and what to answer (`Step`); `replay` takes in what the log has. Positions become visible when
-they are committed, so a reader never sees one that a failover takes away.
+Requests return records and answers (`GroupStep`); `replay` applies committed records. Offsets become visible when
+they are committed, so a client never reads one that is lost in a failover.
 """
 
 import random
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from ottla.cluster.clocks.noted_times import Behind
-from ottla.cluster.coordination.moment import Moment
-from ottla.cluster.groups.conditions import Conditions
+from ottla.cluster.clocks.recorded_times import ClockLag
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer import hosted
+from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import GroupIdNotFoundError
-from ottla.cluster.groups.kept_positions import KeptPositions, is_position
-from ottla.cluster.groups.mixed.groups import Groups, check_name
-from ottla.cluster.groups.offsets import CommittedOffsets, Position, TopicPartition, tombstone
-from ottla.cluster.groups.records import (
-    GroupRecord,
-    OffsetCommitKey,
-    OffsetCommitValue,
-    decode_record,
-)
+from ottla.cluster.groups.mixed.groups import GroupTable, check_name
+from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
+from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition, tombstone
+from ottla.cluster.groups.records import GroupRecord, OffsetCommitKey, OffsetCommitValue, decode_record
 from ottla.cluster.groups.settings import GroupSettings
-from ottla.cluster.groups.step import Step
-from ottla.cluster.groups.topics import Topics
+from ottla.cluster.groups.step import GroupStep
+from ottla.cluster.groups.topics import TopicsSnapshot
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 
 
 class Coordinator:
-    """Keeps groups and their positions. Refusals are raised as CoordinatorError; what is raised changed nothing."""
+    """Manages groups and their offsets. Refusals are raised as CoordinatorError before anything changes."""
 
     def __init__(self, settings: GroupSettings, rng: random.Random) -> None:
-        self._conditions = Conditions(settings)
-        self.groups = Groups(self._conditions, rng)
+        self._conditions = CoordinatorContext(settings)
+        self.groups = GroupTable(self._conditions, rng)
         self.offsets = CommittedOffsets()
-        self._kept = KeptPositions()
+        self._kept = OffsetLoader()
         self._gone_topics: list[str] = []
         self._corrected = 0
         self._hosts: Mapping[int, int] = {}
 
     def configure(self, settings: GroupSettings) -> None:
-        """What is in force from now on; sessions that have begun go on as they began."""
+        """Apply new settings; existing sessions continue unchanged."""
         self._conditions.settings = settings
 
-    def see_topics(self, topics: Topics, gone: Iterable[str] = ()) -> None:
-        """The topics that there are from now on. gone: those that are no more, for `forget_gone`."""
+    def see_topics(self, topics: TopicsSnapshot, gone: Iterable[str] = ()) -> None:
+        """Apply new topics. gone: deleted topics, for `forget_gone`."""
         self._conditions.topics = topics
         self._gone_topics += gone
 
     def see_hosts(self, hosts: Mapping[int, int]) -> None:
-        """The nodes that there are from now on, with their epochs: members of others are gone."""
+        """Apply the live nodes and their epochs: members hosted on other nodes are gone."""
         self._hosts = hosts
 
-    def homeless(self) -> Iterator[tuple[str, list[str]]]:
-        """Members whose node has gone, by group."""
+    def members_of_lost_nodes(self) -> Iterator[tuple[str, list[str]]]:
+        """Yield the members whose node is gone, by group."""
         for group_id, group in self.groups.consumer.groups.items():
-            found = hosted.homeless(group.current, self._hosts)
+            found = hosted.members_of_lost_nodes(group.current, self._hosts)
             if found:
                 yield group_id, found
 
-    def miss(self, group_id: str, member_ids: Iterable[str], now: Moment) -> None:
-        """Members are waited for no longer."""
+    def expire_members(self, group_id: str, member_ids: Iterable[str], now: Timestamps) -> None:
+        """Expire the sessions of missing members."""
         group = self.groups.consumer.groups.get(group_id)
         if group is not None:
             for each in member_ids:
                 group.sessions.absent(each, now.now_ms)
 
-    def forget_gone(self) -> Step:
-        """Let go of the positions in topics that are no more."""
+    def forget_gone(self) -> GroupStep:
+        """Delete the offsets of deleted topics."""
         gone, self._gone_topics = self._gone_topics, []
-        return self.offsets.forget(gone) if gone else Step()
+        return self.offsets.forget(gone) if gone else GroupStep()
 
-    def read(self, key: bytes, value: bytes | None, now: Moment) -> None:
-        """See StateMachine. Of each position the last record counts: only that is decoded."""
+    def read(self, key: bytes, value: bytes | None, now: Timestamps) -> None:
+        """Load one record. For offsets, only the last record of each key is decoded, in `read_all`."""
         if is_position(key):
             self._kept.take(key, value)
         else:
@@ -81,71 +76,71 @@ class Coordinator:
                 self.load(record, now)
 
     def read_all(self) -> Iterator[None]:
-        """See StateMachine."""
+        """Decode and apply the loaded offsets in steps."""
         return self._kept.replay(self.offsets)
 
     def replay(self, records: Iterable[GroupRecord]) -> None:
-        """Take in committed positions."""
+        """Apply committed offsets."""
         for key, value in records:
             if isinstance(key, OffsetCommitKey):
                 assert value is None or isinstance(value, OffsetCommitValue)
                 self.offsets.replay(key, value)
 
-    def load(self, record: GroupRecord, now: Moment) -> None:
-        """Take in what an earlier coordinator has kept, groups included."""
+    def load(self, record: GroupRecord, now: Timestamps) -> None:
+        """Apply a record written by an earlier coordinator, for a group or an offset."""
         if isinstance(record.key, OffsetCommitKey):
             self.replay((record,))
         else:
             self.groups.load(record, now)
 
-    def loaded(self, now: Moment) -> Step:
-        """See StateMachine."""
+    def loaded(self, now: Timestamps) -> GroupStep:
+        """Start serving, and expire the sessions of members whose node is gone."""
         self.groups.loaded(now)
-        for group_id, member_ids in self.homeless():
-            self.miss(group_id, member_ids, now)
+        for group_id, member_ids in self.members_of_lost_nodes():
+            self.expire_members(group_id, member_ids, now)
         return self.forget_gone()
 
-    def expire(self, group_id: str, now: Moment) -> Step:
-        """What time has brought to a group."""
+    def expire(self, group_id: str, now: Timestamps) -> GroupStep:
+        """Process a group's timeouts that are due."""
         return self.groups.expire(group_id, now)
 
     def next_deadline_ms(self, group_id: str) -> int | None:
-        """When `expire` must be called for a group."""
+        """Return when `expire` must be called for a group."""
         return self.groups.next_deadline_ms(group_id)
 
     def deadlines(self) -> Iterator[tuple[str, int]]:
-        """See StateMachine."""
+        """Yield the next deadline of every group that has one."""
         for group_id in self.groups.names():
             at_ms = self.groups.next_deadline_ms(group_id)
             if at_ms is not None:
                 yield group_id, at_ms
 
     def exists(self, group_id: str) -> bool:
-        """Whether a group has members, had some, or has positions."""
+        """Return whether a group has or had members, or has offsets."""
         return group_id in self.groups or bool(self.offsets.of(group_id))
 
     def group_ids(self) -> list[str]:
-        """All groups, those included that have nothing but positions."""
+        """Return all groups, including those that only have offsets."""
         return list(dict.fromkeys([*self.groups.names(), *self.offsets.groups()]))
 
-    def check_commit(self, request: OffsetCommitRequest, now: Moment) -> None:
-        """Whether these offsets may be committed by whoever asks."""
+    def check_commit(self, request: OffsetCommitRequest, now: Timestamps) -> None:
+        """Check that the client may commit these offsets."""
         has_positions = bool(self.offsets.of(request.group_id))
         self.groups.check_commit(request, now, has_positions=has_positions)
 
     def commit(
         self,
         group_id: str,
-        positions: Mapping[TopicPartition, Position],
+        positions: Mapping[OffsetPartition, CommittedOffset],
         request: OffsetCommitRequest,
-        now: Moment,
-    ) -> Step:
-        """Keep positions. They can be read once they are committed."""
+        now: Timestamps,
+    ) -> GroupStep:
+        """Store offsets. They can be read once they are committed."""
         self.check_commit(request, now)
         return self.offsets.commit(group_id, positions)
 
-    def delete_group(self, group_id: str) -> Step:
-        """DeleteGroups: its positions and itself, unless it has members. It is gone when that is committed."""
+    def delete_group(self, group_id: str) -> GroupStep:
+        """Delete a group without members, and its offsets. It disappears when the deletion is committed."""
         check_name(group_id)
         if not self.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
@@ -155,38 +150,39 @@ class Coordinator:
         return step
 
     def check_delete_offsets(self, group_id: str) -> None:
-        """Whether some of a group's positions may go. Raises GroupIdNotFoundError, NonEmptyGroupError."""
+        """Check that offsets of a group may be deleted. Raises GroupIdNotFoundError, NonEmptyGroupError."""
         if not self.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
         self.groups.check_delete_offsets(group_id)
 
-    def correct_times(self, behind: Sequence[Behind]) -> Iterator[Step]:
-        """Positions are kept anew that were committed while the clock was behind. behind: each time that it was found
-        to be, in order; those of the last call are done.
+    def correct_times(self, behind: Sequence[ClockLag]) -> Iterator[GroupStep]:
+        """Rewrite offsets that were committed while the clock was behind.
+
+        behind: all corrections of the clock, in order; those of earlier calls were already applied.
         """
         for each in behind[self._corrected :]:
             yield from self.offsets.correct_times(each)
         self._corrected = len(behind)
 
-    def expire_offsets(self, now: Moment) -> list[Step]:
-        """Positions nobody has used for the retention time go, and groups that have become nothing with them."""
+    def expire_offsets(self, now: Timestamps) -> list[GroupStep]:
+        """Delete offsets that were unused for the retention time, and groups that are empty without them."""
         steps = []
         for group_id in self.group_ids():
-            if self.offsets.are_coming(group_id):
-                # Its positions, as they are known, are out of date: a tombstone would come after the new one.
+            if self.offsets.has_pending_commits(group_id):
+                # A commit is pending. The known offsets are outdated, and a tombstone would delete the new one.
                 continue
             records = self._expired(group_id, now)
             left = len(self.offsets.of(group_id)) - len(records)
             if not left and self.groups.is_abandoned(group_id):
                 steps.append(self.delete_group(group_id))
             elif records:
-                steps.append(Step(records=records))
+                steps.append(GroupStep(records=records))
         return steps
 
-    def _expired(self, group_id: str, now: Moment) -> list[GroupRecord]:
+    def _expired(self, group_id: str, now: Timestamps) -> list[GroupRecord]:
         reading = self.groups.reading(group_id)
         if reading is None:
-            # While it is not known what is read nothing expires (KAFKA-13636).
+            # Nothing expires while it is unknown which topics are read (KAFKA-13636).
             return []
         return self.offsets.expired(
             group_id,

@@ -1,17 +1,17 @@
-"""What a coordinator of groups refuses with; Kafka's codes."""
+"""Errors of group coordinators, with Kafka's error codes."""
 
 from ottla.cluster.coordination.errors import CoordinatorError
 from ottla.errors import ErrorCode
 
 
 class InvalidGroupIdError(CoordinatorError):
-    """A group needs a name."""
+    """The group has no name."""
 
     code = ErrorCode.INVALID_GROUP_ID
 
 
 class InvalidSessionTimeoutError(CoordinatorError):
-    """A session timeout outside of what the broker allows."""
+    """The session timeout is outside the broker's limits."""
 
     code = ErrorCode.INVALID_SESSION_TIMEOUT
 
@@ -23,37 +23,37 @@ class InconsistentGroupProtocolError(CoordinatorError):
 
 
 class UnknownMemberIdError(CoordinatorError):
-    """The group does not know this member (any more)."""
+    """The group does not know this member, or no longer does."""
 
     code = ErrorCode.UNKNOWN_MEMBER_ID
 
 
 class IllegalGenerationError(CoordinatorError):
-    """The member is of an older generation."""
+    """The member belongs to an older generation."""
 
     code = ErrorCode.ILLEGAL_GENERATION
 
 
 class RebalanceInProgressError(CoordinatorError):
-    """The member has to join again."""
+    """The member must rejoin."""
 
     code = ErrorCode.REBALANCE_IN_PROGRESS
 
 
 class MemberIdRequiredError(CoordinatorError):
-    """A new member is told its id first and joins with it (KIP-394)."""
+    """A new member receives its id first and must join with it (KIP-394)."""
 
     code = ErrorCode.MEMBER_ID_REQUIRED
 
 
 class FencedInstanceIdError(CoordinatorError):
-    """Another process has taken this static member's place (KIP-345)."""
+    """Another process has replaced this static member (KIP-345)."""
 
     code = ErrorCode.FENCED_INSTANCE_ID
 
 
 class GroupMaxSizeReachedError(CoordinatorError):
-    """The group has `group.max.size` members."""
+    """The group has reached `group.max.size`."""
 
     code = ErrorCode.GROUP_MAX_SIZE_REACHED
 
@@ -65,31 +65,31 @@ class NonEmptyGroupError(CoordinatorError):
 
 
 class GroupIdNotFoundError(CoordinatorError):
-    """There is no such group."""
+    """The group does not exist."""
 
     code = ErrorCode.GROUP_ID_NOT_FOUND
 
 
 class GroupSubscribedToTopicError(CoordinatorError):
-    """Offsets of a topic that the group reads are not deleted."""
+    """Offsets of a topic that the group reads cannot be deleted."""
 
     code = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
 
 
 class OffsetMetadataTooLargeError(CoordinatorError):
-    """The note beside a committed offset is too long."""
+    """The metadata of a committed offset is too long."""
 
     code = ErrorCode.OFFSET_METADATA_TOO_LARGE
 
 
 class FencedMemberEpochError(CoordinatorError):
-    """The member's epoch is not the one that it was told: it has to let everything go and join again (KIP-848)."""
+    """The member's epoch is wrong: it must release all partitions and rejoin (KIP-848)."""
 
     code = ErrorCode.FENCED_MEMBER_EPOCH
 
 
 class StaleMemberEpochError(CoordinatorError):
-    """Offsets are asked for or committed with an epoch that the member does not have (KIP-848)."""
+    """Offsets were fetched or committed with an epoch that the member does not have (KIP-848)."""
 
     code = ErrorCode.STALE_MEMBER_EPOCH
 
@@ -101,18 +101,18 @@ class UnreleasedInstanceIdError(CoordinatorError):
 
 
 class UnsupportedAssignorError(CoordinatorError):
-    """This broker does not have that assignor."""
+    """This broker does not support the assignor."""
 
     code = ErrorCode.UNSUPPORTED_ASSIGNOR
 
 
 class InvalidRegularExpressionError(CoordinatorError):
-    """What a member subscribed to is no regular expression."""
+    """The subscription is not a valid regular expression."""
 
     code = ErrorCode.INVALID_REGULAR_EXPRESSION
 
 
 class InvalidGroupRequestError(CoordinatorError):
-    """A request whose fields do not fit together."""
+    """The fields of a request are inconsistent."""
 
     code = ErrorCode.INVALID_REQUEST

@@ -1,19 +1,24 @@
 """Committed offsets of the groups of one coordinator. Pure.
 
-All that is read here was committed in the log: an answer is never taken back by a failover (KAFKA-5600).
+Only offsets that are committed in the log can be read, so a failover never reverts one that a client has read
+(KAFKA-5600).
 """
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from ottla.cluster.clocks.noted_times import Behind
+from ottla.cluster.clocks.recorded_times import ClockLag
 from ottla.cluster.groups.records import GroupRecord, OffsetCommitKey, OffsetCommitValue
-from ottla.cluster.groups.step import Step
+from ottla.cluster.groups.step import GroupStep
 
 
-class Position(NamedTuple):
-    """A committed position. committed_wall_ms, expires_wall_ms: since the epoch; -1: as the group's retention says."""
+class CommittedOffset(NamedTuple):
+    """A committed offset.
+
+    committed_wall_ms, expires_wall_ms: milliseconds since the Unix epoch. expires_wall_ms is -1 if the configured
+    retention time applies.
+    """
 
     offset: int
     leader_epoch: int
@@ -22,32 +27,32 @@ class Position(NamedTuple):
     expires_wall_ms: int = -1
 
 
-class TopicPartition(NamedTuple):
-    """A partition by its topic's name, as the log of offsets has it."""
+class OffsetPartition(NamedTuple):
+    """A partition, identified by its topic's name as in the log."""
 
     topic: str
     partition: int
 
 
 class CommittedOffsets:
-    """group -> partition -> position."""
+    """Holds the offsets: group -> partition -> offset."""
 
     def __init__(self) -> None:
-        self._groups: dict[str, dict[TopicPartition, Position]] = {}
-        # group -> positions that are on their way into the log, each with how many times.
-        self._coming: dict[str, Counter[TopicPartition]] = {}
+        self._groups: dict[str, dict[OffsetPartition, CommittedOffset]] = {}
+        # group -> partition -> number of commits in progress.
+        self._coming: dict[str, Counter[OffsetPartition]] = {}
 
-    def of(self, group: str) -> Mapping[TopicPartition, Position]:
-        """All positions of a group."""
+    def of(self, group: str) -> Mapping[OffsetPartition, CommittedOffset]:
+        """Return all offsets of a group."""
         return self._groups.get(group, {})
 
     def groups(self) -> Iterable[str]:
-        """The groups that have any."""
+        """Return the groups that have offsets."""
         return self._groups.keys()
 
     def replay(self, key: OffsetCommitKey, value: OffsetCommitValue | None) -> None:
-        """A record that is committed."""
-        where = TopicPartition(key.topic, key.partition)
+        """Apply a committed record."""
+        where = OffsetPartition(key.topic, key.partition)
         if value is None:
             found = self._groups.get(key.group)
             if found is not None:
@@ -55,25 +60,21 @@ class CommittedOffsets:
                 if not found:
                     del self._groups[key.group]
             return
-        position = Position(
-            value.offset,
-            value.leader_epoch,
-            value.metadata,
-            value.commit_timestamp,
-            value.expire_timestamp,
+        position = CommittedOffset(
+            value.offset, value.leader_epoch, value.metadata, value.commit_timestamp, value.expire_timestamp
         )
         self.put(key.group, where, position)
 
-    def put(self, group: str, where: TopicPartition, position: Position) -> None:
-        """A position that is committed."""
+    def put(self, group: str, where: OffsetPartition, position: CommittedOffset) -> None:
+        """Store a committed offset."""
         self._groups.setdefault(group, {})[where] = position
 
-    def are_coming(self, group: str) -> bool:
-        """Whether positions are on their way into the log: then what is known is out of date."""
+    def has_pending_commits(self, group: str) -> bool:
+        """Return whether commits are in progress: then the known offsets are outdated."""
         return group in self._coming
 
-    def commit(self, group: str, positions: Mapping[TopicPartition, Position]) -> Step:
-        """Keep positions. They can be read once they are committed."""
+    def commit(self, group: str, positions: Mapping[OffsetPartition, CommittedOffset]) -> GroupStep:
+        """Store offsets. They can be read once they are committed."""
         records = [
             GroupRecord(
                 OffsetCommitKey(group=group, topic=where.topic, partition=where.partition),
@@ -89,18 +90,19 @@ class CommittedOffsets:
         ]
         self._coming.setdefault(group, Counter()).update(positions.keys())
 
-        def came(_: object = None) -> Step:
+        def came(_: object = None) -> GroupStep:
             left = self._coming.pop(group)
             left.subtract(positions.keys())
             if left := +left:
                 self._coming[group] = left
-            return Step()
+            return GroupStep()
 
-        return Step(records=records, kept=came, lost=came)
+        return GroupStep(records=records, kept=came, lost=came)
 
-    def correct_times(self, behind: Behind) -> list[Step]:
-        """Keep positions anew that were committed while the clock was behind, or they would soon be old. One that is on
-        its way into the log again is left alone: what is known of it is out of date.
+    def correct_times(self, behind: ClockLag) -> list[GroupStep]:
+        """Rewrite offsets that were committed while the clock was behind; otherwise they would expire too soon.
+
+        Offsets with a commit in progress are skipped, because their known values are outdated.
         """
         steps = []
         for group, known in self._groups.items():
@@ -118,36 +120,30 @@ class CommittedOffsets:
                 steps.append(self.commit(group, changed))
         return steps
 
-    def delete(self, group: str, partitions: Iterable[TopicPartition]) -> Step:
-        """OffsetDelete, of partitions that may go."""
+    def delete(self, group: str, partitions: Iterable[OffsetPartition]) -> GroupStep:
+        """Delete the offsets of these partitions, which the caller has checked."""
         known = self.of(group)
-        return Step(records=[tombstone(group, each) for each in partitions if each in known])
+        return GroupStep(records=[tombstone(group, each) for each in partitions if each in known])
 
-    def forget(self, topics: Iterable[str]) -> Step:
-        """Topics are gone, and so are all positions in them: a new topic of that name is read from its beginning.
+    def forget(self, topics: Iterable[str]) -> GroupStep:
+        """Delete all offsets of deleted topics, so that a new topic with the same name is read from its start.
 
-        A position on its way comes before its tombstone, one in the new topic after it.
+        In the log, the tombstones follow commits that are in progress, and precede commits for the new topic.
         """
         gone = frozenset(topics)
         records = []
         for group in dict.fromkeys([*self._groups, *self._coming]):
             known = dict.fromkeys([*self.of(group), *self._coming.get(group, ())])
             records += [tombstone(group, where) for where in known if where.topic in gone]
-        return Step(records=records)
+        return GroupStep(records=records)
 
     def expired(
-        self,
-        group: str,
-        *,
-        wall_ms: int,
-        retention_ms: int,
-        since_wall_ms: int,
-        subscribed: frozenset[str],
+        self, group: str, *, wall_ms: int, retention_ms: int, since_wall_ms: int, subscribed: frozenset[str]
     ) -> list[GroupRecord]:
-        """Tombstones for the positions of a group that have outlived their use (KIP-211).
+        """Return tombstones for the expired offsets of a group (KIP-211).
 
-        since_wall_ms: since when nobody reads; -1: from each commit on, which is right for groups without members ever.
-        subscribed: topics that are read at the moment, whose positions stay.
+        since_wall_ms: since when the group is empty. With -1, the time counts from each commit, as for groups that
+        never had members. subscribed: topics that are currently read, whose offsets are kept.
         """
         gone = []
         for where, position in self.of(group).items():
@@ -163,8 +159,6 @@ class CommittedOffsets:
         return gone
 
 
-def tombstone(group: str, where: TopicPartition) -> GroupRecord:
-    """A position taken back."""
-    return GroupRecord(
-        OffsetCommitKey(group=group, topic=where.topic, partition=where.partition), None
-    )
+def tombstone(group: str, where: OffsetPartition) -> GroupRecord:
+    """Return the tombstone of an offset."""
+    return GroupRecord(OffsetCommitKey(group=group, topic=where.topic, partition=where.partition), None)

@@ -1,7 +1,7 @@
-"""What stands in `__consumer_offsets`: Kafka's own schema, so that Kafka's tools read it.
+"""Records of `__consumer_offsets` with Kafka's schema, so that Kafka's tools can read them.
 
-A key begins with its kind, a value with its version, two bytes each. A null value takes back what the key stood for.
-Source: Kafka's group-coordinator/src/main/resources/common/message.
+A key starts with its type, a value with its version, two bytes each. A null value is a tombstone. Source: Kafka's
+group-coordinator/src/main/resources/common/message.
 """
 
 import struct
@@ -19,7 +19,7 @@ OFFSET_KINDS = (0, 1)
 
 
 class OffsetCommitKey(Message):
-    """Whose position in which partition."""
+    """The key of a group's offset in a partition."""
 
     group: str = ""
     topic: str = ""
@@ -34,7 +34,7 @@ class OffsetCommitKey(Message):
 
 
 class OffsetCommitValue(Message):
-    """A position. commit_timestamp: milliseconds since the epoch."""
+    """A committed offset. commit_timestamp: milliseconds since the Unix epoch."""
 
     offset: int = 0
     leader_epoch: int = -1
@@ -44,7 +44,7 @@ class OffsetCommitValue(Message):
 
     VERSION: ClassVar[int] = 3
     EXPIRING_VERSION: ClassVar[int] = 1
-    """The only one that says when a position expires; whoever asks for that knows no leader epochs."""
+    """The only version with an expiry time. Clients that request one do not use leader epochs."""
     FLEXIBLE: ClassVar[int] = 4
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("offset", "int64", 0, 4),
@@ -62,34 +62,36 @@ _CONSUMER = {key.KIND: (key, value) for key, value in CONSUMER_KINDS}
 
 
 class GroupRecord(NamedTuple):
-    """One record. value None: a tombstone."""
+    """One record. value: None for a tombstone."""
 
     key: Key
     value: Value | None
 
     @property
     def stands_alone(self) -> bool:
-        """Positions, and what is taken back, mean something alone; the records of a group belong together."""
+        """Return whether the record is valid alone, as offsets and tombstones are. Other group records belong
+        together.
+        """
         return self.value is None or isinstance(self.key, OffsetCommitKey)
 
     def encoded(self) -> tuple[bytes, bytes | None]:
-        """Its key and its value, as the log has them."""
+        """Return the key and value for the log."""
         return encode_key(self.key), encode_value(self.value)
 
 
 class DamagedGroupRecordError(OttlaError):
-    """A record of `__consumer_offsets` that cannot be read. It is not guessed at."""
+    """A record of `__consumer_offsets` cannot be decoded."""
 
     code = ErrorCode.COORDINATOR_NOT_AVAILABLE
 
 
 def encode_key(key: Key) -> bytes:
-    """A record's key."""
+    """Encode a record's key."""
     return _PREFIX.pack(key.KIND) + bytes(encode(key, key.KIND, flexible=False))
 
 
 def encode_value(value: Value | None) -> bytes | None:
-    """A record's value."""
+    """Encode a record's value."""
     if value is None:
         return None
     version = value.VERSION
@@ -100,7 +102,7 @@ def encode_value(value: Value | None) -> bytes | None:
 
 
 def decode_record(key: bytes, value: bytes | None) -> GroupRecord | None:
-    """A record as it was read; None for a kind that this release does not know. Raises DamagedGroupRecordError."""
+    """Decode a record. Returns None for a type unknown to this release. Raises DamagedGroupRecordError."""
     try:
         (kind,) = _PREFIX.unpack_from(key)
         if kind in OFFSET_KINDS:
@@ -114,9 +116,7 @@ def decode_record(key: bytes, value: bytes | None) -> GroupRecord | None:
             found = decode(of_key, kind, False, memoryview(key)[_PREFIX.size :])
             return GroupRecord(found, _decode_value(of_value, value))
     except (WireError, struct.error) as error:
-        raise DamagedGroupRecordError(
-            f"a record of __consumer_offsets cannot be read: {error}"
-        ) from None
+        raise DamagedGroupRecordError(f"a record of __consumer_offsets cannot be read: {error}") from None
     return None
 
 

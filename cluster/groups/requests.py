@@ -1,22 +1,19 @@
-"""What a coordinator of groups is asked and told. Pure."""
+"""Requests and events of group coordinators. Pure."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Generic, Protocol, TypeVar
 
 from msgspec import Struct
 
-from ottla.cluster.clocks.noted_times import Behind
-from ottla.cluster.coordination.moment import Moment
-from ottla.cluster.coordination.step import Ticket
-from ottla.cluster.groups.attendance import Absence
+from ottla.cluster.clocks.recorded_times import ClockLag
+from ottla.cluster.coordination.step import PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.coordinator import Coordinator
-from ottla.cluster.groups.offsets import Position, TopicPartition
+from ottla.cluster.groups.member_connections import Disconnection
+from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.groups.step import Step
-from ottla.wire.messages.consumer_group_heartbeat import (
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse,
-)
+from ottla.cluster.groups.step import GroupStep
+from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse
@@ -31,150 +28,147 @@ class _OfGroup(Protocol):
 RequestT = TypeVar("RequestT", bound=_OfGroup)
 
 
-class _Request(Struct, Generic[RequestT], frozen=True):
-    """One of Kafka's own."""
+class _KafkaRequest(Struct, Generic[RequestT], frozen=True):
+    """A request with the fields of Kafka's protocol."""
 
     request: RequestT
 
     @property
     def key(self) -> str:
-        """The group."""
+        """Return the group id."""
         return self.request.group_id
 
 
-class Join(_Request[JoinGroupRequest], frozen=True):
-    """A process wants to be a member of a group. Answered when the group has its next generation."""
+class Join(_KafkaRequest[JoinGroupRequest], frozen=True):
+    """Join a group. Answered when the group starts its next generation."""
 
     caller: MemberClient
 
     def decide(
-        self, coordinator: Coordinator, ticket: Ticket[JoinGroupResponse], now: Moment
-    ) -> Step:
-        """See Request."""
-        return coordinator.groups.join(self.request, self.caller, ticket, now)
+        self, coordinator: Coordinator, pending_reply: PendingReply[JoinGroupResponse], now: Timestamps
+    ) -> GroupStep:
+        """Pass the request to the group."""
+        return coordinator.groups.join(self.request, self.caller, pending_reply, now)
 
 
-class Sync(_Request[SyncGroupRequest], frozen=True):
-    """A member asks what it has to read. Answered when the leader has assigned."""
-
-    def decide(
-        self, coordinator: Coordinator, ticket: Ticket[SyncGroupResponse], now: Moment
-    ) -> Step:
-        """See Request."""
-        return coordinator.groups.sync(self.request, ticket, now)
-
-
-class Heartbeat(_Request[HeartbeatRequest], frozen=True):
-    """A member lives."""
+class Sync(_KafkaRequest[SyncGroupRequest], frozen=True):
+    """Fetch a member's assignment. Answered when the leader has sent it."""
 
     def decide(
-        self, coordinator: Coordinator, ticket: Ticket[HeartbeatResponse], now: Moment
-    ) -> Step:
-        """See Request."""
-        return coordinator.groups.heartbeat(self.request, ticket, now)
+        self, coordinator: Coordinator, pending_reply: PendingReply[SyncGroupResponse], now: Timestamps
+    ) -> GroupStep:
+        """Pass the request to the group."""
+        return coordinator.groups.sync(self.request, pending_reply, now)
 
 
-class ConsumerHeartbeat(_Request[ConsumerGroupHeartbeatRequest], frozen=True):
-    """A member of a KIP-848 group says what it wants and has. Answered when what it changed is committed."""
+class Heartbeat(_KafkaRequest[HeartbeatRequest], frozen=True):
+    """Renew a member's session."""
+
+    def decide(
+        self, coordinator: Coordinator, pending_reply: PendingReply[HeartbeatResponse], now: Timestamps
+    ) -> GroupStep:
+        """Pass the request to the group."""
+        return coordinator.groups.heartbeat(self.request, pending_reply, now)
+
+
+class ConsumerHeartbeat(_KafkaRequest[ConsumerGroupHeartbeatRequest], frozen=True):
+    """Send the subscription and partitions of a KIP-848 member. Answered when the changes are committed."""
 
     caller: MemberClient
 
     def decide(
-        self,
-        coordinator: Coordinator,
-        ticket: Ticket[ConsumerGroupHeartbeatResponse],
-        now: Moment,
-    ) -> Step:
-        """See Request."""
-        return coordinator.groups.consumer_heartbeat(self.request, self.caller, ticket, now)
+        self, coordinator: Coordinator, pending_reply: PendingReply[ConsumerGroupHeartbeatResponse], now: Timestamps
+    ) -> GroupStep:
+        """Pass the request to the group."""
+        return coordinator.groups.consumer_heartbeat(self.request, self.caller, pending_reply, now)
 
 
-class Leave(_Request[LeaveGroupRequest], frozen=True):
-    """Members go."""
+class Leave(_KafkaRequest[LeaveGroupRequest], frozen=True):
+    """Remove members from a group."""
 
     def decide(
-        self, coordinator: Coordinator, ticket: Ticket[LeaveGroupResponse], now: Moment
-    ) -> Step:
-        """See Request."""
-        return coordinator.groups.leave(self.request, ticket, now)
+        self, coordinator: Coordinator, pending_reply: PendingReply[LeaveGroupResponse], now: Timestamps
+    ) -> GroupStep:
+        """Pass the request to the group."""
+        return coordinator.groups.leave(self.request, pending_reply, now)
 
 
-class Commit(_Request[OffsetCommitRequest], frozen=True):
-    """Positions are to be kept; the request says who wants it."""
+class Commit(_KafkaRequest[OffsetCommitRequest], frozen=True):
+    """Commit offsets; the request identifies the member."""
 
-    positions: Mapping[TopicPartition, Position]
+    positions: Mapping[OffsetPartition, CommittedOffset]
 
-    def decide(self, coordinator: Coordinator, ticket: Ticket[None], now: Moment) -> Step:
-        """See Request."""
+    def decide(self, coordinator: Coordinator, pending_reply: PendingReply[None], now: Timestamps) -> GroupStep:
+        """Check the member and store the offsets."""
         step = coordinator.commit(self.key, self.positions, self.request, now)
-        return step.answer(ticket, None)
+        return step.answer(pending_reply, None)
 
 
 class Delete(Struct, frozen=True):
-    """A group without members is to go, with its positions."""
+    """Delete a group without members, and its offsets."""
 
     key: str
 
-    def decide(self, coordinator: Coordinator, ticket: Ticket[None], _now: Moment) -> Step:
-        """See Request."""
-        return coordinator.delete_group(self.key).answer(ticket, None)
+    def decide(self, coordinator: Coordinator, pending_reply: PendingReply[None], _now: Timestamps) -> GroupStep:
+        """Delete the group."""
+        return coordinator.delete_group(self.key).answer(pending_reply, None)
 
 
 class DeletePositions(Struct, frozen=True):
-    """Positions of a group are to go."""
+    """Delete offsets of a group."""
 
     key: str
-    partitions: Sequence[TopicPartition]
+    partitions: Sequence[OffsetPartition]
 
-    def decide(self, coordinator: Coordinator, ticket: Ticket[None], _now: Moment) -> Step:
-        """See Request."""
-        return coordinator.offsets.delete(self.key, self.partitions).answer(ticket, None)
+    def decide(self, coordinator: Coordinator, pending_reply: PendingReply[None], _now: Timestamps) -> GroupStep:
+        """Delete the offsets."""
+        return coordinator.offsets.delete(self.key, self.partitions).answer(pending_reply, None)
 
 
 class MemberAbsent(Struct, frozen=True):
     """A member's connection broke."""
 
-    who: Absence
+    who: Disconnection
 
     @property
     def key(self) -> str:
-        """The group."""
+        """Return the group id."""
         return self.who.group_id
 
-    def steps(self, coordinator: Coordinator, now: Moment) -> Iterable[Step]:
-        """See Event."""
+    def steps(self, coordinator: Coordinator, now: Timestamps) -> Iterable[GroupStep]:
+        """Shorten the member's session."""
         return (coordinator.groups.absent(self.who, now),)
 
 
 class HostGone(Struct, frozen=True):
-    """The node of some members of a group is gone."""
+    """The node that hosts some members of a group is gone."""
 
     key: str
     member_ids: Sequence[str]
 
-    def steps(self, coordinator: Coordinator, now: Moment) -> Iterable[Step]:
-        """See Event."""
-        coordinator.miss(self.key, self.member_ids, now)
+    def steps(self, coordinator: Coordinator, now: Timestamps) -> Iterable[GroupStep]:
+        """Expire the members' sessions."""
+        coordinator.expire_members(self.key, self.member_ids, now)
         return ()
 
 
 class TopicsGone(Struct, frozen=True):
-    """Topics are no more."""
+    """Topics were deleted."""
 
     key: None = None
 
-    def steps(self, coordinator: Coordinator, _now: Moment) -> Iterable[Step]:
-        """See Event."""
+    def steps(self, coordinator: Coordinator, _now: Timestamps) -> Iterable[GroupStep]:
+        """Delete their offsets."""
         return (coordinator.forget_gone(),)
 
 
 class PositionsExpire(Struct, frozen=True):
-    """It is time to let go what has outlived its use. behind: each time that the clock was found to be, in order."""
+    """Expire unused offsets. behind: all corrections of a clock that was behind, in order."""
 
-    behind: Sequence[Behind] = ()
+    behind: Sequence[ClockLag] = ()
     key: None = None
 
-    def steps(self, coordinator: Coordinator, now: Moment) -> Iterable[Step]:
-        """See Event."""
+    def steps(self, coordinator: Coordinator, now: Timestamps) -> Iterable[GroupStep]:
+        """Correct the commit times, then delete expired offsets."""
         yield from coordinator.correct_times(self.behind)
         yield from coordinator.expire_offsets(now)

@@ -1,4 +1,4 @@
-"""What a coordinator may be told; the keys and defaults are Kafka's."""
+"""The settings of group coordinators, with Kafka's keys and defaults."""
 
 import random
 from collections.abc import Mapping
@@ -9,18 +9,18 @@ from uuid import UUID
 import msgspec
 
 NAME_SHOWN = 1000
-"""Characters of a client's name in the ids of its members."""
+"""The maximum length of the client or instance id in generated member ids."""
 
 
 class ConsumerTimes(NamedTuple):
-    """A KIP-848 group's own times, in milliseconds, within the limits."""
+    """The timeouts of one KIP-848 group in milliseconds, within the configured limits."""
 
     session_timeout_ms: int
     heartbeat_interval_ms: int
 
 
 class MigrationPolicy(Enum):
-    """Which way a group with members may change its protocol: group.consumer.migration.policy."""
+    """The allowed migrations of groups with members: group.consumer.migration.policy."""
 
     DISABLED = "disabled"
     UPGRADE = "upgrade"
@@ -29,24 +29,26 @@ class MigrationPolicy(Enum):
 
     @property
     def upgrades(self) -> bool:
-        """Classic groups become KIP-848 groups."""
+        """Return whether classic groups may become KIP-848 groups."""
         return self in (MigrationPolicy.UPGRADE, MigrationPolicy.BIDIRECTIONAL)
 
     @property
     def downgrades(self) -> bool:
-        """KIP-848 groups become classic groups."""
+        """Return whether KIP-848 groups may become classic groups."""
         return self in (MigrationPolicy.DOWNGRADE, MigrationPolicy.BIDIRECTIONAL)
 
 
 class GroupSettings(msgspec.Struct, frozen=True):
-    """Times in milliseconds, sizes in bytes.
+    """Group settings. Times are in milliseconds, sizes in bytes.
 
     min_session_timeout_ms, max_session_timeout_ms: group.{min,max}.session.timeout.ms.
     initial_rebalance_delay_ms: group.initial.rebalance.delay.ms, how long an empty group waits for more members.
-    max_size: group.max.size. offset_metadata_max_bytes: offset.metadata.max.bytes.
+    max_size: group.max.size.
+    offset_metadata_max_bytes: offset.metadata.max.bytes.
     offsets_retention_ms: offsets.retention.minutes.
-    consumer_*: group.consumer.*, for groups with the protocol of KIP-848. consumer_assignors: the first is the default.
-    own_times: of groups that have settings of their own, by group id.
+    consumer_*: group.consumer.*, for KIP-848 groups.
+    consumer_assignors: the first one is the default.
+    own_times: the timeouts of groups with their own settings, by group id.
     """
 
     min_session_timeout_ms: int = 6_000
@@ -63,24 +65,28 @@ class GroupSettings(msgspec.Struct, frozen=True):
     own_times: Mapping[str, ConsumerTimes] = msgspec.field(default_factory=dict)
 
     def consumer_times(self, group_id: str) -> ConsumerTimes:
-        """What holds for one KIP-848 group."""
+        """Return the timeouts of a KIP-848 group."""
         return self.own_times.get(group_id) or ConsumerTimes(
             self.consumer_session_timeout_ms, self.consumer_heartbeat_interval_ms
         )
 
 
 class MemberClient(msgspec.Struct, frozen=True):
-    """Who asks. knows_member_id_required: whether it can be told its id first (KIP-394).
+    """The client that sends a request.
 
-    makes_member_id: whether it has to bring an id of its own (KIP-1082).
+    makes_member_id: whether it must generate its member id (KIP-1082). own_times: the timeouts that a KIP-848 member
+    requests instead of the group's. replaces_static: whether a new process replaces a static member that has not left,
+    as in the classic protocol (KIP-345); KIP-848 refuses the new process until the session of the old one ends.
     """
 
     client_id: str
     host: str
     knows_member_id_required: bool = True
     makes_member_id: bool = False
+    own_times: ConsumerTimes | None = None
+    replaces_static: bool = False
 
     def new_member_id(self, instance_id: str | None, rng: random.Random) -> str:
-        """Begins with who it is, for people. With the whole of a very long name it could not be written any more."""
+        """Return a new member id. It starts with the instance or client id, truncated to fit into the log."""
         number = UUID(int=rng.getrandbits(128), version=4)
         return f"{(instance_id or self.client_id)[:NAME_SHOWN]}-{number}"

@@ -1,9 +1,9 @@
-"""What coordinators may, as the cluster's configuration has it at the moment."""
+"""Reads the group settings from the cluster's configuration."""
 
 from collections.abc import Mapping
 
 from ottla.cluster.groups.settings import ConsumerTimes, GroupSettings, MigrationPolicy
-from ottla.kraft.metadata.effective_config import broker_config, floors
+from ottla.kraft.metadata.effective_config import broker_config, config_layers
 from ottla.kraft.metadata.group_config import HEARTBEAT, SESSION, group_value
 from ottla.kraft.metadata.image import Configs, MetadataImage, changed_configs
 from ottla.kraft.metadata.records import ResourceType
@@ -13,7 +13,7 @@ MINUTE_MS = 60_000
 
 
 class GroupSettingsSource:
-    """Reads the configuration again when it has changed: it is asked for at every commit of offsets."""
+    """Caches the group settings, which are needed for every offset commit, until the configuration changes."""
 
     def __init__(self, metadata: Metadata, static: Mapping[str, str]) -> None:
         self._metadata = metadata
@@ -22,7 +22,7 @@ class GroupSettingsSource:
         self._settings = GroupSettings()
 
     def current(self) -> GroupSettings:
-        """The settings in force."""
+        """Return the current settings."""
         image = self._metadata.image
         if image.configs is not self._read_from:
             before, self._read_from = self._read_from, image.configs
@@ -36,7 +36,7 @@ class GroupSettingsSource:
         return bool(changed[ResourceType.BROKER] or changed[ResourceType.GROUP])
 
     def _read(self, image: MetadataImage) -> GroupSettings:
-        found = floors(image, static=self._static)
+        found = config_layers(image, static=self._static)
         config = broker_config(found)
         return GroupSettings(
             min_session_timeout_ms=config.group_min_session_timeout_ms,
@@ -58,9 +58,7 @@ class GroupSettingsSource:
             consumer_max_size=config.group_consumer_max_size,
             consumer_assignors=tuple(config.group_consumer_assignors.split(",")),
             own_times={
-                resource.name: ConsumerTimes(
-                    group_value(values, found, SESSION), group_value(values, found, HEARTBEAT)
-                )
+                resource.name: ConsumerTimes(group_value(values, found, SESSION), group_value(values, found, HEARTBEAT))
                 for resource, values in image.configs.items()
                 if resource.type == ResourceType.GROUP
             },

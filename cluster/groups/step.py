@@ -1,8 +1,8 @@
-"""What a coordinator of groups makes of one request."""
+"""The result type of group requests."""
 
 from ottla.cluster.coordination import step
 from ottla.cluster.groups.records import GroupRecord
 
 
-class Step(step.Step[GroupRecord]):
-    """What a coordinator of groups decided, with its records."""
+class GroupStep(step.CoordinatorStep[GroupRecord]):
+    """A group coordinator's decision, with group records."""

@@ -1,4 +1,4 @@
-"""The topics that there are, as KIP-848 groups look at them: by name, by regular expression, and by a hash. Pure."""
+"""The topics as KIP-848 groups use them: by name, by regular expression, and as a hash. Pure."""
 
 import hashlib
 import struct
@@ -15,12 +15,15 @@ from ottla.kraft.metadata.image import TopicImage
 REGEX_BYTES_MAX = 10_000
 REGEX_MEMORY_MAX = 1 << 20
 REGEXES_MAX = 256
-"""As many are remembered: a member may come with another one in each heartbeat, and topics may never change."""
+"""The number of cached expressions: a member may send a new one in each heartbeat, and topics may never change."""
 _PART = struct.Struct(">16sI")
 
 
-class Topics:
-    """One state of the metadata; `offset` is its place in the metadata log. Equal states are the same object."""
+class TopicsSnapshot:
+    """The topics of one metadata image. offset: its position in the metadata log.
+
+    There is a new snapshot whenever topics change, so groups only compare the identity of the object.
+    """
 
     def __init__(self, by_name: Mapping[str, TopicImage], offset: int = 0) -> None:
         self.by_name = by_name
@@ -29,32 +32,31 @@ class Topics:
         self._names: dict[UUID, str] | None = None
 
     def topic_id(self, name: str) -> UUID | None:
-        """None: there is no such topic (yet)."""
+        """Return the id of a topic, or None if it does not exist (yet)."""
         found = self.by_name.get(name)
         return None if found is None else found.topic_id
 
     def name(self, topic_id: UUID) -> str | None:
-        """None: there is no such topic any more."""
+        """Return the name of a topic, or None if it no longer exists."""
         if self._names is None:
             self._names = {each.topic_id: name for name, each in self.by_name.items()}
         return self._names.get(topic_id)
 
-    def gone_since(self, before: "Topics") -> list[str]:
-        """Names of topics that there were before and are not now, though there may be others of these names."""
+    def gone_since(self, before: "TopicsSnapshot") -> list[str]:
+        """Return the names of topics deleted since `before`, even if new topics have the same names."""
         return [
             name
             for name, old in before.by_name.items()
-            if (now := self.by_name.get(name)) is not old
-            and (now is None or now.topic_id != old.topic_id)
+            if (now := self.by_name.get(name)) is not old and (now is None or now.topic_id != old.topic_id)
         ]
 
     def partitions(self, names: Iterable[str]) -> dict[UUID, int]:
-        """How many partitions those of these topics have that exist."""
+        """Return the numbers of partitions of those topics that exist."""
         found = (self.by_name.get(each) for each in names)
         return {each.topic_id: len(each.partitions) for each in found if each is not None}
 
     def matching(self, regex: str) -> tuple[str, ...]:
-        """Names that a regular expression matches from end to end, sorted. Raises InvalidRegularExpressionError."""
+        """Return the names that fully match a regular expression, sorted. Raises InvalidRegularExpressionError."""
         found = self._matched.get(regex)
         if found is None:
             pattern = compiled(regex)
@@ -65,7 +67,10 @@ class Topics:
         return found
 
     def metadata_hash(self, names: Iterable[str]) -> int:
-        """Changes when one of these topics comes, goes, is made anew or grows. 0: none of them exists."""
+        """Return a hash that changes when one of these topics is created, deleted, recreated or extended.
+
+        It is 0 if none of them exists.
+        """
         digest = hashlib.blake2b(digest_size=8)
         some = False
         for name in sorted(set(names)):
@@ -78,10 +83,10 @@ class Topics:
 
 @lru_cache(maxsize=REGEXES_MAX)
 def compiled(regex: str) -> Any:
-    """An RE2 pattern: linear in the text, whatever a client sends. Raises InvalidRegularExpressionError."""
+    """Compile an RE2 pattern, which matches in linear time for any input. Raises InvalidRegularExpressionError."""
     if len(regex.encode()) > REGEX_BYTES_MAX:
         raise InvalidRegularExpressionError(
-            f"a regular expression of {len(regex)} characters; {REGEX_BYTES_MAX} bytes are taken"
+            f"a regular expression of {len(regex)} characters; the limit is {REGEX_BYTES_MAX} bytes"
         )
     options = re2.Options()
     options.log_errors = False
@@ -89,6 +94,4 @@ def compiled(regex: str) -> Any:
     try:
         return re2.compile(regex, options=options)
     except re2.error as error:
-        raise InvalidRegularExpressionError(
-            f"{regex!r} is no regular expression of RE2: {error}"
-        ) from None
+        raise InvalidRegularExpressionError(f"{regex!r} is not an RE2 regular expression: {error}") from None

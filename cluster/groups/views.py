@@ -1,4 +1,4 @@
-"""Groups as administrators see them. Pure."""
+"""Group descriptions for administrators. Pure."""
 
 from typing import NamedTuple
 
@@ -12,7 +12,7 @@ CONSUMER = "consumer"
 
 
 class MemberView(NamedTuple):
-    """One member. metadata, assignment: as its protocol has them."""
+    """One member. metadata, assignment: encoded as in its protocol."""
 
     member_id: str
     instance_id: str | None
@@ -23,7 +23,7 @@ class MemberView(NamedTuple):
 
 
 class GroupView(NamedTuple):
-    """One group. state: Kafka's word for it; since_wall_ms: since when, milliseconds since the epoch, -1: not known."""
+    """One group. state: with Kafka's name. since_wall_ms: the time of the last state change, -1 if unknown."""
 
     group_id: str
     group_type: str
@@ -35,14 +35,14 @@ class GroupView(NamedTuple):
 
 
 class ConsumerMemberView(NamedTuple):
-    """A member of a KIP-848 group. target: what it shall have."""
+    """A member of a KIP-848 group with its target assignment."""
 
     member: ConsumerMember
     target: Assignment
 
 
 class ConsumerGroupView(NamedTuple):
-    """A KIP-848 group. state: Kafka's word for it."""
+    """A KIP-848 group. state: with Kafka's name."""
 
     group_id: str
     state: str
@@ -52,10 +52,8 @@ class ConsumerGroupView(NamedTuple):
     members: tuple[ConsumerMemberView, ...]
 
 
-def consumer_described(
-    coordinator: Coordinator, group_id: str, default_assignor: str
-) -> ConsumerGroupView | None:
-    """A KIP-848 group as far as it is committed; None when it is none."""
+def consumer_described(coordinator: Coordinator, group_id: str, default_assignor: str) -> ConsumerGroupView | None:
+    """Return the committed state of a KIP-848 group, or None if the group is not one."""
     group = coordinator.groups.consumer.groups.get(group_id)
     if group is None:
         return None
@@ -66,15 +64,12 @@ def consumer_described(
         state.epoch,
         state.assignment_epoch,
         state.assignor(default_assignor),
-        tuple(
-            ConsumerMemberView(each, state.targets.get(each.member_id, NOTHING))
-            for each in state.members.values()
-        ),
+        tuple(ConsumerMemberView(each, state.targets.get(each.member_id, NOTHING)) for each in state.members.values()),
     )
 
 
 def described(coordinator: Coordinator, group_id: str) -> GroupView:
-    """A group that exists, with its members, if they have the classic protocol."""
+    """Return an existing group, with its members if it is a classic one."""
     consumer = coordinator.groups.consumer.groups.get(group_id)
     if consumer is not None:
         phase = consumer.committed.phase.value
@@ -106,15 +101,12 @@ def described(coordinator: Coordinator, group_id: str) -> GroupView:
 
 
 def listed(coordinator: Coordinator) -> list[GroupView]:
-    """All groups, without their members."""
-    return [
-        described(coordinator, group_id)._replace(members=())
-        for group_id in coordinator.group_ids()
-    ]
+    """Return all groups without their members."""
+    return [described(coordinator, group_id)._replace(members=()) for group_id in coordinator.group_ids()]
 
 
 def members_count(coordinator: Coordinator, group_id: str) -> int:
-    """How many members a group has, whatever their protocol."""
+    """Return the number of members of a group with either protocol."""
     consumer = coordinator.groups.consumer.groups.get(group_id)
     if consumer is not None:
         return len(consumer.committed.members)

@@ -1,1 +1,1 @@
-"""What a node says in its log."""
+"""The log output of a node."""

@@ -1,4 +1,4 @@
-"""The node's log: structured lines, for people or for machines."""
+"""Configures the node's log: structured lines as text or JSON."""
 
 import logging
 import sys
@@ -7,13 +7,13 @@ import structlog
 
 from ottla.node_log import get_logger
 
-log = get_logger("deliveries")
+log = get_logger("node")
 
 _LEVELS = {"debug": 10, "info": 20, "warning": 30, "error": 40}
 
 
 def configure(level: str, style: str) -> None:
-    """`level`: debug, info, warning, error. `style`: text or json. Lines go to standard error."""
+    """Log to standard error. level: debug, info, warning or error. style: text or json."""
     renderer: structlog.typing.Processor
     if style == "json":
         renderer = structlog.processors.JSONRenderer()
@@ -30,24 +30,28 @@ def configure(level: str, style: str) -> None:
         logger_factory=structlog.PrintLoggerFactory(sys.stderr),
         cache_logger_on_first_use=True,
     )
-    logging.basicConfig(level=logging.WARNING, stream=sys.stderr)
-    # It warns of every call that a shutdown ends.
+    # Messages of libraries, including asyncio and Python's warnings.
+    logging.basicConfig(level=logging.WARNING, handlers=[_Lines()])
+    logging.captureWarnings(True)
+    # grpc warns about every call that a shutdown ends.
     logging.getLogger("grpc").setLevel(logging.ERROR)
     logging.getLogger("grpc._cython.cygrpc").addFilter(_is_worth_telling)
-    shared = logging.getLogger("ottla")
-    shared.addHandler(_Lines())
-    shared.propagate = False
 
 
 class _Lines(logging.Handler):
-    """What nodes have in common with apps writes to Python's log. In a node's it is a line like any other."""
+    """Writes the records of Python's logging as structured lines of this node."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        """See Handler."""
-        log.log(record.levelno, record.getMessage(), exc_info=record.exc_info)
+        """Write one record. asyncio writes several lines at once; the first one says what happened."""
+        event, _, details = record.getMessage().partition("\n")
+        facts = {"details": details} if details else {}
+        # Lines of our own package do not need the logger's name.
+        if record.name.partition(".")[0] != "ottla":
+            facts["logger"] = record.name
+        log.log(record.levelno, event, exc_info=record.exc_info, **facts)
 
 
 def _is_worth_telling(record: logging.LogRecord) -> bool:
-    """Not that a client had gone when its answer was ready: grpc.aio tells it as a bug, with a traceback."""
+    """Whether to keep a record. grpc.aio reports a client that left before its answer as a bug, with a traceback."""
     error = record.exc_info[1] if record.exc_info else None
     return not str(error).startswith('Failed "execute_batch"')

@@ -1,1 +1,1 @@
-"""Who belongs to the metadata quorum: how a cluster is founded, and how nodes join it, come back and are replaced."""
+"""Membership of the metadata quorum: how a cluster is created, and how nodes join, return and are replaced."""

@@ -1,5 +1,6 @@
-"""The data folder's own id: drawn when the folder was new, so that a broker that lost its disk is told from one that
-was merely away.
+"""The data folder's own id, generated with the folder.
+
+It distinguishes a broker that lost its disk from one that was only down.
 """
 
 import random
@@ -14,7 +15,7 @@ VERSION = 1
 
 
 async def read_or_draw(disk: Disk, rng: random.Random) -> UUID:
-    """The folder's id. Raises UnreadableFileError, OSError."""
+    """Return the folder's id, generating it if necessary. Raises UnreadableFileError, OSError."""
     found = checkpoint.read(disk, FILE)
     if found is not None:
         if len(found[1]) != 16:

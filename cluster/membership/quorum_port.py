@@ -1,4 +1,4 @@
-"""This node's consensus driver as the operators' commands and the shutdown need it."""
+"""Access to this node's Raft driver for operator commands and the shutdown."""
 
 import asyncio
 
@@ -17,14 +17,14 @@ TRANSFER_TIMEOUT_S = 3.0
 
 
 class TransferFailedError(OttlaError):
-    """Leadership of the quorum did not move in time; it may be tried again."""
+    """Quorum leadership did not move in time; the transfer may be retried."""
 
     code = ErrorCode.REQUEST_TIMED_OUT
     retriable = True
 
 
 class QuorumPort:
-    """Changes who votes and who leads, and tells how the quorum is."""
+    """Changes the quorum's members and leader, and describes its state."""
 
     def __init__(self, driver: RaftDriver, links: RaftLinks) -> None:
         self._driver = driver
@@ -36,40 +36,41 @@ class QuorumPort:
         self._changed.set()
 
     def status(self) -> RaftStatus:
-        """The quorum as this node sees it."""
+        """Return the quorum's state as this node sees it."""
         return self._driver.status()
 
     async def propose_membership(self, change: MembershipChange) -> int:
-        """Committed. Raises NotLeaderError, MembershipBusyError, MembershipChangeError, ProposalRefusedError."""
+        """Propose a change and wait for its commit.
+
+        Raises NotLeaderError, MembershipBusyError, MembershipChangeError, ProposalRefusedError.
+        """
         return await self._driver.propose_membership(change)
 
     async def transfer_leadership(self, target: int) -> None:
-        """Done when another node leads. Raises NotLeaderError and the like, TransferFailedError."""
+        """Transfer leadership and wait until another node leads. Raises NotLeaderError, TransferFailedError."""
         self._driver.transfer_leadership(target)
         await self._await_other_leader()
 
     async def hand_over(self) -> None:
-        """Let another voter lead, if this node does and there is one; a leader that stops is missed otherwise."""
-        if self._driver.node.role is not Role.LEADER or not self._heirs():
+        """Transfer leadership to another live voter if this node leads, which avoids an election timeout."""
+        if self._driver.node.role is not Role.LEADER or not self._other_live_voters():
             return
         try:
             self._driver.transfer_leadership()
             await self._await_other_leader()
         except (TransferFailedError, NotLeaderError) as error:
-            log.warning("the quorum's leadership was not handed over", reason=str(error))
+            log.warning("quorum leadership was not handed over", reason=str(error))
 
-    def _heirs(self) -> frozenset[int]:
-        """The voters who could lead instead, as far as is known."""
-        return self._driver.node.membership.voters.difference(
-            self._links.dead, [self._driver.node_id]
-        )
+    def _other_live_voters(self) -> frozenset[int]:
+        """Return the other voters that are not known to be dead."""
+        return self._driver.node.membership.voters.difference(self._links.dead, [self._driver.node_id])
 
     async def _await_other_leader(self) -> None:
         node = self._driver.node
         try:
             async with asyncio.timeout(TRANSFER_TIMEOUT_S):
                 while node.role is Role.LEADER or node.leader_id is None:
-                    if not self._heirs():
+                    if not self._other_live_voters():
                         raise TransferFailedError("no other voter is alive")
                     self._changed.clear()
                     await self._changed.wait()

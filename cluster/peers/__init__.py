@@ -1,1 +1,1 @@
-"""How nodes talk to each other: the seam, and gRPC behind it."""
+"""Communication between nodes: the interface, and its implementation over gRPC and TCP."""

@@ -1,4 +1,4 @@
-"""Where other nodes are reached by their peers."""
+"""Finds the addresses of other nodes."""
 
 from ottla.cluster.peers.network import Peer
 from ottla.cluster.settings.endpoints import PEER
@@ -14,7 +14,7 @@ class AddressBook:
         self._driver = driver
 
     def find(self, node_id: int) -> Peer | None:
-        """None for a node that nobody here has heard of."""
+        """Return the node's address; None if the node is unknown."""
         broker = self._metadata.image.brokers.get(node_id)
         if broker is not None and PEER in broker.listeners:
             host, port = broker.listeners[PEER]

@@ -1,7 +1,7 @@
-"""Callers that leave while they are being answered: no error of anybody's, and nothing for a log.
+"""Handles callers that disconnect before they get the answer. This is not an error and is not logged.
 
-grpc.aio fails the answer first and cancels its handler a moment later. A handler that ended with that error in between
-would be told as a bug, with two tracebacks.
+grpc.aio fails the answer first and cancels its handler a moment later. If a handler ended with that error in between,
+grpc.aio would log it as a bug with two tracebacks.
 """
 
 import asyncio
@@ -14,19 +14,20 @@ CANCELLED_WITHIN_S = 1.0
 
 
 async def until_caller_leaves(work: Awaitable[None]) -> None:
-    """Serve a call to its end, or until nobody is there any more to be served. Raises what else goes wrong."""
+    """Serve a call until it ends or the caller disconnects. Raises all other errors."""
     left = False
     try:
-        await _without_circles(work)
+        await without_cycles(work)
     except* grpc.aio.InternalError:
         left = True
     if left:
         await cancelled()
 
 
-async def _without_circles(work: Awaitable[None]) -> None:
-    """A task group keeps the cancellation that it has met in a frame that this cancellation refers to. When thousands
-    of callers leave at once, the collection of such circles would stop everybody for half a second.
+async def without_cycles(work: Awaitable[None]) -> None:
+    """Run cancellable work with a task group without leaving reference cycles. The group keeps the cancellation in a
+    frame that the cancellation refers to. When thousands of callers leave at once, collecting these cycles would block
+    the event loop for half a second.
     """
     try:
         await work
@@ -36,5 +37,5 @@ async def _without_circles(work: Awaitable[None]) -> None:
 
 
 async def cancelled() -> None:
-    """Give grpc.aio the time to end the call of a caller that has left."""
+    """Wait while grpc.aio cancels the call of a caller that has left."""
     await asyncio.sleep(CANCELLED_WITHIN_S)

@@ -1,23 +1,22 @@
-"""PeerNetwork over gRPC: generic byte handlers, a TCP connect as the probe.
+"""PeerNetwork over gRPC: generic byte handlers, with a TCP connect as the probe.
 
-To each peer there is one connection for what keeps the cluster together, and one for each kind of stream, of which one
-has all calls on behalf of clients: a heartbeat must not wait behind megabytes of records.
+Each peer has one connection for calls and one for each type of stream: small messages must not wait behind megabytes of
+records. `NodeNetwork` uses it for everything that it does not send over plain TCP.
 """
 
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import NamedTuple
 
 import grpc
 import grpc.aio
 
-from ottla.cluster.peers import exchange
-from ottla.cluster.peers.exchange import Exchange
+from ottla.cluster.peers.connecting import connect
 from ottla.cluster.peers.grpc_departures import cancelled, until_caller_leaves
 from ottla.cluster.peers.network import (
-    OF_CLIENTS,
+    FRAME_BYTES_MAX,
     ClusterIdSource,
     Greeting,
     Peer,
@@ -26,35 +25,33 @@ from ottla.cluster.peers.network import (
     PeerService,
     PeerStream,
     Probe,
+    Traffic,
     check_greeting,
 )
 from ottla.cluster.peers.ports import bind_grpc
-from ottla.cluster.security.credentials import IN_THE_CLEAR, Credentials
+from ottla.cluster.security.credentials import PLAINTEXT, Credentials
+from ottla.concurrency import cancelled_by_us
 from ottla.errors import OttlaError
-from ottla.storage.log_config import MAX_BATCH_BYTES
-from ottla.together import cancelled_by_us
 
 SERVICE = "ottla.peer.v1.PeerService"
-MAX_FRAME_BYTES = MAX_BATCH_BYTES + (8 << 20)
-"""The largest batch and what else of many partitions is in its frame."""
 CONNECT_S = 1.0
 CALLS = ""
 
 STUCK_MS = 2000
-"""A connection on which something was sent and nothing confirmed for so long is given up, at either end.
+"""Both ends give up a connection if sent data is not confirmed for this long.
 
-Left alone, TCP waits between two tries for as long as it has waited already: a cut would be felt for as long again
-after it has healed. gRPC hands its keepalive timeout to the kernel (TCP_USER_TIMEOUT), which judges by what the other
-host confirms, so that a busy process is not taken for a cut.
+By default, TCP's retransmission intervals double: after a network partition heals, the connection would be stalled for
+the same time again. gRPC passes its keepalive timeout to the kernel (TCP_USER_TIMEOUT). The kernel relies on the
+confirmations of the other host, so a busy process does not look like a network partition.
 """
 
 CHANNEL_OPTIONS = [
     ("grpc.keepalive_timeout_ms", STUCK_MS),
-    # Nodes of earlier releases end connections on which they are pinged more often than every five minutes. What is to
-    # be noticed sooner says something by itself (ReplicaFetcher, Raft's heartbeats).
+    # Nodes of earlier releases end connections with pings more often than every five minutes. Streams that need earlier
+    # detection send their own messages (ReplicaFetcher, Raft's heartbeats).
     ("grpc.keepalive_time_ms", 310_000),
-    ("grpc.max_receive_message_length", MAX_FRAME_BYTES),
-    ("grpc.max_send_message_length", MAX_FRAME_BYTES),
+    ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
+    ("grpc.max_send_message_length", FRAME_BYTES_MAX),
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 50),
     ("grpc.max_reconnect_backoff_ms", 250),
@@ -63,67 +60,68 @@ CHANNEL_OPTIONS = [
     ("grpc.dns_min_time_between_resolutions_ms", 100),
     ("grpc.enable_retries", 0),
     ("grpc.http2.write_buffer_size", 1 << 20),
-    # Without it a stream has 64 KiB on its way at most, and a batch several round trips.
+    # Without it at most 64 KiB of a stream are in flight, and a batch takes several round trips.
     ("grpc.http2.lookahead_bytes", 4 << 20),
 ]
 SERVER_OPTIONS = [
     ("grpc.keepalive_timeout_ms", STUCK_MS),
-    # Calls that wait to be taken up. Beyond the first number gRPC refuses some by chance, beyond the second all.
+    # Calls that wait to be accepted. Above the first number gRPC refuses some at random, above the second all.
     ("grpc.server.max_pending_requests", 20_000),
     ("grpc.server.max_pending_requests_hard_limit", 40_000),
-    # Callers take any number of pings. Without them one that was cut off would be kept for ever.
+    # Clients accept any number of pings. Without pings, a connection to an unreachable caller would stay forever.
     ("grpc.keepalive_time_ms", 5000),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
-    ("grpc.max_receive_message_length", MAX_FRAME_BYTES),
-    ("grpc.max_send_message_length", MAX_FRAME_BYTES),
+    ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
+    ("grpc.max_send_message_length", FRAME_BYTES_MAX),
     ("grpc.so_reuseport", 0),
     ("grpc.http2.lookahead_bytes", 4 << 20),
 ]
 
 
-class _Way(NamedTuple):
-    """A connection to a peer. kind: CALLS, or the streams' method."""
+class _PeerChannel(NamedTuple):
+    """Identifies a connection to a peer. kind: CALLS, or the streams' method."""
 
     address: str
     kind: str
 
 
 class GrpcPeerNetwork:
-    """One node's peer listener and its channels to the others."""
+    """One node's peer listener and its channels to the other nodes."""
 
     def __init__(
         self,
         node_id: int,
         listen: str,
         cluster_id: ClusterIdSource,
-        credentials: Credentials | None = IN_THE_CLEAR,
+        credentials: Credentials | None = PLAINTEXT,
+        *,
+        advertised: str = "",
     ) -> None:
+        """listen: the address to bind. advertised: the address at which other nodes reach this node."""
+        self._advertised = advertised
         self._node_id = node_id
         self._listen = listen
         self._cluster_id = cluster_id
         self._credentials = credentials
-        self._channels: dict[_Way, grpc.aio.Channel] = {}
-        self._exchanges: dict[Peer, Exchange] = {}
+        self._channels: dict[_PeerChannel, grpc.aio.Channel] = {}
         self._server: grpc.aio.Server | None = None
 
     async def serve(self, service: PeerService) -> None:
-        """Listen on the peer address. Raises PortInUseError."""
+        """Listen on the peer address. Raises ListenerError."""
         server = grpc.aio.server(options=SERVER_OPTIONS)
         server.add_generic_rpc_handlers((_Handlers(self, service),))
         bind_grpc(server, self._listen, "the peer listener", self._credentials)
         await server.start()
         self._server = server
 
-    async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float) -> bytes:
-        """One request, one reply. Raises PeerGoneError, PeerRefusedError."""
-        if method in OF_CLIENTS:
-            return await self._exchange(peer).call(method, request, timeout_s)
-        way = _Way(peer.address, CALLS)
+    async def call(
+        self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: Traffic = Traffic.CONTROL
+    ) -> bytes:
+        """Send one request and return the reply. Raises PeerGoneError, PeerRefusedError."""
+        way = _PeerChannel(peer.address, CALLS)
         channel = self._channel(way)
-        call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(
-            f"/{SERVICE}/{method}"
-        )
+        call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{method}")
         try:
             reply = await call(request, timeout=timeout_s, metadata=self._metadata(peer))
         except grpc.aio.AioRpcError as error:
@@ -139,8 +137,8 @@ class GrpcPeerNetwork:
 
     @asynccontextmanager
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
-        """A stream that lives as long as the context. Raises PeerGoneError, PeerRefusedError."""
-        way = _Way(peer.address, method)
+        """Open a stream for the lifetime of the context. Raises PeerGoneError, PeerRefusedError."""
+        way = _PeerChannel(peer.address, method)
         channel = self._channel(way)
         method_call: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(
             f"/{SERVICE}/Stream{method}"
@@ -156,27 +154,24 @@ class GrpcPeerNetwork:
             call.cancel()
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
-        """A TCP connect tells at once whether a process listens. A name that no longer resolves is a dead host.
+        """Check with a TCP connect whether a process listens. A name that no longer resolves means a dead host.
 
-        Any other error is as likely our own, and nobody's death: no route, no descriptor left for a socket.
+        Other errors may be local, such as no route or no free file descriptor, and do not prove that the peer is dead.
         """
-        host, _, port = peer.address.rpartition(":")
         try:
             async with asyncio.timeout(timeout_s):
-                _, writer = await asyncio.open_connection(host, int(port))
+                opened = await connect(peer.address)
         except ConnectionRefusedError:
             return Probe.DEAD
         except socket.gaierror:
             return Probe.DEAD if _has_descriptor() else Probe.SILENT
         except OSError:
             return Probe.SILENT
-        writer.close()
+        opened.close()
         return Probe.ALIVE
 
     async def close(self) -> None:
-        """Stop listening and break everything that is open."""
-        for each in self._exchanges.values():
-            await each.close()
+        """Stop listening and break all connections."""
         if self._server is not None:
             await self._server.stop(grace=0)
         for channel in self._channels.values():
@@ -184,16 +179,10 @@ class GrpcPeerNetwork:
         self._channels.clear()
 
     def refusal(self, greeting: Greeting, method: str) -> str | None:
-        """Why this caller is not served, or None."""
+        """Return the reason to refuse this caller, or None."""
         return check_greeting(greeting, self._node_id, self._cluster_id(), method)
 
-    def _exchange(self, peer: Peer) -> Exchange:
-        found = self._exchanges.get(peer)
-        if found is None:
-            found = self._exchanges[peer] = Exchange(self, peer)
-        return found
-
-    def _channel(self, way: "_Way") -> grpc.aio.Channel:
+    def _channel(self, way: "_PeerChannel") -> grpc.aio.Channel:
         channel = self._channels.get(way)
         if channel is None:
             channel = self._channels[way] = self._new_channel(way.address)
@@ -205,9 +194,9 @@ class GrpcPeerNetwork:
         proof = self._credentials.grpc_channel
         return grpc.aio.secure_channel(address, proof, options=CHANNEL_OPTIONS)
 
-    async def _discard(self, way: "_Way", failed: grpc.aio.Channel) -> None:
-        """After a failure the next attempt gets a channel of its own: an old one may go on waiting for a name that did
-        not resolve while the peer's host was away. A newer channel that somebody else has opened since stays.
+    async def _discard(self, way: "_PeerChannel", failed: grpc.aio.Channel) -> None:
+        """Remove a failed channel so that the next attempt opens a new one: the old one may keep waiting for a name
+        that did not resolve while the peer's host was down. A newer channel from a concurrent call stays.
         """
         if self._channels.get(way) is failed:
             del self._channels[way]
@@ -218,18 +207,17 @@ class GrpcPeerNetwork:
             ("ottla-source", str(self._node_id)),
             ("ottla-target", str(peer.node_id)),
             ("ottla-cluster", self._cluster_id()),
+            ("ottla-address", self._advertised),
         )
 
 
 async def _connected(peer: Peer, call: "grpc.aio.StreamStreamCall[bytes, bytes]") -> None:
-    """Wait for the peer's first sign. Raises PeerGoneError, PeerRefusedError."""
+    """Wait until the peer accepts the stream. Raises PeerGoneError, PeerRefusedError."""
     try:
         async with asyncio.timeout(CONNECT_S):
             await call.wait_for_connection()
     except TimeoutError:
-        raise PeerGoneError(
-            f"node {peer.node_id} at {peer.address} did not take the stream in time"
-        ) from None
+        raise PeerGoneError(f"node {peer.node_id} at {peer.address} did not accept the stream in time") from None
     except grpc.aio.AioRpcError as error:
         raise _translate(peer, error) from None
     except asyncio.CancelledError:
@@ -274,13 +262,18 @@ class _ClientStream:
 
 
 class _ServerStream:
-    def __init__(self, source: int, context: "grpc.aio.ServicerContext[bytes, bytes]") -> None:
-        self._source = source
+    def __init__(self, caller: Greeting, context: "grpc.aio.ServicerContext[bytes, bytes]") -> None:
+        self._source = caller.source
+        self._address = caller.address
         self._context = context
 
     @property
     def peer_id(self) -> int:
         return self._source
+
+    @property
+    def peer_address(self) -> str:
+        return self._address
 
     async def send(self, frame: bytes) -> None:
         try:
@@ -308,9 +301,7 @@ class _Handlers(grpc.GenericRpcHandler):
         self._network = network
         self._service = service
 
-    def service(
-        self, details: grpc.HandlerCallDetails
-    ) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
+    def service(self, details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
         prefix, _, method = details.method.rpartition("/")
         if prefix != f"/{SERVICE}":
             return None
@@ -331,19 +322,14 @@ class _Handlers(grpc.GenericRpcHandler):
     def _stream(self, method: str) -> Callable[[object, Context], Awaitable[None]]:
         async def handle(_requests: object, context: Context) -> None:
             greeting = await self._greeted(context, method)
-            await until_caller_leaves(self._serve(method, greeting.source, context))
+            await until_caller_leaves(self._serve(method, greeting, context))
 
         return handle
 
-    async def _serve(self, method: str, source: int, context: Context) -> None:
+    async def _serve(self, method: str, caller: Greeting, context: Context) -> None:
         await context.send_initial_metadata(())
-        stream = _ServerStream(source, context)
-        if method == exchange.METHOD:
-            with suppress(PeerGoneError):
-                await exchange.serve(self._service, stream)
-        else:
-            await self._service.stream(method, stream)
-        # It returns when the peer has gone.
+        await self._service.stream(method, _ServerStream(caller, context))
+        # The service returns when the peer has disconnected.
         await cancelled()
 
     async def _greeted(self, context: Context, method: str) -> Greeting:
@@ -353,12 +339,10 @@ class _Handlers(grpc.GenericRpcHandler):
                 source=int(values["ottla-source"]),
                 target=int(values["ottla-target"]),
                 cluster_id=str(values.get("ottla-cluster", "")),
+                address=str(values.get("ottla-address", "")),
             )
         except (KeyError, ValueError):
-            await context.abort(
-                grpc.StatusCode.INVALID_ARGUMENT,
-                "this is a peer listener; clients use another port",
-            )
+            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "this is a peer listener; clients use another port")
         refusal = self._network.refusal(greeting, method)
         if refusal is not None:
             await context.abort(grpc.StatusCode.FAILED_PRECONDITION, refusal)
@@ -368,18 +352,16 @@ class _Handlers(grpc.GenericRpcHandler):
 def _translate(peer: Peer, error: grpc.aio.AioRpcError) -> PeerGoneError | PeerRefusedError:
     if error.code() == grpc.StatusCode.FAILED_PRECONDITION:
         return PeerRefusedError(error.details() or "refused")
-    return PeerGoneError(
-        f"node {peer.node_id} at {peer.address}: {error.code().name} {error.details()}"
-    )
+    return PeerGoneError(f"node {peer.node_id} at {peer.address}: {error.code().name} {error.details()}")
 
 
 def _closed(peer: Peer) -> PeerGoneError:
-    """A failure of one call closes the channel, and with it every other call to that peer."""
+    """Return the error for a closed channel: a failure of one call closes it and ends all other calls to that peer."""
     return PeerGoneError(f"the connection to node {peer.node_id} at {peer.address} was closed")
 
 
 def _has_descriptor() -> bool:
-    """Whether this process can open anything: without that no name resolves, wherever it leads."""
+    """Whether this process can open a file descriptor. Without one, no name can be resolved."""
     try:
         socket.socket().close()
     except OSError:

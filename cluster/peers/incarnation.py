@@ -1,4 +1,4 @@
-"""One life of a broker: from the start of its process to the end."""
+"""The identity of a broker process from its start to its end."""
 
 import random
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ from ottla.storage.log_directory import LogDirectory
 
 
 class Incarnation:
-    """Says who this broker is. `broker_epoch` is the controller's number for this life, -1 before it has given one."""
+    """Identifies this broker process. `broker_epoch` comes from the controller's registration; -1 before that."""
 
     def __init__(
         self,
@@ -35,11 +35,11 @@ class Incarnation:
 
     @property
     def cluster_id(self) -> str:
-        """The cluster that this node belongs to: as its data folder says, before its metadata can; "" when new."""
+        """The id of this node's cluster, from its data directory or else from its metadata; "" for a new node."""
         return self._directory.meta.cluster_id or self._metadata.image.cluster_id
 
     def registration(self) -> RegisterBrokerRequest:
-        """What the controller is told of it."""
+        """Return the broker's registration request for the controller."""
         return RegisterBrokerRequest(
             node_id=self.node_id,
             cluster_id=self._directory.meta.cluster_id or "",
@@ -51,5 +51,6 @@ class Incarnation:
             rack=self._config.broker_rack,
             directory_id=self._folder_id,
             clean_shutdown=self._directory.was_clean,
+            min_metadata_level=records.MIN_METADATA_LEVEL,
             max_metadata_level=records.LATEST_METADATA_LEVEL,
         )

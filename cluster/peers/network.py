@@ -1,7 +1,7 @@
-"""The seam between nodes: calls, streams and probes, all of them frames of bytes.
+"""The interface between nodes: calls, streams and probes. Requests, replies and frames are bytes.
 
-Production puts gRPC behind it (`grpc_network`), the simulator a network of its own. A node promises little: a call may
-fail without telling whether it was carried out, a stream breaks as a whole, frames of one stream arrive in order.
+In production it is implemented over gRPC and TCP (`node_network`), in tests by the simulator. It guarantees only that
+the frames of a stream arrive in order and without gaps. A call that fails may have been carried out.
 """
 
 from collections.abc import Callable
@@ -12,33 +12,52 @@ from typing import Protocol
 import msgspec
 
 from ottla.errors import ErrorCode, OttlaError
+from ottla.storage.log_config import MAX_BATCH_BYTES
+
+FRAME_BYTES_MAX = MAX_BATCH_BYTES + (8 << 20)
+"""The longest frame between nodes: the largest record batch and its envelope."""
 
 
 class PeerGoneError(OttlaError):
-    """The peer did not answer, or the stream to it broke. Whether it acted on what it got is unknown."""
+    """The peer did not answer, or the stream to it broke. The peer may or may not have processed the request."""
 
     code = ErrorCode.BROKER_NOT_AVAILABLE
     retriable = True
 
 
 class PeerRefusedError(OttlaError):
-    """The peer is not who we took it for: another node id or another cluster."""
+    """The address belongs to a node with another id or of another cluster."""
 
     code = ErrorCode.INCONSISTENT_CLUSTER_ID
 
 
+class PeerRequestTooLargeError(OttlaError):
+    """The request is larger than any peer accepts. Retrying does not help."""
+
+    code = ErrorCode.MESSAGE_TOO_LARGE
+
+
 class Probe(Enum):
-    """What a connection attempt to a peer's listener tells."""
+    """The result of a connection attempt to a peer's listener."""
 
     ALIVE = "alive"
-    # Nobody listens there: the process is gone, or its host is.
+    # Nothing listens there: the process or its host is down.
     DEAD = "dead"
-    # No answer in time: slow, paused, or cut off.
+    # There was no answer in time: the peer is slow, paused or unreachable.
     SILENT = "silent"
 
 
+class Traffic(Enum):
+    """The class of a request. Requests of one class share a connection and may wait for each other."""
+
+    CONTROL = "Control"
+    """Requests that the cluster needs to work, such as heartbeats. They never wait behind client requests."""
+    CLIENTS = "Clients"
+    """Requests that clients have caused. There may be thousands at a time."""
+
+
 class Peer(msgspec.Struct, frozen=True):
-    """Whom to talk to: the id guards against an address that meanwhile belongs to another node."""
+    """Another node. The id protects against an address that now belongs to a different node."""
 
     node_id: int
     address: str
@@ -49,83 +68,97 @@ class PeerStream(Protocol):
 
     @property
     def peer_id(self) -> int:
-        """The node at the other end."""
+        """The id of the node at the other end."""
         ...
 
     async def send(self, frame: bytes) -> None:
-        """Hand over one frame; waits while the peer cannot take more. Raises PeerGoneError."""
+        """Send one frame. This waits while the peer cannot accept more. Raises PeerGoneError."""
         ...
 
     async def receive(self) -> bytes:
-        """The next frame. Raises PeerGoneError at the end of the stream."""
+        """Return the next frame. Raises PeerGoneError at the end of the stream."""
+        ...
+
+
+class AcceptedStream(PeerStream, Protocol):
+    """A stream that the other node has opened."""
+
+    @property
+    def peer_address(self) -> str:
+        """The address that the other node advertises to its peers; empty if it did not send one."""
         ...
 
 
 class PeerService(Protocol):
-    """What a node offers to its peers."""
+    """The calls and streams that a node serves to its peers."""
 
     async def call(self, source: int, method: str, request: bytes) -> bytes:
         """Answer one call."""
         ...
 
-    async def stream(self, method: str, stream: PeerStream) -> None:
+    async def stream(self, method: str, stream: AcceptedStream) -> None:
         """Serve one stream until it ends."""
         ...
 
 
 class PeerNetwork(Protocol):
-    """One node's way to all others."""
+    """Connects one node to all others."""
 
     async def serve(self, service: PeerService) -> None:
-        """Listen and hand everything to `service`. Raises OttlaError naming the address when it cannot be bound."""
+        """Listen and pass calls and streams to `service`. Raises OttlaError with the address if it cannot be bound."""
         ...
 
-    async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float) -> bytes:
-        """One request, one reply. Raises PeerGoneError, PeerRefusedError."""
+    async def call(
+        self, peer: Peer, method: str, request: bytes, timeout_s: float, traffic: Traffic = Traffic.CONTROL, /
+    ) -> bytes:
+        """Send one request and return the reply. Raises PeerGoneError, PeerRefusedError."""
         ...
 
     def open_stream(self, peer: Peer, method: str) -> AbstractAsyncContextManager[PeerStream]:
-        """A stream that the peer has taken. Raises PeerGoneError, PeerRefusedError."""
+        """Open a stream that the peer has accepted. Raises PeerGoneError, PeerRefusedError."""
         ...
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
-        """Is anybody there? Never raises."""
+        """Check whether the peer's process is alive. Never raises."""
         ...
 
     async def close(self) -> None:
-        """Stop listening, break all streams."""
+        """Stop listening and break all streams."""
         ...
 
 
 class Greeting(msgspec.Struct, frozen=True):
-    """Who calls whom, sent with every call and stream. An unknown cluster id (before the first election) is empty."""
+    """Identifies the caller and the intended peer; sent with every call and stream. An unknown cluster id (before the
+    first election) is empty.
+
+    address: where other nodes reach the caller, as far as it knows.
+    """
 
     source: int
     target: int
     cluster_id: str
+    address: str = ""
 
 
-OF_CLIENTS = frozenset({"Publish", "Delay", "Requests", "Leader", "Group", "GroupNews", "Pull"})
-"""Calls that are made since a client wants something: there may be thousands at a time."""
 INTRODUCE = "Introduce"
-"""The call that anybody may make: who is there? Also a node of another cluster, or one that expected somebody else."""
+"""The call that returns the node's identity. Every node may make it, even one of another cluster or with a wrong target
+id.
+"""
 
 
-def check_greeting(
-    greeting: Greeting, node_id: int, cluster_id: str, method: str = ""
-) -> str | None:
-    """Why a caller must be refused, or None. Empty cluster ids match everything."""
+def check_greeting(greeting: Greeting, node_id: int, cluster_id: str, method: str = "") -> str | None:
+    """Return the reason to refuse a caller, or None. An empty cluster id matches every cluster."""
     if method == INTRODUCE:
         return None
     if greeting.target != node_id:
         return (
-            f"this is node {node_id}, but node {greeting.source} took it for node {greeting.target}: "
+            f"this is node {node_id}, but node {greeting.source} expected node {greeting.target}: "
             f"compare controller.quorum.voters on both nodes"
         )
     if greeting.cluster_id and cluster_id and greeting.cluster_id != cluster_id:
         return (
             f"node {greeting.source} belongs to cluster {greeting.cluster_id}, node {node_id} to {cluster_id}: "
-            f"one of them has the wrong address or another cluster's data folder"
+            f"one of them has the wrong address or another cluster's data directory"
         )
     return None
 

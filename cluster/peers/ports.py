@@ -1,4 +1,4 @@
-"""Binding listeners with an error that names the address and the way out."""
+"""Binds listeners. The errors name the address and a remedy."""
 
 import socket
 
@@ -15,10 +15,8 @@ class ListenerError(OttlaError):
     code = ErrorCode.INVALID_REQUEST
 
 
-def bind_grpc(
-    server: grpc.aio.Server, address: str, what: str, credentials: Credentials | None
-) -> int:
-    """Bind a gRPC server to `host:port` (port 0: any). Returns the port. Raises ListenerError."""
+def bind_grpc(server: grpc.aio.Server, address: str, what: str, credentials: Credentials | None) -> int:
+    """Bind a gRPC server to `host:port` (port 0: any) and return the port. Raises ListenerError."""
     try:
         if credentials is None:
             port = server.add_insecure_port(address)
@@ -35,13 +33,10 @@ def bind_grpc(
 
 
 def bind_socket(endpoint: Endpoint) -> socket.socket:
-    """Bind a TCP socket to a listener's address; it does not listen yet. Raises ListenerError."""
+    """Bind a TCP socket to a listener's address without listening yet. Raises ListenerError."""
     try:
         found = socket.getaddrinfo(
-            endpoint.host.strip("[]"),
-            endpoint.port,
-            type=socket.SOCK_STREAM,
-            flags=socket.AI_PASSIVE,
+            endpoint.host.strip("[]"), endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
         family, kind, protocol, _, address = found[0]
         listening = socket.socket(family, kind, protocol)
@@ -54,7 +49,7 @@ def bind_socket(endpoint: Endpoint) -> socket.socket:
 
 
 def taken(endpoint: Endpoint, error: OSError) -> ListenerError:
-    """What to say when a listener's address cannot be had."""
+    """Return the error for a listener address that cannot be bound."""
     return ListenerError(
         f"the listener {endpoint.name} cannot listen on {endpoint.address}: {error.strerror}; "
         f"choose another in `listeners`, or stop what holds it (ss -ltnp)"

@@ -1,8 +1,8 @@
-"""Raft's messages over peer streams, and the first to notice that a peer's process is gone.
+"""Sends Raft's messages to peers, and detects when a peer's process has died.
 
-A link is a stream kept open to every other member. When it breaks, the peer is probed at once: a refused connection
-means a dead process, and that is told (`died`) long before any lease runs out. A link that cannot be opened is probed
-again after a short pause.
+A link is a stream to another member that is kept open. When it breaks, the peer is probed at once: a refused connection
+means a dead process, which is reported (`on_death`) long before any lease expires. A link that cannot be opened is
+probed again after a short pause.
 """
 
 import asyncio
@@ -11,53 +11,49 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 
 from ottla.callbacks import Callbacks
-from ottla.cluster.peers.network import (
-    Peer,
-    PeerGoneError,
-    PeerNetwork,
-    PeerRefusedError,
-    PeerStream,
-    Probe,
-)
+from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, PeerStream, Probe
+from ottla.concurrency import run_until_first_ends
 from ottla.kraft.raft.messages import AnyMessage, decode, encode
 from ottla.node_log import get_logger
-from ottla.together import until_first_ends
 
 log = get_logger("peers")
 
-# Raft repeats what matters, so an overflowing outbox loses its oldest messages.
+# Raft retransmits everything important, so a full outbox may drop its oldest messages.
 OUTBOX_MESSAGES = 1024
 PROBE_TIMEOUT_S = 0.5
 VERIFY_TIMEOUT_S = 0.05
-# A peer whose connection breaks while it is asked for a sign of life is doubted for so long, or until it is found dead.
+# If a peer's connection breaks during a ping, the peer counts as unreachable for this long, or until it is found dead.
 DOUBT_S = 0.3
 PING = "Ping"
-# A link that has stood for longer than this is opened anew when its peer has had to dial us.
+# If a peer has to reconnect to this node, the link to the peer is reopened when it is older than this.
 YOUNG_S = 2.0
 PAUSE_MIN_S = 0.02
 PAUSE_MAX_S = 0.3
 
 
 class RaftLinks:
-    """Carries messages to all other members, and knows which of them are there.
+    """Sends messages to all other members and knows which of them are reachable.
 
-    `on_change` tells that a connection came or broke, `on_death` which node a probe has found gone: each time anew.
+    `on_change` runs when a connection opens or breaks; `on_death` runs with a node's id each time a probe finds its
+    process dead.
     """
 
     def __init__(self, network: PeerNetwork, node_id: int, rng: random.Random) -> None:
         self.on_change: Callbacks[()] = Callbacks()
+        self.refused = asyncio.Event()
+        """Set whenever a peer refuses this node. The task that waits for it clears it."""
         self.on_death: Callbacks[int] = Callbacks()
         self._network = network
         self._node_id = node_id
         self._rng = rng
         self._links: dict[int, _Link] = {}
         self.sent_bytes = 0
-        """Raft messages that were handed to a link."""
+        """Size of the Raft messages that were passed to a link."""
         self.received_bytes = 0
         self._tasks: asyncio.TaskGroup | None = None
 
     async def run(self) -> None:
-        """Keep the links until cancelled."""
+        """Maintain the links until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             self._tasks = tasks
             for link in self._links.values():
@@ -65,12 +61,8 @@ class RaftLinks:
             await asyncio.get_running_loop().create_future()
 
     def connect(self, addresses: Mapping[int, str]) -> None:
-        """Have links to exactly these members (this node aside)."""
-        wanted = {
-            node_id: Peer(node_id, address)
-            for node_id, address in addresses.items()
-            if node_id != self._node_id
-        }
+        """Set the members to keep links to. This node is ignored."""
+        wanted = {node_id: Peer(node_id, address) for node_id, address in addresses.items() if node_id != self._node_id}
         for node_id in set(self._links) - set(wanted):
             self._links.pop(node_id).stop()
         for node_id, peer in wanted.items():
@@ -79,13 +71,13 @@ class RaftLinks:
                 continue
             if known is not None:
                 known.stop()
-            link = _Link(peer, self._network, self._rng, self.on_death, self.on_change)
+            link = _Link(peer, self._network, self._rng, self.on_death, self.on_change, self.refused)
             self._links[node_id] = link
             if self._tasks is not None:
                 link.task = self._tasks.create_task(link.run())
 
     def send(self, message: AnyMessage) -> None:
-        """Send when possible; drop when not."""
+        """Queue a message for its target; drop it if there is no link."""
         link = self._links.get(message.target)
         if link is not None:
             frame = encode(message)
@@ -93,19 +85,20 @@ class RaftLinks:
             link.post(frame)
 
     def received(self, frame: bytes) -> AnyMessage:
-        """A message that has come. Raises what garbage raises."""
+        """Decode a received message. Raises the decoder's errors for invalid data."""
         self.received_bytes += len(frame)
         return decode(frame)
 
     def heard_from(self, node_id: int) -> None:
-        """A peer has called us, so a process lives there (again)."""
+        """Mark a peer as alive, since it has called this node."""
         link = self._links.get(node_id)
         if link is not None and link.dead:
             link.revive()
 
     def dialled_by(self, node_id: int) -> None:
-        """A peer has opened its link to us: it had lost its connections, and ours may have gone with them. On one on
-        which nothing was sent during a cut nothing would tell, until the first vote is lost on it.
+        """Reopen the link to a peer that has reconnected to this node. The peer lost its connections, and this node's
+        may be broken too. After a network partition, an idle link would show that only when the first vote sent on it
+        is lost.
         """
         link = self._links.get(node_id)
         if link is not None:
@@ -113,26 +106,22 @@ class RaftLinks:
 
     @property
     def refusals(self) -> dict[int, str]:
-        """The peers that refused the last attempt to speak to them, and why."""
-        return {
-            node_id: link.refusal
-            for node_id, link in self._links.items()
-            if link.refusal is not None
-        }
+        """Return the peers that refused the last connection attempt, with their reasons."""
+        return {node_id: link.refusal for node_id, link in self._links.items() if link.refusal is not None}
 
     @property
     def refusing(self) -> list[Peer]:
-        """Who they are, and where."""
+        """Return the peers that refuse this node, with their addresses."""
         return [link.peer for link in self._links.values() if link.refusal is not None]
 
     @property
     def broken(self) -> frozenset[int]:
-        """The peers to which no connection stands."""
+        """Return the peers without a connection."""
         return frozenset(node_id for node_id, link in self._links.items() if link.broken)
 
     async def verify(self, node_ids: Iterable[int]) -> None:
-        """Ask these peers for a sign of life, as soon as a client needs to know: a client may see a death before this
-        node does. A peer that is being asked is not asked again.
+        """Ping these peers. This is used when a client may have noticed a dead node before this node did. Concurrent
+        calls share one ping per peer.
         """
         links = [link for node_id in node_ids if (link := self._links.get(node_id)) is not None]
         async with asyncio.TaskGroup() as tasks:
@@ -141,7 +130,7 @@ class RaftLinks:
 
     @property
     def dead(self) -> frozenset[int]:
-        """The peers that the last probe found gone."""
+        """Return the peers that the last probe found dead."""
         return frozenset(node_id for node_id, link in self._links.items() if link.dead)
 
 
@@ -153,6 +142,7 @@ class _Link:
         rng: random.Random,
         on_death: Callbacks[int],
         on_change: Callbacks[()],
+        refused: asyncio.Event,
     ) -> None:
         self.peer = peer
         self.dead = False
@@ -161,6 +151,7 @@ class _Link:
         self._doubted_s = -DOUBT_S
         self._asked: asyncio.Event | None = None
         self._on_change = on_change
+        self._refused = refused
         self.refusal: str | None = None
         self._told_refusal: str | None = None
         self.task: asyncio.Task[None] | None = None
@@ -175,7 +166,7 @@ class _Link:
 
     @property
     def broken(self) -> bool:
-        """Whether no connection stands, as far as is known."""
+        """Whether there is no connection, as far as this node knows."""
         doubted = asyncio.get_running_loop().time() - self._doubted_s < DOUBT_S
         return self.dead or not self.open or doubted
 
@@ -215,18 +206,18 @@ class _Link:
             pause_s = min(pause_s * 1.5, PAUSE_MAX_S)
 
     async def verify(self) -> None:
-        """Ask a peer that is taken for alive.
+        """Ping a peer that is believed to be alive.
 
-        A process that is being killed has its sockets closed one after the other: it may still be connected to, but it
-        says nothing any more, and the connection that stood breaks in a moment.
+        The kernel closes the sockets of a killed process one after the other: the process may still accept connections,
+        but it no longer answers, and the established connection breaks a moment later.
         """
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         while self._asked is not None:
-            # Clients see a death at the same moment: the second must not be told before the first is.
+            # Clients notice a dead node at the same time: the second caller must wait for the result, too.
             await self._asked.wait()
         if self.broken or self._verified_s > began_s:
-            # Nobody believes what it said before it was asked: it may have died since.
+            # Only an answer that came after this call began counts: the peer may have died since an earlier one.
             return
         asked = self._asked = asyncio.Event()
         try:
@@ -253,13 +244,15 @@ class _Link:
 
     def _found_dead(self) -> None:
         if not self.dead:
-            log.warning("peer is gone", peer=self.peer.node_id, address=self.peer.address)
+            # Nodes that start together may not reach each other at first. That needs no action.
+            level, event = (30, "peer is gone") if self._opened_s else (20, "peer has not started yet")
+            log.log(level, event, peer=self.peer.node_id, address=self.peer.address)
         self.dead = True
         self._outbox.clear()
         self._on_death.run(self.peer.node_id)
 
     async def _rest(self, seconds: float) -> bool:
-        """Wait, but no longer than until the peer speaks by itself. Returns whether it did."""
+        """Wait, but stop when the peer calls this node. Returns whether it did."""
         self._revived.clear()
         try:
             async with asyncio.timeout(seconds):
@@ -269,25 +262,26 @@ class _Link:
         return True
 
     async def _talk(self) -> bool:
-        """Open a stream and send on it until it breaks. Returns whether to dial again at once: the peer was found gone
-        before it opened, or has dialled us.
+        """Open a stream and send on it until it breaks. Returns whether to reconnect at once: the peer was found dead
+        before the stream opened, or has reconnected to this node.
         """
         opened = asyncio.Event()
         try:
-            await until_first_ends(self._speak(opened), self._until_gone(opened))
+            await run_until_first_ends(self._speak(opened), self._until_gone(opened))
         except PeerGoneError as error:
             log.debug("link broke", peer=self.peer.node_id, reason=str(error))
         except PeerRefusedError as error:
             self.refusal = str(error)
+            self._refused.set()
             if self.refusal != self._told_refusal:
                 self._told_refusal = self.refusal
-                log.error("peer refuses us", peer=self.peer.node_id, reason=self.refusal)
+                log.error("peer refuses this node", peer=self.peer.node_id, reason=self.refusal)
         else:
             return True
         return False
 
     async def _speak(self, opened: asyncio.Event) -> None:
-        """Nothing comes back on the stream but its end."""
+        """Send messages. The peer sends nothing on the stream; it only ends it."""
         async with self._network.open_stream(self.peer, "Raft") as stream:
             opened.set()
             self.refusal = None
@@ -295,9 +289,7 @@ class _Link:
             self._renewal.clear()
             self._opened(True)
             try:
-                await until_first_ends(
-                    self._send(stream), _await_end(stream), self._until_renewed()
-                )
+                await run_until_first_ends(self._send(stream), _await_end(stream), self._until_renewed())
             finally:
                 self._opened(False)
 
@@ -309,7 +301,9 @@ class _Link:
         self._on_change.run()
 
     async def _until_gone(self, opened: asyncio.Event) -> None:
-        """A process that is being killed still takes a connection, and then says nothing: ask again."""
+        """Probe the peer until the stream is open: a process that is being killed may accept a connection and never
+        answer.
+        """
         pause_s = PAUSE_MIN_S
         while True:
             try:

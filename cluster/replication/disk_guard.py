@@ -1,8 +1,8 @@
-"""Keeps room on the disk for the metadata log: partitions stop growing before the disk is full (bugs.md S7).
+"""Reserve disk space for the metadata log: partitions stop growing before the disk is full (bugs.md S7).
 
-A node whose metadata log cannot be written takes no part in the cluster at all, not even to say that it is full. So
-below a reserve nothing is appended to partitions, by producers or from leaders; reads go on, and it ends by itself
-when room is made.
+A node that cannot write its metadata log takes no part in the cluster and cannot even report that its disk is full.
+While less than a reserve is free, neither producers nor replication can append to partitions. Reads continue, and
+appends resume as soon as space is free.
 """
 
 import asyncio
@@ -16,12 +16,15 @@ log = get_logger("disk")
 
 RESERVE_BYTES = 16 << 20
 POLL_S = 0.5
+POLL_MAX_S = 5.0
+FILLED_BYTES_S = 2 << 30
+"""No disk fills faster than this, so a disk with much free space is checked less often."""
 
 
 class DiskGuard:
-    """Says whether partitions may grow. It looks at the disk now and then, and believes an append that found it full.
+    """Decides whether partitions may grow, from periodic checks of the free space and from appends that fail.
 
-    `on_change` tells that the disk has become full, and that it is no longer.
+    `on_change` runs when the disk becomes full and when it has space again.
     """
 
     def __init__(self, disk: Disk, reserve_bytes: int = RESERVE_BYTES) -> None:
@@ -31,31 +34,36 @@ class DiskGuard:
         self.full = False
 
     def require_room(self, what: str) -> None:
-        """Raises DiskFullError, retriable, while there is less than the reserve."""
+        """Raise DiskFullError (retriable) while free space is below the reserve."""
         if self.full:
             raise DiskFullError(
-                f"{what} takes no records: less than {self._reserve_bytes >> 10} KiB are left on this node's disk; "
-                f"make room (shorter retention, fewer files), it goes on by itself"
+                f"{what} accepts no records: less than {self._reserve_bytes >> 10} KiB are free on this node's disk; "
+                f"free some space (shorter retention, fewer files) and appends resume"
             )
 
     def found_full(self) -> None:
-        """An append met a full disk: until the next look shows room, no other need try."""
+        """Record that an append failed on a full disk. Appends are refused until a check finds free space."""
         self._now(full=True)
 
-    def look(self) -> None:
-        """How much room is there? A disk that cannot say is not called full: appends will tell."""
+    def look(self) -> float:
+        """Check the free space and return the seconds until the next check.
+
+        A disk that cannot report its free space does not count as full: appends will fail if it is.
+        """
         try:
             free_bytes = self._disk.free_bytes()
         except OSError as error:
-            log.warning("free room on the disk is unknown", error=str(error))
-            return
+            log.warning("free disk space is unknown", error=str(error))
+            return POLL_S
         self._now(full=free_bytes < self._reserve_bytes)
+        lasts_s = (free_bytes - self._reserve_bytes) / FILLED_BYTES_S
+        return min(max(lasts_s, POLL_S), POLL_MAX_S)
 
     async def run(self) -> None:
-        """Look for ever."""
+        """Check the disk until cancelled."""
         while True:
-            self.look()
-            await asyncio.sleep(POLL_S)
+            pause_s = self.look()
+            await asyncio.sleep(pause_s)
 
     def _now(self, *, full: bool) -> None:
         if full and not self.full:

@@ -1,9 +1,10 @@
-"""What flows on the one replication stream between a follower broker and a leader broker.
+"""Messages of the replication stream between a follower broker and a leader broker.
 
-The follower subscribes partitions with the (offset, epoch) pair at which its log ends (KIP-320); the leader answers
-with data, or with where the logs part (KIP-279). Then the leader sends as records come, within a window of bytes; the
-follower's acknowledgements (durable ends) open the window again and raise the high watermark. One message carries
-many partitions. `subscription` numbers a subscription within its stream: frames of an older one are dropped by number.
+The follower subscribes to partitions with the (offset, epoch) pair at which its log ends (KIP-320). The leader
+answers with data, or with the point where the logs diverge (KIP-279). It then sends records as they arrive, within a
+window of bytes, which reopens when the follower has appended them. The follower's acknowledgements (durable ends)
+advance the high watermark. One message carries many partitions. `subscription` numbers a subscription within its
+stream, so that frames of an older one can be dropped.
 """
 
 from uuid import UUID
@@ -12,18 +13,18 @@ import msgspec
 
 from ottla.storage.append_times import AppendTimes
 
-# Bytes sent and not yet acknowledged as appended, over a whole stream: enough for two full frames in flight.
+# Unacknowledged bytes over a whole stream: enough for two full frames in flight.
 WINDOW_BYTES = 2 << 20
-# Bytes of records in one frame (DESIGN.md: bigger ones cost allocation and throughput).
+# Bytes of records in one frame (bigger frames cost allocation and throughput).
 FRAME_BYTES = 512 << 10
-# Of one partition in one frame, so that many partitions share a frame.
+# Bytes of one partition in one frame, so that many partitions share a frame.
 PARTITION_BYTES = 256 << 10
-# In one frame: each costs its reader tens of microseconds, and others wait. When a broker comes back, thousands begin.
+# Partitions in one frame. Each takes its reader tens of microseconds, and thousands start when a broker returns.
 PARTITIONS_MAX = 500
 
 
 class Subscribe(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Begin to follow a partition at `offset`, having seen `last_epoch` as the last epoch in the log."""
+    """Start following a partition at `offset`; `last_epoch` is the last epoch in the follower's log."""
 
     subscription: int
     topic_id: UUID
@@ -32,49 +33,49 @@ class Subscribe(msgspec.Struct, frozen=True, array_like=True, gc=False):
     offset: int
     last_epoch: int
     flushed_offset: int
-    # Bytes below the high watermark that the leader may send before it is granted more; -1: as many as there are.
+    # Bytes below the high watermark that the leader may send before the next grant; -1: no limit.
     granted: int = -1
-    # The disk is full: send no records, only where the log begins. What the leader has deleted makes room here, too.
+    # The follower's disk is full: send no records, only the log start offset, so that it can delete old ones, too.
     waits_for_room: bool = False
 
 
-class Ack(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Appended up to `end_offset`, durable up to `flushed_offset`."""
+class ReplicaAck(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The follower has appended up to `end_offset` and flushed up to `flushed_offset`."""
 
     subscription: int
     end_offset: int
     flushed_offset: int
 
 
-class Grant(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A subscription that was given a limit may get so many bytes more."""
+class ReplicationGrant(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Allow `count` more bytes on a subscription that has a limit."""
 
     subscription: int
     count: int
 
 
 class FollowerFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """From the follower: what to begin, what to stop, what it holds, and how many bytes of frames it has appended."""
+    """A message from the follower: new and ended subscriptions, acknowledgements, and the number of bytes appended."""
 
     subscribe: list[Subscribe] = []
     unsubscribe: list[int] = []
-    acks: list[Ack] = []
+    acks: list[ReplicaAck] = []
     appended_bytes: int = 0
-    # Of the first frame: the follower's incarnation.
+    # The follower's broker epoch, in the first frame.
     broker_epoch: int = -1
-    # Subscriptions that end with this frame because the follower's disk is full. It comes back as one that waits.
+    # Subscriptions that end here because the follower's disk is full. It resubscribes with `waits_for_room`.
     no_room: list[int] = []
-    grants: list[Grant] = []
+    grants: list[ReplicationGrant] = []
 
 
 class PartitionData(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """News of one subscription.
+    """An update for one subscription.
 
-    error: an ErrorCode; the subscription is over, the follower begins again after a pause.
-    diverged_at: (epoch, end offset) of the largest common epoch; the follower truncates and subscribes anew.
-    batches: whole record batches that follow on what was sent before.
-    times: when they were appended here; None from a release that does not say.
-    producers: of records before log_start_offset, for a follower that begins there; empty: none.
+    error: an ErrorCode; the subscription is over, and the follower resubscribes after a pause.
+    diverged_at: (epoch, end offset) of the largest common epoch; the follower truncates and resubscribes.
+    batches: whole record batches that follow the ones sent before.
+    times: when the leader appended them; None from a release that does not send it.
+    producers: producer state of records before log_start_offset, for a follower that starts there; may be empty.
     """
 
     subscription: int
@@ -88,19 +89,19 @@ class PartitionData(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class LeaderFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """From the leader: news of some subscriptions."""
+    """A message from the leader: updates for some subscriptions."""
 
     partitions: list[PartitionData]
 
 
 class _LeaderFrameIn(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`LeaderFrame` as it is read: batches are views into the frame, not copies."""
+    """Decodes a `LeaderFrame` with batches as views into the frame, not copies."""
 
     partitions: list["PartitionDataIn"]
 
 
 class PartitionDataIn(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`PartitionData` as the follower reads it."""
+    """`PartitionData` as the follower decodes it."""
 
     subscription: int
     high_watermark: int
@@ -118,10 +119,10 @@ _follower_decoder = msgspec.msgpack.Decoder(FollowerFrame)
 
 
 def decode_leader_frame(frame: bytes) -> list[PartitionDataIn]:
-    """The news in a leader's frame. Raises msgspec.ValidationError on garbage."""
+    """Return the updates in a leader's frame. Raises msgspec.ValidationError on malformed data."""
     return _leader_decoder.decode(frame).partitions
 
 
 def decode_follower_frame(frame: bytes) -> FollowerFrame:
-    """A follower's frame. Raises msgspec.ValidationError on garbage."""
+    """Decode a follower's frame. Raises msgspec.ValidationError on malformed data."""
     return _follower_decoder.decode(frame)

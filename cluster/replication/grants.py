@@ -1,7 +1,7 @@
-"""The follower's say in how fast it catches up (KIP-73).
+"""Flow control with which a follower limits how fast it catches up (KIP-73).
 
-Leaders push, so a follower that is to be slowed grants each of them what its quota has left, piece by piece. Leader and
-follower count alike: what is sent below the high watermark that travels with it.
+Leaders push, so a throttled follower grants each leader small portions of its remaining quota. Leader and follower
+count the same bytes: those of batches that start below the high watermark in the same frame.
 """
 
 from collections.abc import Callable, Mapping
@@ -14,7 +14,7 @@ NO_LIMIT = -1
 
 
 class Grants:
-    """What the leader of one stream may still send of each replica that is slowed. `wake`: there is news for it."""
+    """Tracks what the leader of one stream may still send for each throttled replica. `wake` runs on new grants."""
 
     def __init__(self, quota: ReplicationQuota, wake: Callable[[], None]) -> None:
         self._quota = quota
@@ -24,7 +24,7 @@ class Grants:
         self._news: dict[TopicIdPartition, int] = {}
 
     def begin(self, identity: TopicIdPartition) -> int:
-        """A replica is subscribed. Returns what the leader may send at first, in bytes, or NO_LIMIT."""
+        """Register a new subscription and return its first grant in bytes, or NO_LIMIT."""
         self.end(identity)
         if not self._quota.slows(identity):
             return NO_LIMIT
@@ -34,26 +34,26 @@ class Grants:
         return granted
 
     def end(self, identity: TopicIdPartition) -> None:
-        """The subscription is over."""
+        """Forget a subscription that has ended."""
         self._left.pop(identity, None)
         self._news.pop(identity, None)
         self._line.leave(identity)
 
     def clear(self) -> None:
-        """The stream broke."""
+        """Forget all grants after the stream broke."""
         self._left.clear()
         self._news.clear()
         self._line.clear()
 
     def used(self, identity: TopicIdPartition, count: int) -> None:
-        """So many bytes came that the replica had to catch up with."""
+        """Deduct received catch-up bytes from a replica's grant."""
         if identity not in self._left:
             return
         left = self._left[identity] - count
         if left > 0:
             self._left[identity] = left
             return
-        # A batch comes whole, whatever was left for it.
+        # Batches arrive whole, even when they exceed the grant.
         self._quota.take(-left)
         self._left[identity] = 0
         if self._quota.left > 0:
@@ -62,7 +62,7 @@ class Grants:
             self._line.join(identity)
 
     def news(self) -> Mapping[TopicIdPartition, int]:
-        """What was granted since it was asked for last."""
+        """Return the grants made since the last call."""
         news, self._news = self._news, {}
         return news
 

@@ -1,4 +1,4 @@
-"""The checkpoint of high watermarks: Kafka's replication-offset-checkpoint."""
+"""Stores high watermarks in a checkpoint file, as Kafka does in replication-offset-checkpoint."""
 
 from collections.abc import Mapping
 
@@ -16,7 +16,7 @@ HighWatermarks = dict[tuple[str, int], int]
 
 
 def read(disk: Disk) -> HighWatermarks:
-    """What was written last; empty on a new disk. Raises UnreadableFileError."""
+    """Return the stored high watermarks; empty on a new disk. Raises UnreadableFileError."""
     found = checkpoint.read(disk, FILE)
     if found is None:
         return {}
@@ -28,6 +28,6 @@ def read(disk: Disk) -> HighWatermarks:
 
 
 async def write(disk: Disk, known: Mapping[tuple[str, int], int]) -> None:
-    """Replace what was written before. Raises OSError."""
+    """Replace the stored high watermarks. Raises OSError."""
     rows = [(topic_id, partition, offset) for (topic_id, partition), offset in known.items()]
     await checkpoint.write(disk, FILE, msgspec.msgpack.encode(rows), VERSION)

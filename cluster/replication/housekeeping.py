@@ -1,11 +1,11 @@
-"""Old records go: retention and compaction, now and then, a few logs at a time."""
+"""Periodic retention and compaction of partition logs, a few logs at a time."""
 
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ottla.clock import Clock
-from ottla.cluster.clocks.noted_times import NotedTimes
+from ottla.cluster.clocks.recorded_times import RecordedTimes
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -17,13 +17,13 @@ log = get_logger("housekeeping")
 
 
 REQUESTS_MAX = 1_000_000
-"""Of all partitions of a node: 64 MB."""
+"""The maximum number of produce requests that a node remembers, over all partitions. They take 64 MB."""
 
 
 class Housekeeping:
-    """Looks at every replica now and then. A compaction may take minutes, and retention does not wait for it.
+    """Runs retention and compaction on every replica, in separate tasks because a compaction may take minutes.
 
-    loaded_ms: the wall clock when the logs were opened, right or wrong.
+    loaded_ms: the uncorrected wall clock at the time the logs were opened.
     """
 
     def __init__(
@@ -38,12 +38,10 @@ class Housekeeping:
         self._replicas = replicas
         self._clock = clock
         self._interval_s = interval_ms / 1000
-        self._noted = NotedTimes(
-            clock.now_ms(), clock.wall_ms() if loaded_ms is None else loaded_ms
-        )
+        self._noted = RecordedTimes(clock.now_ms(), clock.wall_ms() if loaded_ms is None else loaded_ms)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._run_compaction())
             while True:
@@ -56,15 +54,15 @@ class Housekeeping:
             await self.compact()
 
     async def tidy(self) -> None:
-        """One look at every replica that is here and well, for what is too old."""
+        """Apply retention to every healthy replica once."""
         for partition in list(self._replicas.partitions.values()):
-            with self._bearing(partition):
+            with self._reporting_errors(partition):
                 await self._tidy(partition)
             await asyncio.sleep(0)
         self._bound_requests()
 
     def _bound_requests(self) -> None:
-        """Where many partitions take many requests, each remembers fewer of them than it would alone."""
+        """Limit the remembered produce requests of each partition when there are too many on this node."""
         logs = [each.log for each in self._replicas.partitions.values() if each.offline is None]
         many = [each for each in logs if each.requests]
         if sum(each.requests for each in many) > REQUESTS_MAX:
@@ -72,7 +70,7 @@ class Housekeeping:
                 each.forget_requests_beyond(REQUESTS_MAX // len(many))
 
     async def compact(self) -> None:
-        """One look at every compacted log that is here and well, `at_a_time` together."""
+        """Compact every healthy compacted log once, `log.cleaner.threads` of them at a time."""
         partitions = in_slices(list(self._replicas.partitions.values()))
         waiting = iter([each async for each in partitions if each.log.config.compacts])
         async with asyncio.TaskGroup() as tasks:
@@ -83,19 +81,19 @@ class Housekeeping:
         for partition in waiting:
             now_ms, may_delete = self._look_at_clock()
             if may_delete and self._is_here(partition):
-                with self._bearing(partition):
+                with self._reporting_errors(partition):
                     await self._compact(partition, now_ms)
             await asyncio.sleep(0)
 
     def _look_at_clock(self) -> tuple[int, bool]:
-        """The wall clock, and whether anything may be deleted for what it says."""
+        """Return the wall clock, and whether it is reliable enough to delete records by age."""
         now_ms, may_delete = self._clock.wall_ms(), self._clock.may_delete
         if may_delete:
             self._correct_times(now_ms)
         return now_ms, may_delete
 
     def _correct_times(self, now_wall_ms: int) -> None:
-        """Nothing is older because the clock was set."""
+        """Correct the recorded times after the clock was set, so that nothing counts as older than it is."""
         behind = self._noted.behind(self._clock.now_ms(), now_wall_ms)
         if behind is not None:
             log.info("the clock was behind", seconds=behind.by_ms // 1000)
@@ -103,8 +101,8 @@ class Housekeeping:
                 partition.log.correct_times(*behind)
 
     @contextmanager
-    def _bearing(self, partition: Partition) -> Iterator[None]:
-        """An error in one log ends nothing else."""
+    def _reporting_errors(self, partition: Partition) -> Iterator[None]:
+        """Log an error in one partition and continue with the others."""
         try:
             yield
         except OttlaError as error:
@@ -112,7 +110,7 @@ class Housekeeping:
                 log.error("housekeeping failed", partition=partition.name, error=str(error))
 
     def _is_here(self, partition: Partition) -> bool:
-        """Whether the replica was neither given up nor lost meanwhile: its log is closed then."""
+        """Return whether the replica is still on this node; otherwise its log is closed."""
         here = self._replicas.partitions.get(partition.identity)
         return here is partition and partition.offline is None
 
@@ -122,7 +120,7 @@ class Housekeeping:
             if may_delete:
                 partition.log.expire_producers(now_ms)
             partition.log.roll_if_due(now_ms)
-            # At the beginning of time nothing is old: then only size counts.
+            # Without a trusted clock nothing counts as old, and only the size limit applies.
             await self._delete_expired(partition, now_ms if may_delete else 0)
         if self._is_here(partition) and partition.log.checkpoint_is_due(now_ms):
             await partition.log.checkpoint()
@@ -130,7 +128,7 @@ class Housekeeping:
     async def _delete_expired(self, partition: Partition, now_ms: int) -> None:
         deleted = await partition.log.delete_expired(now_ms, partition.high_watermark)
         if deleted:
-            # Followers hear where it begins now, even when nothing is written any more.
+            # Followers learn the new log start offset even when nothing is written.
             partition.high_watermark_moved()
             log.info(
                 "old records deleted",
@@ -143,7 +141,7 @@ class Housekeeping:
         done = await partition.log.compact(high_watermark=partition.high_watermark, now_ms=now_ms)
         if done.unreadable:
             log.warning(
-                "compaction leaves batches as they are: they cannot be read",
+                "compaction skipped batches that cannot be read",
                 partition=partition.name,
                 count=len(done.unreadable),
                 offset=min(done.unreadable),

@@ -1,10 +1,11 @@
-"""ISR changes on their way to the controller: proposed in batches, repeated until they are answered.
+"""Sends ISR changes to the controller in batches and repeats them until they are answered.
 
-A proposal is over when the metadata log brings a newer partition epoch, or when the controller definitely refuses its
-only sending. Silence proves nothing: it is sent again, while the partition goes on counting with the maximal ISR. So is
-what is refused for newer metadata: they may be a change that its controller never got committed. When a proposal of
-which one sending has an unknown fate is refused, the leader proposes its committed ISR instead: once that is taken,
-whatever is still on its way comes too late (kraft.metadata.isr_changes says what an answer proves).
+A proposal ends when the metadata log contains a newer partition epoch, or when the controller definitely refuses a
+proposal that was sent only once. Without an answer it may still take effect: it is sent again, and meanwhile the
+maximal ISR determines the high watermark. Refusals caused by newer metadata are handled the same way, because that
+metadata may be a change that its controller never committed. When a proposal is refused after an earlier sending with
+an unknown outcome, the leader proposes its committed ISR instead. Once that is accepted, an earlier sending can no
+longer take effect (kraft.metadata.isr_changes explains what an answer proves).
 """
 
 import asyncio
@@ -12,7 +13,7 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
 
-from ottla.cluster.logging.few_lines import FewLines
+from ottla.cluster.logging.repeated_lines import RepeatedLines
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import ErrorCode, OttlaError
@@ -25,17 +26,18 @@ log = get_logger("isr")
 RETRY_S = 0.1
 REST_S = 0.3
 REFUSED_PER_S = 1000
-"""So many refused proposals are made again in a second: a broker is refused with all of its replicas, and a leader that
-asked for thousands of them three times a second would do nothing else, nor would the controller.
+"""Refused proposals retried per second. A fenced broker is refused for all of its replicas; retrying thousands of
+them three times a second would leave the leader and the controller time for nothing else.
 """
 MAX_BATCH = 250
-"""The controller decides about a batch in one go, some 10 ms."""
+"""The controller processes a batch in one step of some 10 ms."""
 
 
 class WantedIsr(NamedTuple):
-    """The ISR that a leader wants. members: node id -> the broker epoch that the leader has seen (KIP-903).
+    """The ISR that a leader proposes. members: node id -> the broker epoch that the leader has seen (KIP-903).
 
-    doubtful: an earlier sending may still arrive. log_lost: somebody else is to lead.
+    doubtful: an earlier sending may still take effect. log_lost: the leader cannot read its log, so another node should
+    lead.
     """
 
     identity: TopicIdPartition
@@ -47,39 +49,39 @@ class WantedIsr(NamedTuple):
 
 
 class IsrAnswer(NamedTuple):
-    """What the controller said of one proposal."""
+    """The controller's answer to one proposal."""
 
     identity: TopicIdPartition
     error: ErrorCode
 
 
 class IsrController(Protocol):
-    """The active controller, as leaders of partitions see it."""
+    """The active controller, as partition leaders use it."""
 
     def eligible(self, node_id: int, broker_epoch: int) -> bool:
-        """Whether that incarnation may be in an ISR, as far as this node knows: alive, and not shutting down."""
+        """Return whether that broker epoch may be in an ISR, as far as this node knows: alive and not shutting down."""
         ...
 
     async def propose(self, proposals: list[WantedIsr]) -> list[IsrAnswer]:
-        """Send once. Raises OttlaError when it is not known what became of it."""
+        """Send once. Raises OttlaError when the outcome is unknown."""
         ...
 
 
 class IsrProposals:
-    """Sends what partitions want changed, in one task."""
+    """Sends the ISR changes that partitions want, in one task."""
 
     def __init__(self, controller: IsrController) -> None:
         self._controller = controller
         self._waiting: dict[TopicIdPartition, tuple[Partition, WantedIsr]] = {}
         self._resting: dict[Partition, None] = {}
-        self._lines = FewLines(log)
-        self._unheard = False
-        # When the last of the refused is to be asked about again.
+        self._lines = RepeatedLines(log)
+        self._unreported = False
+        # Loop time at which the last of the refused proposals is due again.
         self._last_again_s = 0.0
         self._wake = asyncio.Event()
 
     def consider_join(self, partition: Partition) -> None:
-        """Propose the follower that has become fit to join, if there is one."""
+        """Propose a follower that has become eligible for the ISR, if there is one."""
         state = partition.role
         if not isinstance(state, LeaderState) or partition in self._resting:
             return
@@ -88,12 +90,22 @@ class IsrProposals:
             self._tell(logging.INFO, "replica caught up", partition, replica=joining)
             self._send(partition, state, state.propose_join(joining))
 
+    def consider_release(self, partition: Partition) -> None:
+        """Propose to remove fenced or stopping members while records wait for them."""
+        state = partition.role
+        if not isinstance(state, LeaderState):
+            return
+        if state.high_watermark < partition.log.log_end_offset:
+            gone = state.ineligible(self._controller.eligible)
+            if gone:
+                self._send(partition, state, state.propose_leave(gone))
+
     def brokers_changed(self) -> None:
-        """A proposal that was refused for the state of a broker may be welcome now."""
+        """Allow refused proposals again: their refusal may have depended on the state of a broker."""
         self._resting.clear()
 
     def consider_leave(self, partition: Partition, lag_time_max_ms: int, now_ms: int) -> None:
-        """Propose to remove members that have fallen behind, or whose disks are full."""
+        """Propose to remove members that have fallen behind or whose disks are full."""
         state = partition.role
         if not isinstance(state, LeaderState):
             return
@@ -106,51 +118,44 @@ class IsrProposals:
         if behind or full:
             self._send(partition, state, state.propose_leave(behind | full))
 
-    async def relieve(self, led: Mapping[TopicIdPartition, PartitionRegistration]) -> None:
-        """Ask for other leaders of partitions that this node is to lead and cannot read. Where nobody else has all that
-        was acknowledged nothing changes.
+    async def request_new_leaders(self, led: Mapping[TopicIdPartition, PartitionRegistration]) -> None:
+        """Ask for new leaders of partitions that this node should lead but cannot read.
+
+        Nothing changes when no other node has all acknowledged records.
         """
         wanted = [
-            WantedIsr(
-                identity,
-                found.leader_epoch,
-                found.partition_epoch,
-                dict.fromkeys(found.isr, -1),
-                log_lost=True,
-            )
+            WantedIsr(identity, found.leader_epoch, found.partition_epoch, dict.fromkeys(found.isr, -1), log_lost=True)
             for identity, found in led.items()
         ]
         for first in range(0, len(wanted), MAX_BATCH):
             try:
                 answers = await self._controller.propose(wanted[first : first + MAX_BATCH])
             except OttlaError as error:
-                log.info("the controller does not relieve a leader", reason=str(error))
+                log.info("the controller did not replace a leader", reason=str(error))
                 return
             for each in answers:
                 if each.error:
                     self._lines.write(
                         logging.WARNING,
-                        "a partition cannot be read here, and nobody else can lead it",
+                        "a partition cannot be read here, and no other node can lead it",
                         partition=str(each.identity),
                         error=each.error.name,
                     )
 
     async def run(self) -> None:
-        """Send proposals as they come, for ever."""
+        """Send proposals as they arrive, until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()
             batch = list(self._waiting.values())[:MAX_BATCH]
-            current = [
-                (partition, each) for partition, each in batch if _still_wanted(partition, each)
-            ]
+            current = [(partition, each) for partition, each in batch if _still_wanted(partition, each)]
             for _, each in batch:
                 self._waiting.pop(each.identity, None)
             if current:
                 await self._ask(current)
             if self._waiting:
                 self._wake.set()
-            # The controller may be in this process and refuse at once: others want their turn.
+            # A controller in this process may refuse without suspending, so yield to other tasks.
             await asyncio.sleep(0)
 
     def _tell(self, level: int, event: str, partition: Partition, **facts: object) -> None:
@@ -167,13 +172,13 @@ class IsrProposals:
         try:
             answers = await self._controller.propose([each for _, each in batch])
         except OttlaError as error:
-            if not self._unheard:
+            if not self._unreported:
                 log.info("the controller does not answer an ISR proposal", reason=str(error))
-            self._unheard = True
+            self._unreported = True
             self._again((partition, each._replace(doubtful=True)) for partition, each in batch)
             await asyncio.sleep(RETRY_S)
             return
-        self._unheard = False
+        self._unreported = False
         codes = {answer.identity: answer.error for answer in answers if answer.error}
         for partition, proposal in batch:
             code = codes.get(proposal.identity)
@@ -199,8 +204,9 @@ class IsrProposals:
         self._rest(partition)
 
     def _rest(self, partition: Partition) -> None:
-        """After a refusal, ask again only after a while: the reason (a fenced broker, say) needs time to go, and news
-        of it end the rest.
+        """Pause after a refusal: its reason, such as a fenced broker, takes time to disappear.
+
+        A change in the brokers ends the pause early.
         """
         self._resting[partition] = None
 
@@ -214,7 +220,7 @@ class IsrProposals:
         asyncio.get_running_loop().call_at(self._free_s(), self._again, [(partition, proposal)])
 
     def _free_s(self) -> float:
-        """When another refused proposal may be made again."""
+        """Return the loop time at which another refused proposal may be sent again."""
         soonest_s = asyncio.get_running_loop().time() + REST_S
         self._last_again_s = max(soonest_s, self._last_again_s + 1 / REFUSED_PER_S)
         return self._last_again_s

@@ -1,4 +1,4 @@
-"""The leader's side of a replication stream: one session per follower broker."""
+"""The leader's side of a replication stream, with one session per follower broker."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -23,22 +23,24 @@ from ottla.cluster.replication.frames import (
 from ottla.cluster.replication.partition import LogRead, Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replication_quota import QuotaLine, ReplicationQuota
+from ottla.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.node_log import get_logger
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import MAX_BATCH_BYTES
-from ottla.together import until_first_ends
 
-# A high watermark alone is no news in a hurry: it waits this long for data to travel with.
+# A new high watermark is not urgent: it is sent with the next records, or after this time.
 WATERMARK_DELAY_S = 0.05
 
 log = get_logger("replication")
 
 
 class _Subscription(msgspec.Struct, eq=False):
-    """One partition followed over this stream. next_offset is the first offset not sent yet, granted what the follower
-    lets itself be sent to catch up, waits_for_room whether it takes no records at all (`Subscribe`).
+    """One partition followed over this stream.
+
+    next_offset: the first offset not sent yet. granted: the bytes that the follower still accepts to catch up.
+    waits_for_room: the follower accepts no records (`Subscribe`).
     """
 
     number: int
@@ -53,42 +55,33 @@ class _Subscription(msgspec.Struct, eq=False):
     wake_watermark: Callable[[], None] = lambda: None
 
     def knows(self, high_watermark: int, log_start_offset: int) -> bool:
-        """Whether the follower was told both already."""
-        return (self.sent_high_watermark, self.sent_log_start_offset) == (
-            high_watermark,
-            log_start_offset,
-        )
+        """Return whether both values were already sent."""
+        return (self.sent_high_watermark, self.sent_log_start_offset) == (high_watermark, log_start_offset)
 
     def detach(self) -> None:
-        """Stop listening to the partition."""
+        """Remove the callbacks from the partition."""
         self.partition.on_append.discard(self.wake_data)
         self.partition.on_commit.discard(self.wake_watermark)
 
 
-class Led(Protocol):
-    """The replicas of this broker, as a session needs them."""
+class LedReplicas(Protocol):
+    """The replicas of this broker, as a session uses them."""
 
     @property
     def partitions(self) -> Mapping[TopicIdPartition, Partition]:
-        """All of them."""
+        """Return all partitions."""
 
     def consider_join(self, partition: Partition) -> None:
-        """A follower may have become fit to join the ISR."""
+        """Check whether a follower may join the ISR."""
 
     def consider_leave(self, partition: Partition) -> None:
-        """A follower has said that its disk is full."""
+        """Check whether a follower must leave the ISR because its disk is full."""
 
 
 class LeaderSession:
-    """Sends what the follower lacks, within the window, and turns its acknowledgements into progress."""
+    """Sends a follower the records it lacks, within the window, and applies its acknowledgements."""
 
-    def __init__(
-        self,
-        stream: PeerStream,
-        replicas: Led,
-        clock: Clock,
-        quota: ReplicationQuota,
-    ) -> None:
+    def __init__(self, stream: PeerStream, replicas: LedReplicas, clock: Clock, quota: ReplicationQuota) -> None:
         self._stream = stream
         self._replicas = replicas
         self._now_ms = clock.now_ms
@@ -108,9 +101,9 @@ class LeaderSession:
         self._unreadable: dict[TopicIdPartition, str] = {}
 
     async def run(self) -> None:
-        """Serve until the stream breaks: raises PeerGoneError, or msgspec's error for garbage."""
+        """Serve until the stream breaks: raises PeerGoneError, or msgspec's error for malformed data."""
         try:
-            await until_first_ends(self._receive(), self._send())
+            await run_until_first_ends(self._receive(), self._send())
         finally:
             for subscription in self._subscriptions.values():
                 subscription.detach()
@@ -170,12 +163,7 @@ class LeaderSession:
     def _begin(self, request: Subscribe, partition: Partition, identity: TopicIdPartition) -> None:
         number = request.subscription
         subscription = _Subscription(
-            number,
-            partition,
-            request.leader_epoch,
-            request.offset,
-            request.granted,
-            request.waits_for_room,
+            number, partition, request.leader_epoch, request.offset, request.granted, request.waits_for_room
         )
         subscription.wake_data = lambda: self._mark_ready(number)
         subscription.wake_watermark = lambda: self._mark_late(number)
@@ -224,10 +212,7 @@ class LeaderSession:
                     await asyncio.sleep(0)
 
     def _next_frame(self) -> bytes | None:
-        news, self._refusals = (
-            self._refusals[:PARTITIONS_MAX],
-            self._refusals[PARTITIONS_MAX:],
-        )
+        news, self._refusals = (self._refusals[:PARTITIONS_MAX], self._refusals[PARTITIONS_MAX:])
         room = FRAME_BYTES
         for _ in range(PARTITIONS_MAX - len(news)):
             if not self._ready or room <= 0 or self._bytes_in_flight >= WINDOW_BYTES:
@@ -244,7 +229,7 @@ class LeaderSession:
         return encode(LeaderFrame(news)) if news else None
 
     def _news_of(self, subscription: _Subscription, room: int) -> PartitionData | None:
-        """What is new on one partition, at most `room` bytes of it; comes again at once if there is more."""
+        """Return the updates for one partition, at most `room` bytes; reschedules the subscription if there is more."""
         partition = subscription.partition
         number = subscription.number
         state = partition.role
@@ -262,7 +247,7 @@ class LeaderSession:
             try:
                 read = _read(partition, subscription.next_offset, min(room, most))
             except OttlaError as error:
-                # The follower asks again at once: once a session is enough.
+                # The follower retries at once, so log this only once per session.
                 if self._unreadable.get(partition.identity) != str(error):
                     self._unreadable[partition.identity] = str(error)
                     log.error("replica read failed", partition=partition.name, error=str(error))
@@ -278,16 +263,10 @@ class LeaderSession:
             return None
         subscription.sent_high_watermark = state.high_watermark
         subscription.sent_log_start_offset = partition.log.log_start_offset
-        return PartitionData(
-            number,
-            state.high_watermark,
-            partition.log.log_start_offset,
-            batches,
-            times=times,
-        )
+        return PartitionData(number, state.high_watermark, partition.log.log_start_offset, batches, times=times)
 
     def _allowed(self, subscription: _Subscription) -> int:
-        """Bytes that a follower may be sent now to catch up. When there are none, it is ready again once there are."""
+        """Return the catch-up bytes that may be sent now. At 0, the subscription waits for the quota."""
         most = PARTITION_BYTES if subscription.granted < 0 else subscription.granted
         if most and self._quota.slows(subscription.partition.identity):
             most = min(most, self._quota.left)
@@ -359,18 +338,18 @@ class LeaderSession:
 
 
 def _read(partition: Partition, offset: int, max_bytes: int) -> LogRead:
-    """What the stream can carry. Raises BatchTooLargeError and what the log raises."""
+    """Read batches that the stream can carry. Raises BatchTooLargeError and the log's errors."""
     read = partition.read(offset, max_bytes, end_offset=partition.log.log_end_offset)
     if len(read.batches) > MAX_BATCH_BYTES:
         raise BatchTooLargeError(
-            f"the batch at offset {offset} has {len(read.batches)} bytes, replicas take {MAX_BATCH_BYTES}: "
+            f"the batch at offset {offset} has {len(read.batches)} bytes, replicas accept {MAX_BATCH_BYTES}: "
             f"delete the records before {read.next_offset}"
         )
     return read
 
 
 def _divergence(partition: Partition, request: Subscribe) -> tuple[int, int] | None:
-    """Where the follower's log leaves ours: (epoch, end offset), or None when it is a prefix (KIP-279, KIP-320)."""
+    """Return (epoch, end offset) where the follower's log diverges from ours, or None if it is a prefix (KIP-279)."""
     if request.last_epoch < 0:
         return None
     end = partition.log.end_offset_for_epoch(request.last_epoch)

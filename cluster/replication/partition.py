@@ -1,6 +1,6 @@
-"""One replica on this broker: its log, its role, and who waits for it.
+"""One replica on this broker: its log, its role, and the requests that wait for it.
 
-Check and append are one step: between asking the state and adding to the log there is no `await` (DESIGN.md).
+Check and append are one step: there is no `await` between reading the state and appending to the log.
 """
 
 import asyncio
@@ -11,11 +11,7 @@ from uuid import UUID
 import msgspec
 
 from ottla.callbacks import Callbacks
-from ottla.cluster.errors import (
-    NotEnoughReplicasError,
-    NotLeaderOrFollowerError,
-    UnknownLeaderEpochError,
-)
+from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
@@ -26,21 +22,21 @@ from ottla.records import stream
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
-from ottla.storage.judged_batches import JudgedBatches
 from ottla.storage.log_truncation import CutFacts
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
+from ottla.storage.validated_batches import ValidatedBatches
 
 
 class TopicIdPartition(NamedTuple):
-    """A partition's identity: a topic's name may be given again, its id never is (KAFKA-12257)."""
+    """A partition's identity. A topic's name may be reused, its id never is (KAFKA-12257)."""
 
     topic_id: UUID
     partition: int
 
 
 class FollowerState(msgspec.Struct):
-    """One leader epoch seen from a follower. leader_id is -1 while there is no leader."""
+    """A follower's view of one leader epoch. leader_id is -1 while there is no leader."""
 
     leader_id: int
     leader_epoch: int
@@ -48,7 +44,10 @@ class FollowerState(msgspec.Struct):
 
 
 class Appended(NamedTuple):
-    """Where records went: [base_offset, end_offset), in the leader epoch that took them. duplicate: they lay there."""
+    """The result of an append: records are at [base_offset, end_offset).
+
+    leader_epoch: the epoch that accepted them. duplicate: the log already contained them.
+    """
 
     base_offset: int
     end_offset: int
@@ -58,7 +57,7 @@ class Appended(NamedTuple):
 
 
 class LogRead(NamedTuple):
-    """Whole batches, of which the first may begin before the offset asked for, and the offset that follows them."""
+    """Whole batches and the offset that follows them. The first batch may start before the requested offset."""
 
     batches: memoryview
     next_offset: int
@@ -75,12 +74,7 @@ class Partition:
     """A replica. `on_append` callbacks run when the leader's log grows, `on_commit` when the high watermark moves."""
 
     def __init__(
-        self,
-        identity: TopicIdPartition,
-        topic: str,
-        log: PartitionLog,
-        node_id: int,
-        guard: DiskGuard | None = None,
+        self, identity: TopicIdPartition, topic: str, log: PartitionLog, node_id: int, guard: DiskGuard | None = None
     ) -> None:
         self.identity = identity
         self.topic = topic
@@ -96,37 +90,35 @@ class Partition:
 
     @property
     def name(self) -> str:
-        """`topic-partition`, for people."""
+        """Return `topic-partition` for messages."""
         return f"{self.topic}-{self.identity.partition}"
 
     @property
     def high_watermark(self) -> int:
-        """Records below it are on every in-sync replica and may be read."""
+        """Records below this offset are on every in-sync replica and may be read."""
         return self.role.high_watermark
 
     @property
     def last_stable_offset(self) -> int:
-        """No transaction before it is open: without transactions it is the high watermark."""
+        """Return the high watermark: without transactions it equals the last stable offset."""
         return self.high_watermark
 
     @property
     def leader_epoch(self) -> int:
-        """The epoch of the current role."""
+        """Return the epoch of the current role."""
         return self.role.leader_epoch
 
     @property
     def has_room(self) -> bool:
-        """Whether this node's disk lets partitions grow."""
+        """Return whether this node's disk has space for partitions to grow."""
         return not self._guard.full
 
     def leader(self) -> LeaderState:
-        """The leader's state. Raises NotLeaderOrFollowerError with the leader that is known here."""
+        """Return the leader's state. Raises NotLeaderOrFollowerError with the leader known here."""
         role = self.role
         if isinstance(role, LeaderState):
             return role
-        where = (
-            f"node {role.leader_id} does" if role.leader_id >= 0 else "nobody does at the moment"
-        )
+        where = f"node {role.leader_id} does" if role.leader_id >= 0 else "no node does at the moment"
         raise NotLeaderOrFollowerError(
             f"node {self._node_id} does not lead {self.name}: {where} (leader epoch {role.leader_epoch})",
             role.leader_id,
@@ -134,18 +126,16 @@ class Partition:
         )
 
     def leader_in(self, leader_epoch: int) -> LeaderState:
-        """The leader's state while that epoch lasts: for whoever has waited since. Raises NotLeaderOrFollowerError."""
+        """Return the leader's state if the epoch is still `leader_epoch`. Raises NotLeaderOrFollowerError."""
         state = self.leader()
         if state.leader_epoch != leader_epoch:
             raise NotLeaderOrFollowerError(
-                f"the leader epoch {leader_epoch} of {self.name} ended",
-                self._node_id,
-                state.leader_epoch,
+                f"the leader epoch {leader_epoch} of {self.name} ended", self._node_id, state.leader_epoch
             )
         return state
 
     def check_epoch(self, leader_epoch: int) -> None:
-        """Compare the epoch a caller knows (KIP-320); -1 is not compared. Raises Fenced/UnknownLeaderEpochError."""
+        """Compare the caller's epoch (KIP-320); -1 is not compared. Raises Fenced/UnknownLeaderEpochError."""
         if leader_epoch < 0 or leader_epoch == self.role.leader_epoch:
             return
         if leader_epoch < self.role.leader_epoch:
@@ -155,27 +145,28 @@ class Partition:
             )
         raise UnknownLeaderEpochError(
             f"{self.name} is at leader epoch {self.role.leader_epoch} on node {self._node_id}, "
-            f"which has not heard of {leader_epoch} yet: try again"
+            f"which does not know {leader_epoch} yet: try again"
         )
 
     def become_leader(self, state: LeaderState) -> None:
-        """Begin a leader epoch. Waiters of an older epoch are told that it is over."""
+        """Start a leader epoch. Requests that wait for an older epoch fail."""
         self._fail_waiters(state.leader_epoch, self._node_id)
         self.log.assign_leader_epoch(state.leader_epoch)
         self.role = state
         self.high_watermark_moved()
 
     def become_follower(self, leader_id: int, leader_epoch: int) -> None:
-        """Follow a leader (-1: nobody yet), keeping the high watermark."""
+        """Follow a leader (-1: none yet), keeping the high watermark."""
         self._fail_waiters(leader_epoch, leader_id)
         self.role = FollowerState(leader_id, leader_epoch, self.role.high_watermark)
         self.on_commit.run()
 
     def append_as_leader(
-        self, batches: Buffer | JudgedBatches, *, acks_all: bool, now_wall_ms: int, now_ms: int
+        self, batches: Buffer | ValidatedBatches, *, acks_all: bool, now_wall_ms: int, now_ms: int
     ) -> Appended:
-        """Check and append in one step. Raises NotLeaderOrFollowerError, NotEnoughReplicasError, DiskFullError and what
-        the log raises.
+        """Check and append in one step.
+
+        Raises NotLeaderOrFollowerError, NotEnoughReplicasError, DiskFullError and the log's errors.
         """
         state = self.leader()
         try:
@@ -186,7 +177,7 @@ class Partition:
                 )
             self._guard.require_room(self.name)
         except OttlaError:
-            # It comes again, and what was sent after it must not be taken before.
+            # The producer will retry this batch; batches sent after it must not be accepted first.
             self.log.forget_doubts()
             raise
         end_before = self.log.log_end_offset
@@ -198,17 +189,11 @@ class Partition:
             raise
         if info.end_offset > end_before:
             self.on_append.run()
-        return Appended(
-            info.base_offset,
-            info.end_offset,
-            info.append_time_ms,
-            state.leader_epoch,
-            info.duplicate,
-        )
+        return Appended(info.base_offset, info.end_offset, info.append_time_ms, state.leader_epoch, info.duplicate)
 
     def append_as_follower(self, batches: Buffer, times: AppendTimes) -> None:
-        """Add what the leader sent and took at these times. Raises DiskFullError and what the log raises."""
-        assert isinstance(self.role, FollowerState), "a leader takes nothing from others"
+        """Append records from the leader with its append times. Raises DiskFullError and the log's errors."""
+        assert isinstance(self.role, FollowerState), "a leader does not replicate from other nodes"
         self._guard.require_room(self.name)
         try:
             self.log.append_as_follower(batches, times)
@@ -217,17 +202,17 @@ class Partition:
             raise
 
     def _failed(self, error: LogOfflineError) -> None:
-        """After a failed append: the log is whole when only room or a descriptor was missing, fenced otherwise."""
+        """Handle a failed append: the log stays usable if only disk space or a file descriptor was missing."""
         if self.log.offline is not None:
             self.went_offline(error)
         elif not isinstance(error, TooManyFilesError):
             self._guard.found_full()
 
     def committed(self, appended: Appended) -> "asyncio.Future[None] | None":
-        """A future that is done once everything below the end offset is committed in the epoch of the append.
+        """Return a future that completes once the append is committed in its leader epoch, None if it already is.
 
-        None when it is committed already. It fails with NotLeaderOrFollowerError when the epoch ends first: then the
-        records may or may not survive (KAFKA-20634: a waiter is never completed by another epoch's high watermark).
+        The future fails with NotLeaderOrFollowerError when the epoch ends first: then the records may or may not
+        survive (KAFKA-20634: another epoch's high watermark never completes a waiter).
         """
         state = self.leader_in(appended.leader_epoch)
         if state.high_watermark >= appended.end_offset:
@@ -236,21 +221,20 @@ class Partition:
         waiter = Waiter(appended.end_offset, done)
         if self._waiters and self._waiters[-1].end_offset > appended.end_offset:
             # A duplicate of an earlier batch waits for an earlier offset.
-            self._waiters = deque(
-                sorted((*self._waiters, waiter), key=lambda each: each.end_offset)
-            )
+            self._waiters = deque(sorted((*self._waiters, waiter), key=lambda each: each.end_offset))
         else:
             self._waiters.append(waiter)
         return done
 
-    def read_to_high_watermark(
-        self, offset: int, max_bytes: int, *, min_one_batch: bool = True
-    ) -> LogRead:
-        """Whole batches below the high watermark. Raises OffsetOutOfRangeError; ReplicaBehindError for an offset beyond
-        the end of a follower's log, which is for the leader to judge.
+    def read_to_high_watermark(self, offset: int, max_bytes: int, *, min_one_batch: bool = True) -> LogRead:
+        """Read whole batches below the high watermark.
 
-        Empty from the high watermark to the log's end: a new leader does not know at once how much of its log is
-        committed, and a consumer that was further with the old one must not be sent to look for its place.
+        Raises OffsetOutOfRangeError, or ReplicaBehindError for an offset beyond the end of a follower's log, which
+        only the leader can judge.
+
+        Returns no records for an offset between the high watermark and the end of the log. A new leader does not know
+        at once how much of its log is committed, and a consumer that had read further from the old leader must not
+        reset its offset.
         """
         if offset > self.log.log_end_offset and isinstance(self.role, FollowerState):
             raise ReplicaBehindError(
@@ -262,29 +246,23 @@ class Partition:
                 f"offset {offset} of {self.name} is outside {self.log.log_start_offset} (earliest) to "
                 f"{self.high_watermark} (latest)"
             )
-        return self.read(
-            offset, max_bytes, end_offset=self.high_watermark, min_one_batch=min_one_batch
-        )
+        return self.read(offset, max_bytes, end_offset=self.high_watermark, min_one_batch=min_one_batch)
 
-    def read(
-        self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True
-    ) -> LogRead:
-        """Whole batches below `end_offset`, committed or not; the first even above `max_bytes` when `min_one_batch`.
+    def read(self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True) -> LogRead:
+        """Read whole batches below `end_offset`, committed or not.
 
-        Raises what the log raises.
+        With `min_one_batch`, the first batch may exceed `max_bytes`. Raises the log's errors.
         """
-        batches = self.log.read(
-            offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch
-        )
+        batches = self.log.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch)
         return LogRead(batches, stream.end_offset(batches) if len(batches) else offset)
 
     def flushed(self) -> None:
-        """The log's durable end has moved."""
+        """Update the high watermark after the log's durable end has moved."""
         if isinstance(self.role, LeaderState) and self.role.flushed(self.log.flushed_offset):
             self.high_watermark_moved()
 
     def follower_saw(self, high_watermark: int) -> None:
-        """The leader's high watermark, as far as this log goes. It never goes back."""
+        """Take the leader's high watermark, up to the end of this log. It never decreases."""
         role = self.role
         assert isinstance(role, FollowerState), "a leader has its own high watermark"
         reached = min(high_watermark, self.log.log_end_offset)
@@ -293,21 +271,24 @@ class Partition:
             self.on_commit.run()
 
     def truncate(self, offset: int, known: CutFacts | None = None) -> None:
-        """Cut a follower's log, and with it what the high watermark may claim (after an unclean election only)."""
+        """Truncate a follower's log. The high watermark decreases only after an unclean election."""
         role = self.role
         assert isinstance(role, FollowerState), "a leader never cuts its log"
         self.log.truncate_to(offset, known)
         role.high_watermark = min(role.high_watermark, self.log.log_end_offset)
 
     def restart_at(self, offset: int, producers: ProducerStates | None = None) -> None:
-        """Throw away a follower's whole log: the leader's begins beyond its end. `producers`: of what lies before."""
+        """Discard a follower's whole log because the leader's log starts beyond its end.
+
+        producers: the producer state of the records before `offset`.
+        """
         role = self.role
         assert isinstance(role, FollowerState), "a leader never cuts its log"
         self.log.truncate_fully_and_start_at(offset, producers)
         role.high_watermark = offset
 
     def went_offline(self, error: Exception) -> None:
-        """The log is fenced after an IO error: nobody is served from it, and the controller is to hear of it."""
+        """Stop serving this partition, because its log had an I/O error. `on_offline` informs the controller."""
         if self.offline is not None:
             return
         self.offline = error
@@ -315,7 +296,7 @@ class Partition:
         self.on_offline.run()
 
     def high_watermark_moved(self) -> None:
-        """Answer everyone who waited for what is now below the high watermark."""
+        """Complete the requests that waited for offsets now below the high watermark."""
         reached = self.role.high_watermark
         waiters = self._waiters
         while waiters and waiters[0].end_offset <= reached:
@@ -325,12 +306,15 @@ class Partition:
         self.on_commit.run()
 
     def lease_ended(self) -> None:
-        """Others may lead by now. The role stays what it is: the lease may be renewed before anybody is elected."""
+        """Fail waiting requests because another node may lead by now.
+
+        The role does not change: the lease may be renewed before another leader is elected.
+        """
         self._fail_waiters(self.role.leader_epoch, -1)
         self.on_commit.run()
 
     def close(self) -> None:
-        """The replica leaves this broker."""
+        """Fail waiting requests and give up the role when the replica leaves this broker."""
         self._fail_waiters(self.role.leader_epoch, -1)
         self.role = FollowerState(-1, self.role.leader_epoch, self.role.high_watermark)
         self.on_commit.run()
@@ -342,7 +326,7 @@ class Partition:
                 waiter.done,
                 NotLeaderOrFollowerError(
                     f"node {self._node_id} lost the leadership of {self.name} before the records were "
-                    f"acknowledged: they may or may not have been kept",
+                    f"acknowledged: they may or may not survive",
                     leader_id,
                     leader_epoch,
                 ),

@@ -1,8 +1,8 @@
-"""What a leader knows and decides about one partition: ISR, high watermark, who may join or must leave.
+"""The leader's state of one partition: ISR, high watermark, and which replicas may join or must leave.
 
 Pure: offsets, epochs and the time come in, decisions go out. An ISR change is proposed to the controller and is in
-flight (`PendingExpand`, `PendingShrink`) until the metadata log brings it back; meanwhile the high watermark is held
-by the *maximal* ISR, the union of what is committed and what is proposed, because either may turn out to be true
+flight (`PendingExpand`, `PendingShrink`) until the metadata log confirms it. Meanwhile the *maximal* ISR, the union
+of the committed and the proposed one, determines the high watermark, because either may turn out to be in effect
 (KAFKA-13091; model: Kafka's Partition.scala).
 """
 
@@ -11,63 +11,63 @@ from collections.abc import Callable, Iterable, Mapping
 import msgspec
 
 
-class Committed(msgspec.Struct, frozen=True):
-    """The ISR is what the metadata log says; nothing is in flight."""
+class CommittedIsr(msgspec.Struct, frozen=True):
+    """The ISR matches the metadata log; no change is in flight."""
 
     isr: frozenset[int]
 
     @property
     def maximal(self) -> frozenset[int]:
-        """Every replica that may be in the ISR."""
+        """Return every replica that may be in the ISR."""
         return self.isr
 
 
 class PendingExpand(msgspec.Struct, frozen=True):
-    """A replica was proposed as a new member and counts for the high watermark already."""
+    """A replica was proposed as a new member and already counts for the high watermark."""
 
     isr: frozenset[int]
     joining: int
 
     @property
     def maximal(self) -> frozenset[int]:
-        """The committed members and the one that may have joined."""
+        """Return the committed members and the one that may have joined."""
         return self.isr | {self.joining}
 
     @property
     def proposed(self) -> frozenset[int]:
-        """What the controller was asked for."""
+        """Return the ISR proposed to the controller."""
         return self.isr | {self.joining}
 
 
 class PendingShrink(msgspec.Struct, frozen=True):
-    """Replicas were proposed for removal and go on counting until the removal is committed."""
+    """Replicas were proposed for removal and count until the removal is committed."""
 
     isr: frozenset[int]
     leaving: frozenset[int]
 
     @property
     def maximal(self) -> frozenset[int]:
-        """The committed members: none of them is gone yet."""
+        """Return the committed members: none of them has left yet."""
         return self.isr
 
     @property
     def proposed(self) -> frozenset[int]:
-        """What the controller was asked for."""
+        """Return the ISR proposed to the controller."""
         return self.isr - self.leaving
 
 
-IsrState = Committed | PendingExpand | PendingShrink
+IsrState = CommittedIsr | PendingExpand | PendingShrink
 
 
 class FollowerProgress(msgspec.Struct):
-    """What the leader knows of one follower.
+    """The leader's view of one follower.
 
-    end_offset: the first offset the follower does not hold durably, -1 before its first word in this epoch.
-    caught_up_ms: when it last held everything the leader had then.
-    mark_offset, mark_ms: a past log end of the leader and its time; whoever reaches it was caught up at that time, even
-    if the log has grown on meanwhile (under constant load it always has).
-    broker_epoch: the incarnation that spoke, so that a rebooted follower cannot join on its past (KIP-903).
-    no_room: its disk is full, by its own word; until it subscribes again.
+    end_offset: the first offset that the follower does not hold durably, -1 before its first message in this epoch.
+    caught_up_ms: when it last held everything the leader had at that time.
+    mark_offset, mark_ms: a past log end of the leader and its time. A follower that reaches it was caught up at that
+    time, even if the log has grown since (under constant load it always has).
+    broker_epoch: the follower's incarnation, so that a restarted follower cannot join on its past progress (KIP-903).
+    no_room: the follower has reported a full disk and has not resubscribed since.
     """
 
     end_offset: int = -1
@@ -78,7 +78,7 @@ class FollowerProgress(msgspec.Struct):
     no_room: bool = False
 
     def note_position(self, log_end_offset: int, now_ms: int) -> None:
-        """`end_offset` has moved; the leader's log ends at `log_end_offset` now."""
+        """Update the lag after `end_offset` has moved while the leader's log ends at `log_end_offset`."""
         if self.end_offset >= log_end_offset:
             self.caught_up_ms = now_ms
         elif self.mark_offset >= 0:
@@ -89,12 +89,13 @@ class FollowerProgress(msgspec.Struct):
 
 
 class LeaderState(msgspec.Struct):
-    """One leader epoch of one partition, from election to replacement.
+    """The state of one leader epoch of one partition, from election to replacement.
 
-    own_end_offset is the leader's own durable end: unsynced bytes never count (promise 1 of DESIGN.md).
-    followers: the other replicas, and whoever else has spoken in this leader epoch. A replica is added without a new
-    leader epoch, so it may know of its assignment before the leader does, and while nothing is appended it speaks only
-    once. A replica that is dropped ends the leader epoch, so whoever speaks in it is to be a replica.
+    own_end_offset is the leader's own durable end: unflushed bytes never count.
+
+    followers: the other replicas, and every other node that has sent a message in this leader epoch. A new replica may
+    know its assignment before the leader does, and its first message may be the only one for long. Removing a replica
+    starts a new leader epoch, so every node that sends in this one is or becomes a replica.
     """
 
     node_id: int
@@ -123,13 +124,13 @@ class LeaderState(msgspec.Struct):
         min_insync_replicas: int,
         now_ms: int,
     ) -> "LeaderState":
-        """A fresh epoch: nothing is known of the followers, and each has the full lag time to report."""
+        """Start a new epoch: follower positions are unknown, and each has the full lag time to report."""
         state = cls(
             node_id=node_id,
             leader_epoch=leader_epoch,
             partition_epoch=partition_epoch,
             replicas=tuple(replicas),
-            isr_state=Committed(frozenset(isr)),
+            isr_state=CommittedIsr(frozenset(isr)),
             epoch_start_offset=log_end_offset,
             high_watermark=high_watermark,
             own_end_offset=flushed_offset,
@@ -140,28 +141,28 @@ class LeaderState(msgspec.Struct):
 
     @property
     def isr(self) -> frozenset[int]:
-        """The committed ISR."""
+        """Return the committed ISR."""
         return self.isr_state.isr
 
     @property
     def in_flight(self) -> bool:
-        """Whether an ISR change waits for the controller."""
-        return not isinstance(self.isr_state, Committed)
+        """Return whether an ISR change waits for the controller."""
+        return not isinstance(self.isr_state, CommittedIsr)
 
     @property
     def has_enough_replicas(self) -> bool:
-        """Whether acks=all may be accepted: `min.insync.replicas` members are in the committed ISR."""
+        """Return whether acks=all is accepted: `min.insync.replicas` members are in the committed ISR."""
         return len(self.isr) >= self.effective_min_isr
 
     @property
     def effective_min_isr(self) -> int:
-        """`min.insync.replicas`, no more than there are replicas (KIP-966)."""
+        """Return `min.insync.replicas`, capped at the number of replicas (KIP-966)."""
         return min(self.min_insync_replicas, len(self.replicas))
 
     def metadata_changed(
         self, *, partition_epoch: int, replicas: Iterable[int], isr: Iterable[int], now_ms: int
     ) -> bool:
-        """Take a newer committed state of the same leader epoch; an older one changes nothing.
+        """Apply a newer committed state of the same leader epoch; an older one is ignored.
 
         Returns whether the high watermark moved.
         """
@@ -169,12 +170,12 @@ class LeaderState(msgspec.Struct):
             return False
         self.partition_epoch = partition_epoch
         self.replicas = tuple(replicas)
-        self.isr_state = Committed(frozenset(isr))
+        self.isr_state = CommittedIsr(frozenset(isr))
         self._keep_followers(now_ms)
         return self.advance_high_watermark()
 
     def flushed(self, own_end_offset: int) -> bool:
-        """The leader's own log is durable up to here. Returns whether the high watermark moved."""
+        """Record the durable end of the leader's own log. Returns whether the high watermark moved."""
         if own_end_offset <= self.own_end_offset:
             return False
         self.own_end_offset = own_end_offset
@@ -183,9 +184,10 @@ class LeaderState(msgspec.Struct):
     def follower_acked(
         self, replica: int, end_offset: int, *, log_end_offset: int, broker_epoch: int, now_ms: int
     ) -> bool:
-        """A follower holds everything below `end_offset` durably. Returns whether the high watermark moved.
+        """Record that a follower holds everything below `end_offset` durably.
 
-        A new incarnation begins anew: what an earlier one held may be gone (KIP-903).
+        Returns whether the high watermark moved. A new broker epoch resets the progress: the restarted follower may
+        have lost records (KIP-903).
         """
         progress = self.followers.get(replica)
         if progress is None:
@@ -200,12 +202,12 @@ class LeaderState(msgspec.Struct):
         return self.advance_high_watermark()
 
     def may_join(self, eligible: Callable[[int, int], bool]) -> int | None:
-        """The replica to propose as a new ISR member, if one has caught up and nothing is in flight.
+        """Return the replica to propose as a new ISR member, if one has caught up and nothing is in flight.
 
         eligible: (node id, broker epoch) -> whether that incarnation is alive and not shutting down (KIP-841).
 
-        A follower may join once it holds the high watermark and the start of this leader epoch: before that its log
-        may still differ from ours, or lack what a consumer has seen (KAFKA-7128).
+        A follower may join once it holds the high watermark and the start of this leader epoch. Before that, its log
+        may still differ from ours or lack records that a consumer has read (KAFKA-7128).
         """
         if self.in_flight:
             return None
@@ -221,13 +223,13 @@ class LeaderState(msgspec.Struct):
         return None
 
     def propose_join(self, replica: int) -> Mapping[int, int]:
-        """Note the expansion as in flight. Returns the proposal: node id -> broker epoch (-1: the leader's own)."""
-        assert isinstance(self.isr_state, Committed), "one ISR change at a time"
+        """Mark the expansion as in flight. Returns the proposal: node id -> broker epoch (-1 for the leader itself)."""
+        assert isinstance(self.isr_state, CommittedIsr), "one ISR change at a time"
         self.isr_state = PendingExpand(self.isr, replica)
         return self._with_epochs(self.isr_state.proposed)
 
     def lagging(self, log_end_offset: int, lag_time_max_ms: int, now_ms: int) -> frozenset[int]:
-        """ISR members that have not been caught up within `replica.lag.time.max.ms`."""
+        """Return ISR members that have not caught up within `replica.lag.time.max.ms`."""
         if self.in_flight:
             return frozenset()
         return frozenset(
@@ -238,48 +240,56 @@ class LeaderState(msgspec.Struct):
             and now_ms - progress.caught_up_ms > lag_time_max_ms
         )
 
+    def ineligible(self, eligible: Callable[[int, int], bool]) -> frozenset[int]:
+        """Return ISR members that have sent messages in this epoch but are no longer eligible (as in `may_join`)."""
+        if self.in_flight:
+            return frozenset()
+        return frozenset(
+            replica
+            for replica, progress in self.followers.items()
+            if replica in self.isr and progress.broker_epoch >= 0 and not eligible(replica, progress.broker_epoch)
+        )
+
     def follower_has_room(self, replica: int, *, room: bool) -> None:
-        """A follower says that it cannot take more, or begins again."""
+        """Record whether a follower has disk space for more records."""
         progress = self.followers.get(replica)
         if progress is not None:
             progress.no_room = not room
 
     def without_room(self, leaving: frozenset[int]) -> frozenset[int]:
-        """ISR members that take nothing more, as many as can be spared when those `leaving` have left.
+        """Return ISR members with full disks, as many as can be removed in addition to `leaving`.
 
-        Below `min.insync.replicas` nothing would be gained: then they have the lag time to find room.
+        Removals below `min.insync.replicas` would gain nothing: those members have the lag time to free some space.
         """
         if self.in_flight:
             return frozenset()
         left = self.isr - leaving
-        full = sorted(
-            each for each in left if each in self.followers and self.followers[each].no_room
-        )
+        full = sorted(each for each in left if each in self.followers and self.followers[each].no_room)
         return frozenset(full[: max(0, len(left) - self.effective_min_isr)])
 
     def propose_leave(self, leaving: frozenset[int]) -> Mapping[int, int]:
-        """Note the shrink as in flight. Returns the proposal: node id -> broker epoch (-1: the leader's own)."""
-        assert isinstance(self.isr_state, Committed), "one ISR change at a time"
+        """Mark the shrink as in flight. Returns the proposal: node id -> broker epoch (-1 for the leader itself)."""
+        assert isinstance(self.isr_state, CommittedIsr), "one ISR change at a time"
         assert self.node_id not in leaving, "a leader never removes itself"
         self.isr_state = PendingShrink(self.isr, leaving)
         return self._with_epochs(self.isr_state.proposed)
 
     def proposal_refused(self, partition_epoch: int) -> bool:
-        """The controller said no to the only sending of the proposal made at `partition_epoch`: it never becomes true.
+        """Drop the proposal made at `partition_epoch`: the controller refused it, and it was sent only once.
 
-        A proposal of unknown fate must stay in flight. Returns whether the high watermark moved.
+        A proposal with an unknown outcome must stay in flight. Returns whether the high watermark moved.
         """
         if partition_epoch != self.partition_epoch or not self.in_flight:
             return False
-        self.isr_state = Committed(self.isr)
+        self.isr_state = CommittedIsr(self.isr)
         return self.advance_high_watermark()
 
     def withdrawal(self) -> Mapping[int, int]:
-        """The proposal that voids what is in flight: the committed ISR (node id -> broker epoch)."""
+        """Return the proposal that voids the one in flight: the committed ISR (node id -> broker epoch)."""
         return self._with_epochs(self.isr)
 
     def caught_up_when_appending(self, log_end_offset: int, now_ms: int) -> None:
-        """Called before the log grows: who holds all of it is caught up until now."""
+        """Mark followers that hold the whole log as caught up until now. Called before the log grows."""
         for progress in self.followers.values():
             if progress.end_offset >= log_end_offset:
                 progress.caught_up_ms = now_ms
@@ -296,10 +306,10 @@ class LeaderState(msgspec.Struct):
                 self.followers[replica] = FollowerProgress(caught_up_ms=now_ms)
 
     def advance_high_watermark(self) -> bool:
-        """The high watermark is the smallest durable end in the maximal ISR, and never goes back.
+        """Set the high watermark to the smallest durable end in the maximal ISR; it never decreases.
 
-        It stands still while fewer than `min.insync.replicas` are in sync (KIP-966): what one node alone holds
-        would be lost with it.
+        It does not move while fewer than `min.insync.replicas` are in sync (KIP-966): records that only one node
+        holds would be lost with it.
         """
         if not self.has_enough_replicas:
             return False

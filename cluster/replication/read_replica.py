@@ -1,4 +1,4 @@
-"""Consumers that read from followers (KIP-392): who is sent where. Pure. Only the Kafka door has such readers."""
+"""Replica selection for consumers that read from followers (KIP-392). Pure. Only the Kafka listener uses it."""
 
 from collections.abc import Callable
 
@@ -7,19 +7,18 @@ from ottla.errors import ErrorCode, OttlaError
 
 
 class ReplicaBehindError(OttlaError):
-    """A follower does not hold an offset that others may hold: its leader knows (KIP-392)."""
+    """A follower does not hold an offset that other replicas may hold; the leader knows (KIP-392)."""
 
     code = ErrorCode.OFFSET_NOT_AVAILABLE
     retriable = True
 
 
-def nearest_replica(
-    state: LeaderState, offset: int, log_start_offset: int, near: Callable[[int], bool]
-) -> int | None:
-    """The follower to which a leader sends a consumer that wants `offset`; None: it stays with the leader.
+def nearest_replica(state: LeaderState, offset: int, log_start_offset: int, near: Callable[[int], bool]) -> int | None:
+    """Return the follower to which a leader sends a consumer that wants `offset`, or None to stay with the leader.
 
-    Kafka's RackAwareReplicaSelector: a leader that is near itself serves itself, otherwise the near follower that is
-    furthest. Only members of the ISR that hold the offset count: whoever lags would hold its readers up, too.
+    Like Kafka's RackAwareReplicaSelector: a leader in the consumer's rack serves the consumer itself; otherwise the
+    most advanced follower in that rack does. Only ISR members that hold the offset count, because a lagging follower
+    would delay its readers.
     """
     if offset < log_start_offset or near(state.node_id):
         return None

@@ -1,4 +1,4 @@
-"""The follower's side of replication: one fetcher per leader broker, many partitions on its stream."""
+"""The follower's side of replication: one fetcher per leader broker, with many partitions on its stream."""
 
 import asyncio
 import random
@@ -12,20 +12,14 @@ import msgspec
 
 from ottla.clock import Clock
 from ottla.cluster.peers.incarnation import Incarnation
-from ottla.cluster.peers.network import (
-    Peer,
-    PeerGoneError,
-    PeerNetwork,
-    PeerRefusedError,
-    PeerStream,
-)
+from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, PeerStream
 from ottla.cluster.replication.frames import (
     PARTITIONS_MAX,
     WINDOW_BYTES,
-    Ack,
     FollowerFrame,
-    Grant,
     PartitionDataIn,
+    ReplicaAck,
+    ReplicationGrant,
     Subscribe,
     decode_leader_frame,
     encode,
@@ -33,30 +27,32 @@ from ottla.cluster.replication.frames import (
 from ottla.cluster.replication.grants import Grants
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replication_quota import ReplicationQuota
+from ottla.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
 from ottla.node_log import get_logger
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import DiskFullError, LogOfflineError
 from ottla.storage.log_truncation import CutFacts
 from ottla.storage.producers.producer_state import ProducerStates
-from ottla.together import until_first_ends
 
 log = get_logger("replication")
 
-# Pauses before trying again, in seconds; jittered by half.
+# Pauses before retries, in seconds; jittered by half.
 RECONNECT_MIN_S = 0.02
 RECONNECT_MAX_S = 0.5
 RESUBSCRIBE_S = 0.03
 RESUBSCRIBE_MAX_S = 1.0
 DISK_FULL_PAUSE_S = 1.0
-# A follower that has nothing to say says so: on a connection that is cut only what was sent tells that it is.
-SIGN_OF_LIFE_S = 1.0
+# An idle follower sends keepalives: a broken connection is detected only by sending.
+KEEPALIVE_S = 1.0
 TELL_APPENDED_BYTES = WINDOW_BYTES // 8
 
 
 class _Following(msgspec.Struct, eq=False):
-    """A partition followed at a leader epoch. number: its current subscription, 0 while there is none. waits_for_room:
-    something could not be taken because the disk is full.
+    """A partition followed in one leader epoch.
+
+    number: its current subscription, 0 while there is none. waits_for_room: records were refused because the disk is
+    full.
     """
 
     partition: Partition
@@ -69,22 +65,22 @@ class _Following(msgspec.Struct, eq=False):
     again: asyncio.TimerHandle | None = None
 
 
-class Commits(Protocol):
-    """Makes durable what was appended."""
+class FlushRequests(Protocol):
+    """Flushes appended records."""
 
     def request_flush(self, partition: Partition) -> None:
-        """With the next group commit."""
+        """Flush the partition with the next group commit."""
 
 
 class ReplicaFetcher:
-    """Follows partitions led by one broker."""
+    """Follows the partitions led by one broker."""
 
     def __init__(
         self,
         network: PeerNetwork,
         peer: Peer,
         incarnation: Incarnation,
-        commits: Commits,
+        commits: FlushRequests,
         clock: Clock,
         rng: random.Random,
         quota: ReplicationQuota,
@@ -114,11 +110,11 @@ class ReplicaFetcher:
 
     @property
     def idle(self) -> bool:
-        """Whether nothing is followed here any more."""
+        """Return whether this fetcher follows no partition."""
         return not self._following
 
     def follow(self, partition: Partition, leader_epoch: int) -> None:
-        """Begin to follow, or go on in a new leader epoch."""
+        """Start following, or continue in a new leader epoch."""
         self.unfollow(partition.identity)
         self._following[partition.identity] = _Following(partition, leader_epoch)
         self._subscribe_soon(partition.identity)
@@ -140,26 +136,26 @@ class ReplicaFetcher:
             self._wanted.clear()
 
     def flushed(self, identity: TopicIdPartition) -> None:
-        """The durable end of a followed log has moved: the leader wants to know."""
+        """Acknowledge to the leader that the durable end of a followed log has moved."""
         following = self._following.get(identity)
         if following is not None and following.number:
             self._to_ack[identity] = None
             self._wake.set()
 
     def introduce_again(self) -> None:
-        """This broker has registered anew: the leader must know the new epoch, or would never let it join (KIP-903)."""
+        """Send the new broker epoch after this broker has registered again. No ISR accepts an old one (KIP-903)."""
         self._introduce = True
         for identity in self._following:
             self._subscribe_soon(identity)
 
     def throttle_changed(self, topic_ids: Container[UUID]) -> None:
-        """Replicas of these topics may catch up faster or slower than before."""
+        """Resubscribe to replicas of these topics because their throttle has changed."""
         for identity, following in self._following.items():
             if following.number and identity.topic_id in topic_ids:
                 self._subscribe_soon(identity)
 
     async def run(self) -> None:
-        """Keep a stream to the leader for ever, with growing pauses while it cannot be had."""
+        """Keep a stream to the leader until cancelled, with growing pauses between failed attempts."""
         pause_s, told = RECONNECT_MIN_S, False
         loop = asyncio.get_running_loop()
         while True:
@@ -173,11 +169,11 @@ class ReplicaFetcher:
             except (PeerGoneError, PeerRefusedError) as error:
                 reason = str(error)
             except msgspec.DecodeError as error:
-                reason = f"it sent garbage: {error}"
+                reason = f"it sent malformed data: {error}"
             self._forget_session()
             if loop.time() - began > 1.0:
                 pause_s = RECONNECT_MIN_S
-            # The end of a stream is news, and that there is none at first; the attempts that follow are not.
+            # Log the end of an established stream and the first failed attempt, but not the retries.
             tell = log.info if stood or not told else log.debug
             told = True
             tell("replication stream ended", leader=self._peer.node_id, reason=reason)
@@ -188,9 +184,7 @@ class ReplicaFetcher:
         for identity in self._following:
             self._to_subscribe[identity] = None
         self._wake.set()
-        await until_first_ends(
-            self._receive(stream), self._send(stream), self._live(), self._cut_diverged()
-        )
+        await run_until_first_ends(self._receive(stream), self._send(stream), self._live(), self._cut_diverged())
 
     def _forget_session(self) -> None:
         self._by_number.clear()
@@ -205,9 +199,9 @@ class ReplicaFetcher:
         self._appended_bytes = self._told_appended_bytes = 0
 
     async def _live(self) -> None:
-        """Have something sent now and then."""
+        """Send a keepalive periodically."""
         while True:
-            await asyncio.sleep(SIGN_OF_LIFE_S)
+            await asyncio.sleep(KEEPALIVE_S)
             self._sign_due = True
             self._wake.set()
 
@@ -228,8 +222,7 @@ class ReplicaFetcher:
         if self._to_subscribe or self._to_ack:
             self._wake.set()
         grants = [
-            Grant(self._following[identity].number, count)
-            for identity, count in self._grants.news().items()
+            ReplicationGrant(self._following[identity].number, count) for identity, count in self._grants.news().items()
         ]
         appended = 0
         if self._appended_bytes > self._told_appended_bytes:
@@ -261,13 +254,13 @@ class ReplicaFetcher:
             waits_for_room=following.waits_for_room,
         )
 
-    def _ack(self, identity: TopicIdPartition) -> Ack | None:
+    def _ack(self, identity: TopicIdPartition) -> ReplicaAck | None:
         following = self._following[identity]
         position = (following.partition.log.log_end_offset, following.partition.log.flushed_offset)
         if not following.number or position == following.acked:
             return None
         following.acked = position
-        return Ack(following.number, *position)
+        return ReplicaAck(following.number, *position)
 
     async def _receive(self, stream: PeerStream) -> None:
         while True:
@@ -282,31 +275,31 @@ class ReplicaFetcher:
                 else:
                     self._diverged[data.subscription] = data.diverged_at
                     self._cut_wanted.set()
-            # Less than that travels with the next ack: a frame of its own for every record would double what the leader
-            # has to read.
+            # Smaller amounts are sent with the next acknowledgement: a frame for every record would double what the
+            # leader reads.
             if self._appended_bytes - self._told_appended_bytes >= TELL_APPENDED_BYTES:
                 self._wake.set()
 
     def _take(self, following: _Following, data: PartitionDataIn) -> None:
-        """Append or begin again, as the leader's news demand."""
+        """Append, resubscribe or restart the log, as the leader's update requires."""
         partition = following.partition
-        with self._bearing(following):
+        with self._reporting_errors(following):
             if data.error == ErrorCode.OFFSET_OUT_OF_RANGE:
                 known = ProducerStates.decode(data.producers) if data.producers else None
                 partition.restart_at(data.log_start_offset, known)
                 self._subscribe_soon(partition.identity)
             elif data.error:
-                self._subscribe_later(following, _longer(following))
+                self._subscribe_later(following, _next_pause_s(following))
             else:
                 self._append(partition, data)
                 if len(data.batches):
                     following.pause_s = RESUBSCRIBE_S
                 if data.log_start_offset > partition.log.log_end_offset:
-                    # The next records are gone there: the answer says where to begin.
+                    # The leader has deleted the next records: its answer says where to start.
                     self._subscribe_soon(partition.identity)
 
     async def _cut_diverged(self) -> None:
-        """One after the other, beside what comes for the rest: a cut may have to read much first."""
+        """Truncate diverged logs one by one in a separate task: finding the offset may require much reading."""
         while True:
             await self._cut_wanted.wait()
             self._cut_wanted.clear()
@@ -315,21 +308,21 @@ class ReplicaFetcher:
                 diverged_at = self._diverged.pop(number)
                 following = self._by_number.get(number)
                 if following is not None:
-                    await self._part_ways(following, diverged_at)
+                    await self._truncate_diverged(following, diverged_at)
 
-    async def _part_ways(self, following: _Following, diverged_at: tuple[int, int]) -> None:
-        """Cut what the leader does not have, unless this is over by the time it is known what to cut."""
+    async def _truncate_diverged(self, following: _Following, diverged_at: tuple[int, int]) -> None:
+        """Truncate what the leader does not have, unless the subscription has ended by the time the offset is known."""
         partition, number = following.partition, following.number
-        with self._bearing(following):
+        with self._reporting_errors(following):
             target = _common_end(partition, *diverged_at)
-            known = await partition.log.before_cut(target)
+            known = await partition.log.facts_for_truncation(target)
             if self._by_number.get(number) is following:
                 self._truncate(partition, target, known)
                 self._subscribe_soon(partition.identity)
 
     @contextmanager
-    def _bearing(self, following: _Following) -> Iterator[None]:
-        """An error in one partition ends neither the stream nor what goes on with the others."""
+    def _reporting_errors(self, following: _Following) -> Iterator[None]:
+        """Handle an error in one partition without ending the stream or the work on other partitions."""
         partition = following.partition
         try:
             yield
@@ -343,18 +336,14 @@ class ReplicaFetcher:
             self.unfollow(partition.identity)
             partition.went_offline(error)
         except OttlaError as error:
-            # It is tried again at once, and told again only when it is something else.
+            # The follower retries soon; the error is logged again only when it changes.
             if following.trouble != str(error):
                 following.trouble = str(error)
-                log.error(
-                    "replica could not take the leader's data",
-                    partition=partition.name,
-                    error=str(error),
-                )
-            self._begin_again_later(following, _longer(following))
+                log.error("replica could not apply the leader's data", partition=partition.name, error=str(error))
+            self._begin_again_later(following, _next_pause_s(following))
 
     def _begin_again_later(self, following: _Following, pause_s: float) -> None:
-        """Something sent was not taken: what comes after it on this subscription would leave a hole in the log."""
+        """Unsubscribe and retry later: after a refused batch, the following ones would leave a gap in the log."""
         if following.number:
             del self._by_number[following.number]
             self._to_unsubscribe.append(following.number)
@@ -372,9 +361,7 @@ class ReplicaFetcher:
             if catches_up:
                 self._grants.used(partition.identity, len(data.batches))
         if data.log_start_offset > partition.log.log_start_offset:
-            partition.log.advance_log_start(
-                min(data.log_start_offset, partition.log.log_end_offset)
-            )
+            partition.log.advance_log_start(min(data.log_start_offset, partition.log.log_end_offset))
         partition.follower_saw(data.high_watermark)
 
     def _truncate(self, partition: Partition, target: int, known: CutFacts | None) -> None:
@@ -403,7 +390,7 @@ class ReplicaFetcher:
         if self._following.get(identity) is not following:
             return
         if following.waits_for_room:
-            # Not sooner: it would join the ISR again only to hold everybody up with the next record.
+            # Accept no records before there is space: the follower would rejoin the ISR only to block the next record.
             following.waits_for_room = not following.partition.has_room
             if following.waits_for_room:
                 self._subscribe_later(following, DISK_FULL_PAUSE_S)
@@ -413,22 +400,22 @@ class ReplicaFetcher:
 
 
 def _some(waiting: dict[TopicIdPartition, None]) -> list[TopicIdPartition]:
-    """Take out as many as go into a frame."""
+    """Remove and return as many partitions as fit into a frame."""
     some = list(islice(waiting, PARTITIONS_MAX))
     for identity in some:
         del waiting[identity]
     return some
 
 
-def _longer(following: _Following) -> float:
-    """The pause before the next try: each is work for the leader, too."""
+def _next_pause_s(following: _Following) -> float:
+    """Return the pause before the next attempt and double it: each attempt costs the leader work, too."""
     pause_s = following.pause_s
     following.pause_s = min(2 * pause_s, RESUBSCRIBE_MAX_S)
     return pause_s
 
 
 def _common_end(partition: Partition, epoch: int, end_offset: int) -> int:
-    """Up to where the logs agree: the end of the largest epoch both know (KIP-279)."""
+    """Return the offset up to which the logs agree: the end of the largest epoch both know (KIP-279)."""
     ours = partition.log.end_offset_for_epoch(epoch)
     target = min(ours.end_offset, end_offset) if ours.epoch == epoch else ours.end_offset
     return max(min(target, partition.log.log_end_offset), partition.log.log_start_offset)

@@ -1,48 +1,50 @@
-"""All replicas of this broker: their logs, their roles, and the fetchers that follow other brokers."""
+"""Manages all replicas of this broker: their logs, roles and fetchers."""
 
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from uuid import UUID
 
 from ottla.callbacks import Callbacks
 from ottla.clock import Clock
+from ottla.cluster.counters import IsrChanges
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.logging.few_lines import FewLines
-from ottla.cluster.measures.counters import IsrChanges
+from ottla.cluster.logging.repeated_lines import RepeatedLines
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork, PeerStream
-from ottla.cluster.replication import high_watermarks
+from ottla.cluster.replication import applied_metadata, high_watermarks
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES, DiskGuard
 from ottla.cluster.replication.isr_proposals import IsrController, IsrProposals
 from ottla.cluster.replication.leader_session import LeaderSession
-from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.replication.partition import FollowerState, Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher
 from ottla.cluster.replication.replication_quota import ReplicationQuota, Throttle
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.image import PartitionRegistration
+from ottla.kraft.metadata.image import MetadataPosition, PartitionRegistration
 from ottla.node_log import get_logger
 from ottla.storage.disk import shortage
 from ottla.storage.group_commit import GroupCommit
 from ottla.storage.log_config import LogConfig
-from ottla.storage.log_directory import LogDirectory, LogIdentity
+from ottla.storage.log_directory import DELETED_SUFFIX, LogDirectory, LogIdentity
 from ottla.storage.partition_log import PartitionLog
+from ottla.storage.stray_logs import StrayLogs
 
 log = get_logger("replicas")
 
 # Kafka's replica.high.watermark.checkpoint.interval.ms.
 HIGH_WATERMARK_INTERVAL_S = 5.0
+IN_USE_MS = 60_000
 
 
 class ReplicaManager:
     """Owns the partitions of one broker.
 
-    `on_log_lost` tells that a replica's log is fenced after an IO error, `on_disk_full` that replicas can grow no more,
-    and that they can again.
+    `on_log_lost` runs when a replica's log goes offline after an I/O error, `on_disk_full` when the disk becomes full
+    or has space again.
     """
 
     def __init__(
@@ -61,19 +63,20 @@ class ReplicaManager:
         self.node_id = node_id = incarnation.node_id
         self.on_log_lost: Callbacks[()] = Callbacks()
         self.partitions: dict[TopicIdPartition, Partition] = {}
+        self.stray_logs = StrayLogs(directory)
         self._directory = directory
         self._high_watermarks = high_watermarks.read(directory.disk)
+        self.applied = applied_metadata.read(directory.disk)
+        """The stored position up to which the metadata is applied."""
         self._network = network
-        self._commit = GroupCommit(
-            directory.disk, on_flushed=self.log_flushed, on_error=self.log_failed
-        )
+        self._commit = GroupCommit(directory.disk, on_flushed=self.log_flushed, on_error=self.log_failed)
         self._clock = clock
         self._rng = rng
         self._incarnation = incarnation
         self._addresses = addresses
         self._proposals = IsrProposals(controller)
         self.consider_join = self._proposals.consider_join
-        self._lines = FewLines(log)
+        self._lines = RepeatedLines(log)
         self._fetchers: dict[Peer, ReplicaFetcher] = {}
         self._following: dict[TopicIdPartition, ReplicaFetcher] = {}
         self._by_log: dict[PartitionLog, Partition] = {}
@@ -100,22 +103,31 @@ class ReplicaManager:
 
     async def serve_follower(self, stream: PeerStream) -> None:
         """Serve one follower broker's stream until it breaks."""
-        session = LeaderSession(
-            stream,
-            self,
-            self._clock,
-            self._leading,
-        )
+        session = LeaderSession(stream, self, self._clock, self._leading)
         await session.run()
 
     def led(self) -> Iterator[Partition]:
-        """The partitions that this broker leads."""
+        """Yield the partitions that this broker leads."""
         for partition in self.partitions.values():
             if isinstance(partition.role, LeaderState):
                 yield partition
 
+    def in_use(self, leader_id: int) -> frozenset[TopicIdPartition]:
+        """Return the partitions followed from that broker that have received records in the last IN_USE_MS."""
+        since_ms = self._clock.wall_ms() - IN_USE_MS
+        return frozenset(
+            identity
+            for identity, partition in self.partitions.items()
+            if isinstance(partition.role, FollowerState)
+            and partition.role.leader_id == leader_id
+            and partition.log.has_records_since(since_ms)
+        )
+
     def adopt(self, identity: TopicIdPartition, topic: str, config: LogConfig) -> bool:
-        """Have a replica whose log is open, as after a start. Whether it is here; if not, `prepare` makes it."""
+        """Register a replica whose log is already open, as after a start.
+
+        Returns False when there is no such log; `prepare` creates it.
+        """
         if identity in self.partitions:
             return True
         found = self._directory.get(str(identity.topic_id), identity.partition)
@@ -126,8 +138,9 @@ class ReplicaManager:
         return True
 
     async def prepare(self, wanted: Iterable[tuple[TopicIdPartition, str, LogConfig]]) -> None:
-        """Have the logs of these replicas open, those that are new made and named on disk. Raises nothing: a replica
-        whose log cannot be had stays away, and the error is told.
+        """Open the logs of these replicas, creating new ones durably.
+
+        Does not raise: a replica whose log cannot be opened is skipped and the error is logged.
         """
         missing = [each for each in wanted if not self.adopt(*each)]
         made = await self._directory.create_logs(
@@ -142,26 +155,21 @@ class ReplicaManager:
                 self._not_made.pop(identity, None)
                 self._add(identity, topic, opened)
             elif identity not in self._not_made:
-                # It is tried every few seconds, and told once.
+                # Retried every few seconds, logged once.
                 self._not_made[identity] = None
                 self._lines.write(
                     logging.ERROR,
-                    "replica cannot be made yet",
+                    "replica cannot be created yet",
                     partition=f"{topic}-{identity.partition}",
                     error=str(opened),
                 )
 
-    async def relieve(self, led: Mapping[TopicIdPartition, PartitionRegistration]) -> None:
-        """Have others lead partitions whose logs cannot be had here, if others have all of them."""
-        await self._proposals.relieve(led)
+    async def request_new_leaders(self, led: Mapping[TopicIdPartition, PartitionRegistration]) -> None:
+        """Ask the controller to replace this node as leader of partitions whose logs cannot be opened here."""
+        await self._proposals.request_new_leaders(led)
 
-    def lead(
-        self,
-        identity: TopicIdPartition,
-        registration: PartitionRegistration,
-        min_insync_replicas: int,
-    ) -> None:
-        """Begin to lead a partition in the leader epoch of `registration`."""
+    def lead(self, identity: TopicIdPartition, registration: PartitionRegistration, min_insync_replicas: int) -> None:
+        """Start leading a partition in the leader epoch of `registration`."""
         self._unfollow(identity)
         partition = self._usable(identity)
         if partition is None:
@@ -186,7 +194,7 @@ class ReplicaManager:
         self.request_flush(partition)
 
     def follow(self, identity: TopicIdPartition, registration: PartitionRegistration) -> None:
-        """Begin to follow the leader of `registration`, or wait for one when there is none."""
+        """Start following the leader of `registration`, or wait for one when there is none."""
         partition = self._usable(identity)
         if partition is None:
             return
@@ -198,13 +206,8 @@ class ReplicaManager:
             fetcher.follow(partition, registration.leader_epoch)
             self._following[identity] = fetcher
 
-    def update(
-        self,
-        identity: TopicIdPartition,
-        registration: PartitionRegistration,
-        min_insync_replicas: int,
-    ) -> None:
-        """Take a new ISR or assignment of a partition that this broker goes on leading."""
+    def update(self, identity: TopicIdPartition, registration: PartitionRegistration, min_insync_replicas: int) -> None:
+        """Apply a new ISR or assignment to a partition that this broker still leads."""
         partition = self.partitions.get(identity)
         if partition is None or not isinstance(partition.role, LeaderState):
             return
@@ -221,10 +224,8 @@ class ReplicaManager:
         self.consider_leave(partition)
         self.consider_join(partition)
 
-    def configure(
-        self, identity: TopicIdPartition, config: LogConfig, min_insync_replicas: int
-    ) -> None:
-        """Take changed settings."""
+    def configure(self, identity: TopicIdPartition, config: LogConfig, min_insync_replicas: int) -> None:
+        """Apply changed settings."""
         partition = self.partitions.get(identity)
         if partition is None:
             return
@@ -235,7 +236,7 @@ class ReplicaManager:
                 partition.high_watermark_moved()
 
     def retire(self, identity: TopicIdPartition) -> None:
-        """End a replica's role at once: it is assigned elsewhere or its topic is gone. `delete` removes its data."""
+        """End a replica's role at once: it is reassigned or its topic was deleted. `delete` removes its data."""
         self._unfollow(identity)
         partition = self.partitions.pop(identity, None)
         if partition is not None:
@@ -243,7 +244,7 @@ class ReplicaManager:
             partition.close()
 
     async def delete(self, leaving: Mapping[TopicIdPartition, str]) -> None:
-        """Give replicas up with their data, for the reasons given."""
+        """Remove replicas and their data. `leaving` maps each to the reason."""
         for identity, reason in leaving.items():
             self.retire(identity)
             self._not_made.pop(identity, None)
@@ -254,55 +255,92 @@ class ReplicaManager:
             try:
                 await self._directory.delete_log(topic_id, number)
             except OttlaError as error:
-                log.error(
-                    "replica's data could not be deleted", folder=found.folder, error=str(error)
-                )
+                log.error("replica data could not be deleted", folder=found.folder, error=str(error))
             else:
                 self._lines.write(
-                    logging.INFO,
-                    "replica removed",
-                    folder=found.folder,
-                    topic_id=topic_id,
-                    reason=reason,
+                    logging.INFO, "replica removed", folder=found.folder, topic_id=topic_id, reason=reason
                 )
 
-    def strays(self, assigned: Callable[[TopicIdPartition], bool]) -> list[TopicIdPartition]:
-        """The logs of replicas that went elsewhere, or whose topics were deleted, while this node was away.
+    async def set_aside(self, leaving: Mapping[TopicIdPartition, str]) -> None:
+        """Remove replicas but keep their logs as stray logs. `leaving` maps each to the reason."""
+        for identity, reason in leaving.items():
+            self.retire(identity)
+            self._not_made.pop(identity, None)
+            try:
+                stray = await self.stray_logs.add(str(identity.topic_id), identity.partition)
+            except OttlaError as error:
+                log.error("stray log cannot be renamed and was left unchanged", error=str(error))
+                continue
+            if stray is not None:
+                topic = stray.identity.topic_name
+                self._lines.write(
+                    logging.WARNING,
+                    "stray log kept",
+                    partition=f"{topic}-{identity.partition}",
+                    topic_id=str(identity.topic_id),
+                    records=stray.end_offset - stray.start_offset,
+                    folder=stray.folder,
+                    reason=reason,
+                    to_restore_it=f"ottla stray-logs restore {topic}",
+                )
 
-        `assigned` must come from metadata that this broker's own registration is part of. A log that could not be
-        read is not named (bugs.md S6).
+    def logs(self) -> list[TopicIdPartition]:
+        """Return all logs in the data folder except stray and unreadable ones (bugs.md S6)."""
+        return [TopicIdPartition(UUID(key.topic_id), key.partition) for key in self._directory.logs]
+
+    @property
+    def has_unreadable_logs(self) -> bool:
+        """Return whether there are logs that `logs` omits."""
+        return any(not folder.endswith(DELETED_SUFFIX) for folder in self._directory.failed)
+
+    async def save_applied(self, position: MetadataPosition | None) -> bool:
+        """Store the position up to which the metadata is applied, or None for unknown.
+
+        Returns whether it is durable.
         """
-        here = [TopicIdPartition(UUID(key.topic_id), key.partition) for key in self._directory.logs]
-        return [identity for identity in here if not assigned(identity)]
+        if position != self.applied or position is None:
+            try:
+                await applied_metadata.write(self._directory.disk, position)
+            except OSError as error:
+                reason = shortage(f"write {applied_metadata.FILE}", error) or error
+                self._lines.write(logging.WARNING, "no replica can be created for now", error=str(reason))
+                return False
+            self.applied = position
+        return True
 
     def reconsider_joins(self) -> None:
-        """Brokers came or went: a follower that has caught up may be welcome now."""
+        """Check again which followers may join an ISR, after the state of a broker has changed."""
         self._proposals.brokers_changed()
         for partition in self.led():
             self.consider_join(partition)
 
+    def reconsider_waiting(self) -> None:
+        """Propose at once to remove fenced and stopping brokers from ISRs whose records wait for them."""
+        for partition in self.led():
+            self._proposals.consider_release(partition)
+
     def lease_ended(self) -> None:
-        """Nobody is served until the controller answers again: whoever waits here is to look elsewhere, now."""
+        """Fail all waiting requests, so that clients look for another leader at once."""
         for partition in self.partitions.values():
             partition.lease_ended()
 
     def registered_again(self) -> None:
-        """This broker has another epoch than before: leaders that it follows must hear of it."""
+        """Send this broker's new epoch to the leaders that it follows."""
         for fetcher in self._fetchers.values():
             fetcher.introduce_again()
 
     def set_lag_time_max(self, lag_time_max_ms: int) -> None:
-        """`replica.lag.time.max.ms`."""
+        """Set `replica.lag.time.max.ms`."""
         self._lag_time_max_ms = lag_time_max_ms
 
     def throttle(self, leading: Throttle, following: Throttle) -> None:
-        """How fast replicas that are listed may catch up, of those that this node leads and of its own (KIP-73)."""
+        """Limit how fast the listed replicas catch up, separately for leaders and followers on this node (KIP-73)."""
         if leading != self._leading.throttle:
             topic_ids = leading.listed.keys() | self._leading.throttle.listed.keys()
             self._leading.change(leading)
             for partition in self.led():
                 if partition.identity.topic_id in topic_ids:
-                    # Followers that were kept waiting ask again.
+                    # Wake up followers that were throttled.
                     partition.on_append.run()
         if following != self._catching_up.throttle:
             topic_ids = following.listed.keys() | self._catching_up.throttle.listed.keys()
@@ -311,14 +349,14 @@ class ReplicaManager:
                 fetcher.throttle_changed(topic_ids)
 
     def request_flush(self, partition: Partition) -> None:
-        """Make what was appended durable with the next group commit; with flush.policy=os it counts at once."""
+        """Flush appended records with the next group commit; with flush.policy=os they count as durable at once."""
         if partition.log.needs_flush:
             self._commit.request(partition.log)
         else:
             self.log_flushed(partition.log)
 
     def log_flushed(self, flushed: PartitionLog) -> None:
-        """The group commit's word: the durable end of this log has moved."""
+        """Handle the group commit's report that the durable end of a log has moved."""
         partition = self._by_log.get(flushed)
         if partition is None:
             return
@@ -328,7 +366,7 @@ class ReplicaManager:
             fetcher.flushed(partition.identity)
 
     def log_failed(self, failed: PartitionLog, error: OttlaError) -> None:
-        """The group commit's word: this log is fenced after an IO error."""
+        """Handle the group commit's report that a log is offline after an I/O error."""
         partition = self._by_log.get(failed)
         if partition is not None:
             partition.went_offline(error)
@@ -343,7 +381,7 @@ class ReplicaManager:
         self._by_log[opened] = partition
 
     def _offline(self, identity: TopicIdPartition) -> None:
-        """Leaderships must go to brokers whose disks work; what is left here is found out at the next start (S1)."""
+        """Report the failure so that other brokers take over leadership. The next start checks the log (bugs.md S1)."""
         partition = self.partitions.get(identity)
         if partition is None:
             return
@@ -356,7 +394,7 @@ class ReplicaManager:
         self.on_log_lost.run()
 
     def _usable(self, identity: TopicIdPartition) -> Partition | None:
-        """The replica, unless its log could not be opened or is fenced."""
+        """Return the replica, unless its log could not be opened or is offline."""
         partition = self.partitions.get(identity)
         return partition if partition is not None and partition.offline is None else None
 
@@ -364,13 +402,7 @@ class ReplicaManager:
         fetcher = self._fetchers.get(peer)
         if fetcher is None:
             fetcher = ReplicaFetcher(
-                self._network,
-                peer,
-                self._incarnation,
-                self,
-                self._clock,
-                self._rng,
-                self._catching_up,
+                self._network, peer, self._incarnation, self, self._clock, self._rng, self._catching_up
             )
             self._fetchers[peer] = fetcher
             if self._tasks is not None:
@@ -383,7 +415,7 @@ class ReplicaManager:
             fetcher.unfollow(identity)
 
     async def save_high_watermarks(self) -> None:
-        """Write down how far each replica is committed, so that a restart need not begin at nothing."""
+        """Store the high watermarks, so that a restart does not begin at the log start offsets."""
         known: high_watermarks.HighWatermarks = {}
         async for identity, partition in in_slices(list(self.partitions.items())):
             known[str(identity.topic_id), identity.partition] = partition.high_watermark
@@ -408,6 +440,6 @@ class ReplicaManager:
                 self.consider_leave(partition)
 
     def consider_leave(self, partition: Partition) -> None:
-        """Members of its ISR may have fallen behind, or have no room any more."""
+        """Propose to remove ISR members that have fallen behind or have no disk space."""
         now = self._clock.now_ms()
         self._proposals.consider_leave(partition, self._lag_time_max_ms, now)

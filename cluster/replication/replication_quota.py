@@ -1,7 +1,7 @@
-"""How fast replicas catch up that an operator has listed (KIP-73).
+"""Throttling of replicas that an operator has listed (KIP-73).
 
-A follower catches up with committed records that it lacks, and only those are slowed. A replica in sync lacks none of
-them, so nobody is pushed out of the ISR, and the last stretch before joining it is free.
+Only committed records that a follower lacks are throttled. An in-sync replica lacks none, so throttling never removes
+a replica from the ISR, and the last records before it joins are not throttled.
 """
 
 import asyncio
@@ -15,18 +15,18 @@ from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.kraft.metadata.config_engine import INT64_MAX
 
 BURST_S = 1.0
-"""As much may be sent at once as in this time."""
+"""The burst, as a duration: this many seconds' worth of bytes may be sent at once."""
 SHORTEST_WAIT_S = 0.02
-"""So that a quota that is used up is not asked for every few bytes."""
+"""The shortest wait, so that an exhausted quota is not polled every few bytes."""
 
 Key = TypeVar("Key", bound=Hashable)
 
 
 class Throttle(NamedTuple):
-    """A limit for the replicas that move (KIP-73).
+    """A limit for replicas that are being moved (KIP-73).
 
-    rate: bytes a second for all listed replicas together. listed: topic id -> `0:1,0:2`, each a partition and the node
-    of its replica, or `*`.
+    rate: bytes per second for all listed replicas together.
+    listed: topic id -> `0:1,0:2`, each a partition and the node of its replica, or `*`.
     """
 
     rate: int
@@ -34,7 +34,7 @@ class Throttle(NamedTuple):
 
 
 class ReplicationQuota:
-    """One side of a node's replication, leading or following: one for all its streams."""
+    """The quota of one node for either leading or following, shared by all its streams."""
 
     def __init__(self, node_id: int, clock: Clock) -> None:
         self._node_id = node_id
@@ -45,45 +45,45 @@ class ReplicationQuota:
 
     @property
     def throttle(self) -> Throttle:
-        """What it goes by."""
+        """Return the current limit."""
         return self._throttle
 
     def change(self, throttle: Throttle) -> None:
-        """Go by this from now on."""
+        """Apply a new limit."""
         self._throttle = throttle
         self._left = throttle.rate * BURST_S
         self._at_ms = self._now_ms()
 
     def slows(self, identity: TopicIdPartition) -> bool:
-        """Whether a replica is listed, and there is a limit."""
+        """Return whether the replica is listed and a limit is set."""
         rate, listed = self._throttle
         replicas = listed.get(identity.topic_id)
         if replicas is None or rate == INT64_MAX:
             return False
-        # Looked for and not taken apart: there may be many long lists, and any change of a setting brings all.
+        # Searched, not parsed: there may be many long lists, and every settings change brings all of them.
         return replicas == "*" or f",{identity.partition}:{self._node_id}," in f",{replicas},"
 
     @property
     def left(self) -> int:
-        """Bytes that may be sent now; 0 or less: none."""
+        """Return the bytes that may be sent now; 0 or less means none."""
         now_ms, rate = self._now_ms(), self._throttle.rate
         self._left = min(rate * BURST_S, self._left + rate * (now_ms - self._at_ms) / 1000)
         self._at_ms = now_ms
         return int(self._left)
 
     def take(self, count: int) -> None:
-        """So many bytes are sent. They may be more than were left, because batches are sent whole."""
+        """Deduct sent bytes. They may exceed the quota, because batches are sent whole."""
         self._left -= count
 
     @property
     def wait_s(self) -> float | None:
-        """When to ask again; None: not before the settings change."""
+        """Return the seconds until the next attempt, or None to wait for a settings change."""
         rate = self._throttle.rate
         return max(SHORTEST_WAIT_S, (1 - self.left) / rate) if rate else None
 
 
 class QuotaLine(Generic[Key]):
-    """Who waits for a quota on one stream, first come, first served. `serve` is told whose turn it is."""
+    """A FIFO queue of keys that wait for a quota on one stream. `serve` is called with the next key."""
 
     def __init__(self, quota: ReplicationQuota, serve: Callable[[Key], None]) -> None:
         self._quota = quota
@@ -92,16 +92,16 @@ class QuotaLine(Generic[Key]):
         self._timer: asyncio.TimerHandle | None = None
 
     def join(self, key: Key) -> None:
-        """Wait; who waits already keeps its place."""
+        """Add a key; one that already waits keeps its place."""
         self._waiting[key] = None
         self._wind()
 
     def leave(self, key: Key) -> None:
-        """Wait no more; no error when it did not."""
+        """Remove a key, if it waits."""
         self._waiting.pop(key, None)
 
     def clear(self) -> None:
-        """Nobody waits any more."""
+        """Remove all keys."""
         self._waiting.clear()
         if self._timer is not None:
             self._timer.cancel()
@@ -121,7 +121,7 @@ class QuotaLine(Generic[Key]):
 
     def _due(self) -> None:
         self._timer = None
-        # As many as can be served: the others would ask in vain.
+        # Serve only as many as the quota allows: more would have to wait again.
         turns = -(-self._quota.left // PARTITION_BYTES)
         for key in list(self._waiting)[: max(0, turns)]:
             del self._waiting[key]

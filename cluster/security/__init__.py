@@ -1,1 +1,1 @@
-"""Who asks a broker for something, and whether it may have it."""
+"""The identity of callers and their authorization."""

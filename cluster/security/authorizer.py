@@ -1,4 +1,4 @@
-"""What somebody may do with something. Numbers are Kafka's (AclOperation, ResourceType)."""
+"""Operations, resources and the authorizer. The numbers are Kafka's (AclOperation, ResourceType)."""
 
 from enum import IntEnum
 from typing import NamedTuple, Protocol
@@ -8,7 +8,7 @@ from ottla.errors import ErrorCode, OttlaError
 
 
 class Operation(IntEnum):
-    """What can be allowed."""
+    """An operation that a client can be authorized for."""
 
     READ = 3
     WRITE = 4
@@ -21,8 +21,8 @@ class Operation(IntEnum):
     IDEMPOTENT_WRITE = 12
 
 
-class Kind(IntEnum):
-    """Of things that rights are about."""
+class ResourceKind(IntEnum):
+    """The types of resources with access rights."""
 
     TOPIC = 2
     GROUP = 3
@@ -30,17 +30,17 @@ class Kind(IntEnum):
 
 
 class Resource(NamedTuple):
-    """One thing that rights are about."""
+    """A resource with access rights."""
 
-    kind: Kind
+    kind: ResourceKind
     name: str
 
 
-CLUSTER = Resource(Kind.CLUSTER, "kafka-cluster")
+CLUSTER = Resource(ResourceKind.CLUSTER, "kafka-cluster")
 
 
 class AuthorizationError(OttlaError):
-    """The caller may not do that. Asking again does not help."""
+    """The caller is not authorized for the operation. Retrying does not help."""
 
     def __init__(self, caller: Caller, operation: Operation, resource: Resource) -> None:
         super().__init__(
@@ -51,22 +51,22 @@ class AuthorizationError(OttlaError):
 
 
 _REFUSALS = {
-    Kind.TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-    Kind.GROUP: ErrorCode.GROUP_AUTHORIZATION_FAILED,
-    Kind.CLUSTER: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+    ResourceKind.TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    ResourceKind.GROUP: ErrorCode.GROUP_AUTHORIZATION_FAILED,
+    ResourceKind.CLUSTER: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
 }
 
 
 class Authorizer(Protocol):
-    """Decides who may do what."""
+    """Decides which operations a caller may perform."""
 
     def authorize(self, caller: Caller, operation: Operation, resource: Resource) -> None:
-        """Raises AuthorizationError."""
+        """Raise AuthorizationError if the caller may not perform the operation."""
         ...
 
 
-class Everybody:
-    """Lets everybody do everything: there are no accounts."""
+class AllowAll:
+    """Allows every operation: there are no accounts."""
 
     def authorize(self, caller: Caller, operation: Operation, resource: Resource) -> None:
-        """See Authorizer."""
+        """Allow the operation."""

@@ -1,13 +1,15 @@
-"""Who asks."""
+"""The identity of a client."""
 
 from typing import NamedTuple
 
 ANONYMOUS = "User:ANONYMOUS"
-"""Kafka's name for a client that has shown no other."""
+"""Kafka's principal for clients without authentication."""
 
 
 class Caller(NamedTuple):
-    """Names a client and where it has come from. listener: the name of the door, by which it is told addresses, too."""
+    """Identifies a client and its origin. listener: the name of the listener, which also selects the advertised
+    addresses.
+    """
 
     principal: str
     host: str
@@ -16,4 +18,4 @@ class Caller(NamedTuple):
 
 
 THIS_BROKER = Caller("User:broker", "", "", "")
-"""What a broker does by itself: topics of the system's own."""
+"""The caller for a broker's own actions, such as creating internal topics."""

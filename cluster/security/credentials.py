@@ -1,4 +1,4 @@
-"""How a listener proves who it is, and what it asks of those who connect."""
+"""TLS credentials of the listeners."""
 
 from typing import TYPE_CHECKING
 
@@ -11,17 +11,19 @@ if TYPE_CHECKING:
 
 
 class Credentials(msgspec.Struct, frozen=True):
-    """One identity, in the form that each kind of listener takes. All are needed, so that none can be forgotten and
-    its listener be open to everybody.
+    """One identity in the form that each type of listener needs. All fields are required, so that no listener stays
+    unencrypted by mistake.
 
-    grpc_server, sockets: for gRPC, and for what speaks over plain sockets.
-    grpc_channel: for a node that calls the same listener of another.
+    grpc_server: for gRPC listeners. sockets: for all others.
+
+    grpc_channel, socket_client: for connections to the same listeners of another node.
     """
 
     grpc_server: "grpc.ServerCredentials"
     sockets: "ssl.SSLContext"
     grpc_channel: "grpc.ChannelCredentials"
+    socket_client: "ssl.SSLContext"
 
 
-IN_THE_CLEAR: Credentials | None = None
-"""For networks that are trusted: nothing is proved, asked or encrypted."""
+PLAINTEXT: Credentials | None = None
+"""For trusted networks: no authentication and no encryption."""

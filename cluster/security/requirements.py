@@ -1,24 +1,23 @@
-"""Which right each request needs, by its name in Kafka's protocol and in ottla.v1, as in Kafka's own table of ACLs.
+"""The rights that each request needs, by its name in Kafka's protocol and in ottla.v1, as in Kafka's table of ACLs.
 
-A request about several things needs the right for each. Handlers ask already for what is about one partition, one
-group, the quorum or a change of the cluster. Lists are still shown whole, and offsets are committed with the group's
-right alone.
+A request about several resources needs the right for each. Handlers already check the rights for single partitions and
+groups, the quorum and cluster changes. Lists are not filtered yet, and committing offsets only needs the group's right.
 """
 
 from collections.abc import Mapping
 
-from ottla.cluster.security.authorizer import Kind, Operation
+from ottla.cluster.security.authorizer import Operation, ResourceKind
 
-Right = tuple[Kind, Operation]
+Right = tuple[ResourceKind, Operation]
 
-_READ = (Kind.TOPIC, Operation.READ)
-_WRITE = (Kind.TOPIC, Operation.WRITE)
-_SEE = (Kind.TOPIC, Operation.DESCRIBE)
-_MEMBER = (Kind.GROUP, Operation.READ)
-_SEE_GROUP = (Kind.GROUP, Operation.DESCRIBE)
-_DELETE_GROUP = (Kind.GROUP, Operation.DELETE)
-_SEE_CLUSTER = (Kind.CLUSTER, Operation.DESCRIBE)
-_ALTER_CLUSTER = (Kind.CLUSTER, Operation.ALTER)
+_READ = (ResourceKind.TOPIC, Operation.READ)
+_WRITE = (ResourceKind.TOPIC, Operation.WRITE)
+_SEE = (ResourceKind.TOPIC, Operation.DESCRIBE)
+_MEMBER = (ResourceKind.GROUP, Operation.READ)
+_SEE_GROUP = (ResourceKind.GROUP, Operation.DESCRIBE)
+_DELETE_GROUP = (ResourceKind.GROUP, Operation.DELETE)
+_SEE_CLUSTER = (ResourceKind.CLUSTER, Operation.DESCRIBE)
+_ALTER_CLUSTER = (ResourceKind.CLUSTER, Operation.ALTER)
 
 REQUIRED: Mapping[str, tuple[Right, ...]] = {
     "Produce": (_WRITE,),
@@ -28,7 +27,7 @@ REQUIRED: Mapping[str, tuple[Right, ...]] = {
     "Consume": (_MEMBER, _READ),
     "Pull": (_MEMBER, _READ),
     "Acknowledge": (_MEMBER,),
-    "InitProducerId": ((Kind.CLUSTER, Operation.IDEMPOTENT_WRITE),),
+    "InitProducerId": ((ResourceKind.CLUSTER, Operation.IDEMPOTENT_WRITE),),
     "Fetch": (_READ,),
     "StreamFetch": (_READ,),
     "ListOffsets": (_SEE,),
@@ -37,16 +36,16 @@ REQUIRED: Mapping[str, tuple[Right, ...]] = {
     "Metadata": (_SEE,),
     "GetMetadata": (_SEE,),
     "DescribeTopicPartitions": (_SEE,),
-    "CreateTopics": ((Kind.TOPIC, Operation.CREATE),),
-    "DeleteTopics": ((Kind.TOPIC, Operation.DELETE),),
-    "DeleteRecords": ((Kind.TOPIC, Operation.DELETE),),
-    "CreatePartitions": ((Kind.TOPIC, Operation.ALTER),),
-    "DescribeConfigs": tuple((kind, Operation.DESCRIBE_CONFIGS) for kind in Kind),
-    "AlterConfigs": tuple((kind, Operation.ALTER_CONFIGS) for kind in Kind),
-    "IncrementalAlterConfigs": tuple((kind, Operation.ALTER_CONFIGS) for kind in Kind),
-    "ListConfigResources": ((Kind.CLUSTER, Operation.DESCRIBE_CONFIGS),),
-    "DescribeClientQuotas": ((Kind.CLUSTER, Operation.DESCRIBE_CONFIGS),),
-    "AlterClientQuotas": ((Kind.CLUSTER, Operation.ALTER_CONFIGS),),
+    "CreateTopics": ((ResourceKind.TOPIC, Operation.CREATE),),
+    "DeleteTopics": ((ResourceKind.TOPIC, Operation.DELETE),),
+    "DeleteRecords": ((ResourceKind.TOPIC, Operation.DELETE),),
+    "CreatePartitions": ((ResourceKind.TOPIC, Operation.ALTER),),
+    "DescribeConfigs": tuple((kind, Operation.DESCRIBE_CONFIGS) for kind in ResourceKind),
+    "AlterConfigs": tuple((kind, Operation.ALTER_CONFIGS) for kind in ResourceKind),
+    "IncrementalAlterConfigs": tuple((kind, Operation.ALTER_CONFIGS) for kind in ResourceKind),
+    "ListConfigResources": ((ResourceKind.CLUSTER, Operation.DESCRIBE_CONFIGS),),
+    "DescribeClientQuotas": ((ResourceKind.CLUSTER, Operation.DESCRIBE_CONFIGS),),
+    "AlterClientQuotas": ((ResourceKind.CLUSTER, Operation.ALTER_CONFIGS),),
     "FindCoordinator": (_SEE_GROUP,),
     "JoinGroup": (_MEMBER,),
     "SyncGroup": (_MEMBER,),
@@ -75,6 +74,8 @@ REQUIRED: Mapping[str, tuple[Right, ...]] = {
     "DescribeTransactions": (),
     "ListTransactions": (),
     "DescribeLogDirs": (_SEE_CLUSTER,),
+    "ReadStrayLog": (_ALTER_CLUSTER,),
+    "DeleteStrayLog": (_ALTER_CLUSTER,),
     "ElectLeaders": (_ALTER_CLUSTER,),
     "AlterPartitionReassignments": (_ALTER_CLUSTER,),
     "ListPartitionReassignments": (_SEE_CLUSTER,),

@@ -1,1 +1,1 @@
-"""What a node is told at its start and by its cluster."""
+"""A node's settings from its startup configuration and from the cluster."""

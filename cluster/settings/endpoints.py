@@ -1,4 +1,4 @@
-"""Listeners: what a node listens on and what it tells others."""
+"""Listeners: the addresses that a node binds and those that it advertises."""
 
 import ipaddress
 from collections.abc import Iterable
@@ -11,7 +11,7 @@ PEER = "PEER"
 
 
 class Endpoint(NamedTuple):
-    """A named address. host: an IPv6 address stands in brackets."""
+    """A named address. host: an IPv6 address is in brackets."""
 
     name: str
     host: str
@@ -19,27 +19,27 @@ class Endpoint(NamedTuple):
 
     @property
     def address(self) -> str:
-        """host:port"""
+        """The address as host:port."""
         return f"{self.host}:{self.port}"
 
     @property
     def is_grpc(self) -> bool:
-        """Whether it is a gRPC door for clients."""
+        """Whether this is a gRPC listener for clients."""
         return self.name.startswith("GRPC")
 
     @property
     def is_kafka(self) -> bool:
-        """Whether it is a door for clients of the Kafka protocol."""
+        """Whether this is a listener for clients of the Kafka protocol."""
         return self.name.startswith("KAFKA")
 
     @property
     def is_http(self) -> bool:
-        """Whether it is a door for those who watch the node."""
+        """Whether this is an HTTP listener for health, metrics and JSON requests."""
         return self.name.startswith("HTTP")
 
 
 def parse_endpoints(key: str, text: str) -> dict[str, Endpoint]:
-    """`NAME://host:port,...`. Raises ConfigurationError naming the part that is wrong."""
+    """Parse `NAME://host:port,...`. Raises ConfigurationError with the invalid part."""
     endpoints: dict[str, Endpoint] = {}
     for part in filter(None, (each.strip() for each in text.split(","))):
         name, separator, address = part.partition("://")
@@ -48,11 +48,11 @@ def parse_endpoints(key: str, text: str) -> dict[str, Endpoint]:
             raise ConfigurationError(f"{key}: {part!r} is not NAME://host:port")
         if name != PEER and not name.startswith(("GRPC", "KAFKA", "HTTP")):
             raise ConfigurationError(
-                f"{key}: {name} is not a listener; names are PEER, GRPC, KAFKA, HTTP, and with an underscore and "
-                f"anything behind it (GRPC_HOST) each of the last three"
+                f"{key}: {name} is not a listener; names are PEER, GRPC, KAFKA and HTTP; the last three may have "
+                f"a suffix after an underscore (GRPC_HOST)"
             )
         if name in endpoints:
-            raise ConfigurationError(f"{key}: {name} stands twice")
+            raise ConfigurationError(f"{key}: {name} is listed twice")
         if ":" in host and not host.startswith("["):
             host = f"[{host}]"
         endpoints[name] = Endpoint(name, host or "0.0.0.0", int(port))
@@ -60,23 +60,19 @@ def parse_endpoints(key: str, text: str) -> dict[str, Endpoint]:
 
 
 def listeners(config: NodeConfig) -> dict[str, Endpoint]:
-    """What to bind. Raises ConfigurationError."""
+    """Return the listeners to bind. Raises ConfigurationError."""
     found = parse_endpoints("listeners", config.listeners)
     if PEER not in found:
-        raise ConfigurationError(
-            f"listeners: {config.listeners!r} has no PEER://host:port for the other nodes"
-        )
+        raise ConfigurationError(f"listeners: {config.listeners!r} has no PEER://host:port for the other nodes")
     return found
 
 
-def advertised(
-    config: NodeConfig, bound_ports: dict[str, int], host_name: str
-) -> dict[str, Endpoint]:
-    """What others are told: `advertised.listeners`, else the listener itself with its real port.
+def advertised(config: NodeConfig, bound_ports: dict[str, int], host_name: str) -> dict[str, Endpoint]:
+    """Return the advertised addresses: `advertised.listeners`, or else the listener itself with its bound port.
 
-    A listener on all addresses advertises the machine's name, that for other nodes the name that this node has in
-    controller.quorum.voters; that of a node of its own 127.0.0.1, by which its
-    machine's clients reach it, also through the published ports of a container, whose name they don't know.
+    A listener on all addresses advertises the machine's name. The PEER listener instead uses the node's name in
+    controller.quorum.voters. A standalone node advertises 127.0.0.1: this is how clients on its machine reach it, also
+    through the published ports of a container, whose name they cannot resolve.
     """
     if config.alone:
         host_name = "127.0.0.1"
@@ -88,11 +84,9 @@ def advertised(
         host = names.get(name, host_name) if everywhere else endpoint.host
         port = bound_ports.get(name, endpoint.port)
         found[name] = told.get(name) or Endpoint(name, host, port)
-    strangers = set(told) - set(found)
-    if strangers:
-        raise ConfigurationError(
-            f"advertised.listeners: {', '.join(sorted(strangers))} is not in listeners"
-        )
+    unknown = set(told) - set(found)
+    if unknown:
+        raise ConfigurationError(f"advertised.listeners: {', '.join(sorted(unknown))} is not in listeners")
     return found
 
 
@@ -102,7 +96,9 @@ def _own_name(config: NodeConfig) -> str:
 
 
 def open_to_network(told: Iterable[Endpoint]) -> list[str]:
-    """What clients of other machines are told: addresses, and names with a dot, that are not this machine's alone."""
+    """Return the advertised addresses that other machines can reach: IP addresses and names with a dot, except
+    loopback.
+    """
     return [
         each.address
         for each in told
@@ -118,7 +114,7 @@ def _is_loopback(host: str) -> bool:
 
 
 def parse_voters(text: str) -> dict[int, str]:
-    """`id@host:port,...` -> {id: host:port}. Raises ConfigurationError."""
+    """Parse `id@host:port,...` to {id: host:port}. Raises ConfigurationError."""
     voters: dict[int, str] = {}
     for part in filter(None, (each.strip() for each in text.split(","))):
         node_id, at, address = part.partition("@")
@@ -126,10 +122,8 @@ def parse_voters(text: str) -> dict[int, str]:
         if not at or not node_id.isdigit() or not host or not port.isdigit():
             raise ConfigurationError(f"controller.quorum.voters: {part!r} is not id@host:port")
         if int(node_id) in voters:
-            raise ConfigurationError(f"controller.quorum.voters: node {node_id} stands twice")
+            raise ConfigurationError(f"controller.quorum.voters: node {node_id} is listed twice")
         voters[int(node_id)] = address
     if not voters:
-        raise ConfigurationError(
-            "controller.quorum.voters is empty: name at least one id@host:port"
-        )
+        raise ConfigurationError("controller.quorum.voters is empty: name at least one id@host:port")
     return voters

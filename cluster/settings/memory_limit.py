@@ -1,4 +1,4 @@
-"""How much memory this process may use before the kernel ends it: the limit of its control group, as containers have.
+"""Reads the memory limit that the kernel enforces for this process's control group, for example for a container.
 
 Linux, Documentation/admin-guide/cgroup-v2.rst (memory.max) and cgroup-v1/memory.rst (memory.limit_in_bytes).
 """
@@ -9,11 +9,13 @@ from pathlib import Path
 ROOT = Path("/sys/fs/cgroup")
 OWN = Path("/proc/self/cgroup")
 NO_LIMIT = 1 << 60
-"""Version 1 writes the largest number of pages for none."""
+"""Version 1 reports the largest number of pages if there is no limit."""
 
 
 def memory_limit(own: Path = OWN, root: Path = ROOT) -> int | None:
-    """Bytes; None where nobody has set a limit. own, root: where the kernel tells a process's groups, and theirs."""
+    """Return the limit in bytes; None if there is none. own: the kernel's list of the process's groups; root: their
+    directory.
+    """
     try:
         lines = own.read_text(encoding="ascii", errors="replace").splitlines()
     except OSError:
@@ -23,7 +25,9 @@ def memory_limit(own: Path = OWN, root: Path = ROOT) -> int | None:
 
 
 def _limits(line: str, root: Path) -> Iterator[int]:
-    """Those of one group and of all above it. A container sees its own group as the root, whatever the line says."""
+    """Yield the limits of one group and of its parents. A container sees its own group as the root, whatever the line
+    says.
+    """
     _, controllers, path = line.split(":", 2)
     if not controllers:
         top, name = root, "memory.max"
@@ -43,5 +47,5 @@ def _read(file: Path) -> int | None:
     try:
         return int(file.read_text(encoding="ascii"))
     except (OSError, ValueError):
-        # No such group here, or "max".
+        # The group does not exist here, or the value is "max".
         return None

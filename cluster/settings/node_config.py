@@ -1,8 +1,8 @@
-"""What one node is told at start: `NodeConfig`, and how it is gathered.
+"""The startup configuration of a node: `NodeConfig`, and how it is loaded.
 
-defaults < TOML file < OTTLA_* environment < --set key=value. Keys are Kafka's own where Kafka has the
-setting; broker keys (kraft.metadata.config_definitions) may be given in the same places and become the node's static
-configuration.
+Later sources override earlier ones: defaults, TOML file, OTTLA_* environment, --set key=value. Keys are Kafka's own
+where Kafka has the setting. Broker keys (kraft.metadata.config_definitions) may be set in the same places and become
+the node's static configuration.
 """
 
 import difflib
@@ -22,14 +22,14 @@ Port = Annotated[int, Meta(ge=0, le=65535)]
 
 
 class NodeConfig(Struct, frozen=True, kw_only=True, rename=lambda name: name.replace("_", ".")):
-    """One node. Durations are in milliseconds, sizes in bytes, as Kafka's names say."""
+    """The configuration of one node. Durations are in milliseconds and sizes in bytes, as in Kafka's keys."""
 
     node_id: Annotated[
         int,
         Meta(
             ge=0,
-            description="The node's number, its own in the cluster and for ever. Where neither it nor "
-            "`controller.quorum.voters` is set, the node is a cluster of its own for the clients of its machine.",
+            description="The node's id: unique in the cluster and permanent. If neither it nor "
+            "`controller.quorum.voters` is set, the node is a standalone cluster for clients on its machine.",
         ),
     ] = 1
     controller_quorum_voters: Annotated[
@@ -50,155 +50,142 @@ class NodeConfig(Struct, frozen=True, kw_only=True, rename=lambda name: name.rep
     listeners: Annotated[
         str,
         Meta(
-            description="Where the node listens, as `NAME://host:port,...`. A name that begins with GRPC or KAFKA is a "
-            "client door of that protocol, one with HTTP serves health and metrics, PEER is for the other nodes. Port "
-            "0 takes any free port."
+            description="Addresses to listen on, as `NAME://host:port,...`. A name with the prefix GRPC or KAFKA is "
+            "a client listener of that protocol; HTTP serves health and metrics; PEER is for the other nodes, "
+            "which also use a free port that each node chooses when it starts. Port 0 takes any free port."
         ),
     ] = "GRPC://127.0.0.1:9090,HTTP://127.0.0.1:8080,KAFKA://127.0.0.1:9092,PEER://127.0.0.1:9190"
     advertised_listeners: Annotated[
         str,
         Meta(
-            description="What clients and peers are told, as `NAME://host:port,...`. A listener that is not named "
-            "here advertises what it listens on. A client is told the addresses of the listener it came in by."
+            description="Addresses for clients and peers, as `NAME://host:port,...`. A listener that is not named "
+            "here advertises its own address. A client gets the addresses of the listener that it is connected to."
         ),
     ] = ""
-    log_dir: Annotated[
-        str, Meta(description="The data folder. It belongs to one node of one cluster.")
-    ] = "ottla-data"
+    log_dir: Annotated[str, Meta(description="The data directory. It belongs to one node of one cluster.")] = (
+        "ottla-data"
+    )
     broker_rack: Annotated[
-        str, Meta(description="Replicas of a partition are spread over racks. Empty: none.")
+        str, Meta(description="The node's rack. Replicas of a partition are spread over racks. Empty: none.")
     ] = ""
     broker_heartbeat_interval_ms: Annotated[
-        int,
-        Meta(ge=10, description="How often a broker renews its lease with the active controller."),
+        int, Meta(ge=10, description="How often a broker renews its lease with the active controller.")
     ] = 550
     broker_session_timeout_ms: Annotated[
         int,
         Meta(
             ge=50,
-            description="A broker that is silent for so long is fenced and its leaderships move. A broker whose "
-            "process is gone is noticed by its broken connection, far sooner.",
+            description="A broker that sends no heartbeat for this long is fenced and loses its leaderships. If its "
+            "process has died, the broken connection shows it much sooner.",
         ),
     ] = 1300
     controller_quorum_election_timeout_ms: Annotated[
         int,
         Meta(
             ge=50,
-            description="A voter that has not heard from the quorum's leader for this long (up to twice as long, by "
-            "chance) asks for an election.",
+            description="A voter that has not heard from the quorum's leader for this long (up to twice as long, at "
+            "random) starts an election.",
         ),
     ] = 600
     controller_quorum_heartbeat_interval_ms: Annotated[
-        int,
-        Meta(
-            ge=10,
-            description="How often the quorum's leader is heard of when there is nothing to say.",
-        ),
+        int, Meta(ge=10, description="How often an idle quorum leader sends heartbeats.")
     ] = 300
     metadata_log_max_record_bytes_between_snapshots: Annotated[
-        int,
-        Meta(
-            ge=1024,
-            description="A snapshot of the metadata is written after so many bytes of its log.",
-        ),
+        int, Meta(ge=1024, description="The metadata log grows by this many bytes between snapshots.")
     ] = 4 << 20
     log_retention_check_interval_ms: Annotated[
         int,
         Meta(
             ge=10,
-            description="How often logs are looked at for what may be deleted or compacted. Kafka has 300000 here and "
+            description="How often logs are checked for segments to delete or compact. Kafka has 300000 here and "
             "15000 for compaction.",
         ),
     ] = 30_000
     controlled_shutdown_timeout_ms: Annotated[
-        int,
-        Meta(ge=0, description="How long a stopping broker waits for its leaderships to move."),
+        int, Meta(ge=0, description="How long a stopping broker waits for its leaderships to move.")
     ] = 10_000
     socket_request_max_bytes: Annotated[
-        int,
-        Meta(ge=1024, le=2**31 - 1, description="The longest request of a Kafka client."),
+        int, Meta(ge=1024, le=2**31 - 1, description="The largest request that a Kafka client may send.")
     ] = 100 << 20
     queued_max_request_bytes: Annotated[
         int,
         Meta(
             ge=1 << 20,
-            description="How much memory requests of Kafka clients may take while they are being received, over all "
-            "connections of a listener. What comes beyond is left in the sockets. A sixteenth of a container's memory "
-            "limit at most.",
+            description="Maximum memory for requests of Kafka clients while they are being received, over all "
+            "connections of a listener. Data beyond it stays in the sockets. At most a sixteenth of a container's "
+            "memory limit.",
         ),
     ] = 256 << 20
     queued_max_response_bytes: Annotated[
         int,
         Meta(
             ge=1 << 20,
-            description="How much memory answers to Kafka clients may take that the clients have not read yet, over "
-            "all connections of a listener. Beyond it a fetch gets one batch. A sixteenth of a container's memory "
-            "limit at most.",
+            description="Maximum memory for responses that Kafka clients have not read yet, over "
+            "all connections of a listener. Beyond it, a fetch returns one batch. At most a sixteenth of a container's "
+            "memory limit.",
         ),
     ] = 256 << 20
     max_connections: Annotated[
-        int,
-        Meta(ge=1, description="Connections of Kafka clients that one listener takes."),
+        int, Meta(ge=1, description="How many connections of Kafka clients one listener accepts.")
     ] = 2**31 - 1
     max_connections_per_ip: Annotated[
-        int,
-        Meta(ge=1, description="The same from one address."),
+        int, Meta(ge=1, description="How many of these connections may come from one IP address.")
     ] = 2**31 - 1
     connections_max_idle_ms: Annotated[
-        int,
-        Meta(ge=10, description="A Kafka client's connection is closed when it is silent so long."),
+        int, Meta(ge=10, description="A Kafka client's connection is closed after this idle time.")
     ] = 600_000
     fetch_connection_byte_rate: Annotated[
         int,
         Meta(
             ge=1 << 20,
-            description="Bytes a second that one connection of a librdkafka consumer is given: it stops for a second "
-            "when it gets more than its program takes. Raise it together with its queued.max.messages.kbytes.",
+            description="Bytes per second sent over one connection of a librdkafka consumer: it pauses for a second "
+            "when it receives more than its program consumes. Raise it together with its queued.max.messages.kbytes.",
         ),
     ] = 120_000_000
     http_allowed_hosts: Annotated[
         str,
         Meta(
-            description="Names, with commas between them, by which browsers and proxies may ask the HTTP listener, "
-            "beside addresses, names without a dot and the advertised ones. Others get status 421."
+            description="Comma-separated host names that browsers and proxies may use for the HTTP listener, "
+            "besides IP addresses, names without a dot and the advertised ones. Others get status 421."
+        ),
+    ] = ""
+    http_allowed_origins: Annotated[
+        str,
+        Meta(
+            pattern=r"^([A-Za-z][A-Za-z0-9+.-]*://[^/ ,*]+( *, *|$))*$",
+            description="Comma-separated origins whose scripts may call the HTTP listener from a browser "
+            "(CORS): `https://shop.example,http://localhost:5173`, without a path. The listener has no authentication: "
+            "anyone who can open such a page can publish and consume. None by default.",
         ),
     ] = ""
     metrics_names: Annotated[
         str,
         Meta(
             pattern="^(strimzi|confluent)$",
-            description="How `/metrics` spells the names of Kafka's measurements: as the boards of Strimzi want them "
+            description="How `/metrics` names Kafka's metrics: as the dashboards of Strimzi expect them "
             "(`..._total`), or those of Confluent (`...persec`).",
         ),
     ] = "strimzi"
     log_level: Annotated[
-        str,
-        Meta(
-            pattern="^(debug|info|warning|error)$",
-            description="The least severe log line that is written.",
-        ),
+        str, Meta(pattern="^(debug|info|warning|error)$", description="The lowest severity that is logged.")
     ] = "info"
     log_format: Annotated[
-        str,
-        Meta(pattern="^(text|json)$", description="Lines for people or for machines."),
+        str, Meta(pattern="^(text|json)$", description="The format of log lines: readable text, or JSON for programs.")
     ] = "text"
     static: dict[str, str] = {}
 
     @property
     def alone(self) -> bool:
-        """Whether nobody has told this node of others."""
+        """Whether the node is standalone: its settings name no other nodes."""
         return not self.controller_quorum_voters
 
 
 def load(
-    file: Path | None,
-    environment: Mapping[str, str],
-    assignments: Iterable[str],
-    given_by: str = "--set",
+    file: Path | None, environment: Mapping[str, str], assignments: Iterable[str], given_by: str = "--set"
 ) -> NodeConfig:
-    """Gather the configuration of a node. Raises ConfigurationError naming the key, the value and where it stood.
+    """Load the configuration of a node. Raises ConfigurationError with the key, the value and its source.
 
-    given_by: where the assignments stood.
+    given_by: the source of the assignments.
     """
     values: dict[str, Any] = {}
     origins: dict[str, str] = {}
@@ -215,7 +202,7 @@ def load(
 
 
 def known_keys() -> list[str]:
-    """Every key that a node understands."""
+    """Return every configuration key of a node."""
     own = [field.encode_name for field in msgspec.structs.fields(NodeConfig)]
     return sorted((set(own) - {"static"}) | set(BROKER_KEYS))
 
@@ -227,7 +214,7 @@ def _convert(values: Mapping[str, Any], origins: Mapping[str, str]) -> NodeConfi
     if len(missing) == 1:
         raise ConfigurationError(
             f"{missing[0]} must be set, too: in the file, as {_environment_name(missing[0])} or with --set; a node "
-            f"without both is a cluster of its own"
+            f"without both is a standalone cluster"
         )
     try:
         config = msgspec.convert({**own, "static": static}, NodeConfig, strict=False)
@@ -260,7 +247,7 @@ def _flatten(prefix: str, table: Mapping[str, Any]) -> Iterable[tuple[str, Any]]
 
 
 def _from_environment(environment: Mapping[str, str]) -> dict[str, str]:
-    """OTTLA_NODE_ID is node.id. Others (OTTLA_BOOTSTRAP) are the clients' and left alone."""
+    """Read OTTLA_NODE_ID as node.id and so on. Other variables (OTTLA_BOOTSTRAP) belong to clients and are ignored."""
     keys = set(known_keys())
     found = {}
     for name, value in environment.items():

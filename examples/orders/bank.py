@@ -1,4 +1,4 @@
-"""Stands for somebody else's service: a bank that is away while there is a file `away` in its folder."""
+"""Simulates a third-party bank, which is unavailable while its folder contains a file named `away`."""
 
 import os
 from pathlib import Path
@@ -7,14 +7,14 @@ FOLDER = Path(os.environ.get("BANK", "."))
 
 
 class RefusedError(Exception):
-    """There will never be such a transfer."""
+    """The bank will never accept the transfer."""
 
 
 def transfer(customer: str, number: int, amount: int) -> None:
-    """Write it down in `transfers`, a line each. Raises RefusedError, and ConnectionError while the bank is away."""
+    """Append a line to `transfers`. Raises RefusedError, and ConnectionError while the bank is unavailable."""
     if (FOLDER / "away").exists():
         raise ConnectionError("the bank does not answer")
     if amount <= 0:
-        raise RefusedError(f"{amount} is no amount")
+        raise RefusedError(f"the amount must be positive, not {amount}")
     with (FOLDER / "transfers").open("a", encoding="utf-8") as transfers:
         transfers.write(f"{customer} {number} {amount}\n")

@@ -1,4 +1,4 @@
-"""Has customers pay for their orders, for each customer one after the other: ottla run service:app --workers 3"""
+"""Charges customers for their orders, one at a time for each customer: `ottla run service:app --workers 3`."""
 
 import bank
 import msgspec
@@ -15,11 +15,11 @@ class Order(msgspec.Struct):
     amount: int
 
 
-# That the bank is away passes, and later orders of the customer wait for it. What it refuses is wrong for good.
-patience = ottla.Retry(10, ottla.Exponential("200ms", "5s"), fatal=bank.RefusedError)
+# While the bank is unavailable, orders are retried. An order that the bank refuses becomes a dead letter at once.
+retry = ottla.Retry(10, ottla.Exponential("200ms", "5s"), non_retryable=bank.RefusedError)
 
 
-@app.listen("orders", retry=patience)
+@app.listen("orders", retry=retry)
 def pay(order: Order) -> None:
-    """Called with each order."""
+    """Charge the customer for an order."""
     bank.transfer(order.customer, order.number, order.amount)

@@ -1,4 +1,4 @@
-"""Stands for a shop: prints 300 orders of 15 customers, one of them wrong, as lines for `ottla produce orders -k :`"""
+"""Prints 300 orders of 15 customers, one of them invalid, as input for `ottla produce orders -k :`."""
 
 import json
 
@@ -8,6 +8,4 @@ WRONG = ("customer-3", 7)
 for number in range(ORDERS):
     for customer in (f"customer-{each}" for each in range(CUSTOMERS)):
         amount = 0 if (customer, number) == WRONG else 10 + number
-        print(
-            f"{customer}:{json.dumps({'customer': customer, 'number': number, 'amount': amount})}"
-        )
+        print(f"{customer}:{json.dumps({'customer': customer, 'number': number, 'amount': amount})}")

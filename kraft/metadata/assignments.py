@@ -1,4 +1,4 @@
-"""The replicas of new partitions: by hand or placed, checked, and made into records."""
+"""Chooses and validates the replicas of new partitions, and creates their records."""
 
 from collections.abc import Sequence
 from uuid import UUID
@@ -15,17 +15,15 @@ from ottla.kraft.metadata.records import PartitionRecord
 
 MAX_PARTITIONS_PER_REQUEST = 10_000
 SHOWN = 100
-"""Of a list, in words."""
+"""The maximum number of items of a list in an error message."""
 
 
-def placed(
-    draft: Draft,
-    topic: str,
-    partitions: int,
-    replication_factor: int,
-    existing: Sequence[Sequence[int]] = (),
+def place_replicas(
+    draft: Draft, topic: str, partitions: int, replication_factor: int, existing: Sequence[Sequence[int]] = ()
 ) -> list[tuple[int, ...]]:
-    """Replicas chosen by us. Raises InvalidPartitionsError, InvalidReplicationFactorError, PolicyViolationError."""
+    """Place the replicas of new partitions. Raises InvalidPartitionsError, InvalidReplicationFactorError,
+    PolicyViolationError.
+    """
     check_count(topic, partitions)
     brokers = draft.delta.brokers()
     alive = sorted(draft.eligible)
@@ -38,30 +36,25 @@ def placed(
         raise InvalidReplicationFactorError(
             f"topic {topic!r} cannot be placed: none of the {len(brokers)} registered brokers is alive"
         )
-    usable = [
-        UsableBroker(node_id, broker.rack, broker.eligible)
-        for node_id, broker in sorted(brokers.items())
-    ]
+    usable = [UsableBroker(node_id, broker.rack, broker.eligible) for node_id, broker in sorted(brokers.items())]
     return place(usable, partitions, replication_factor, draft.rng, existing)
 
 
 def check_count(topic: str, partitions: int) -> None:
-    """Raises InvalidPartitionsError, PolicyViolationError."""
+    """Validate the number of new partitions. Raises InvalidPartitionsError, PolicyViolationError."""
     if partitions < 1:
-        raise InvalidPartitionsError(
-            f"topic {topic!r} cannot have {partitions} partitions: it needs at least one"
-        )
+        raise InvalidPartitionsError(f"topic {topic!r} cannot have {partitions} partitions: it needs at least one")
     if partitions > MAX_PARTITIONS_PER_REQUEST:
         raise PolicyViolationError(
-            f"{partitions} new partitions of topic {topic!r} are more than one request may make "
+            f"{partitions} new partitions of topic {topic!r} exceed the limit of one request "
             f"({MAX_PARTITIONS_PER_REQUEST}): create fewer and add the others afterwards"
         )
 
 
-def by_hand(
+def check_manual(
     draft: Draft, topic: str, assignments: Sequence[tuple[int, ...]], replication_factor: int
 ) -> list[tuple[int, ...]]:
-    """Assignments as they were given; all must have `replication_factor` replicas.
+    """Validate manual assignments; all must have `replication_factor` replicas.
 
     Raises InvalidReplicaAssignmentError, PolicyViolationError.
     """
@@ -82,7 +75,7 @@ def by_hand(
 
 
 def check_replicas(draft: Draft, topic: str, replicas: Sequence[int]) -> None:
-    """Raises InvalidReplicaAssignmentError naming the unknown or repeated broker."""
+    """Validate an assignment. Raises InvalidReplicaAssignmentError naming the unknown or repeated broker."""
     if not replicas:
         raise InvalidReplicaAssignmentError(f"an assignment of topic {topic!r} names no broker")
     if len(set(replicas)) != len(replicas):
@@ -98,15 +91,11 @@ def check_replicas(draft: Draft, topic: str, replicas: Sequence[int]) -> None:
         )
 
 
-def new_partition(
-    draft: Draft, topic_id: UUID, number: int, replicas: tuple[int, ...]
-) -> PartitionRecord:
-    """A partition that begins with its living replicas in sync, the first of them as leader."""
+def new_partition(draft: Draft, topic_id: UUID, number: int, replicas: tuple[int, ...]) -> PartitionRecord:
+    """Return a partition whose live replicas are in sync, the first of them as leader."""
     isr = tuple(replica for replica in replicas if replica in draft.eligible)
     assert isr, replicas
-    return PartitionRecord(
-        topic_id=topic_id, partition=number, replicas=replicas, isr=isr, leader=isr[0]
-    )
+    return PartitionRecord(topic_id=topic_id, partition=number, replicas=replicas, isr=isr, leader=isr[0])
 
 
 def _listed(numbers: Sequence[int]) -> str:

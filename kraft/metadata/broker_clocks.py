@@ -1,24 +1,25 @@
-"""What the clocks of the brokers say, compared by the active controller: soft state, as their heartbeats tell it.
+"""Compares the brokers' wall clocks on the active controller. This is soft state from their heartbeats.
 
-Retention, offsets and tombstones go by wall clocks, and one that is days ahead would delete what is hours old. Nobody
-knows the time for sure; that most agree is the best there is.
+Retention, offset expiry and tombstones depend on wall clocks: a clock that is days ahead would delete data that is
+hours old. The true time is unknown, so the majority's time is taken as right.
 """
 
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 DIFFERS_MS = 60_000
-"""A clock that is so far off the median is wrong for our purposes; less is what networks and busy machines make."""
+"""A clock that differs this much from the median counts as wrong; smaller differences come from networks and busy
+machines.
+"""
 FRESH_MS = 10_000
 
 
 class Comparison(NamedTuple):
-    """What the brokers' clocks show beside each other.
+    """The result of a comparison of the brokers' clocks.
 
-    median_ms: what most clocks say now, in ms since the epoch; -1: they do not agree, or there are none to compare.
-
-    off_ms: how far each broker's clock is off that is wrong, by node; ahead is positive. Where as many say this as that
-    it is the distance to the furthest. alone: there is one broker only.
+    median_ms: the time by most clocks now, in ms since the epoch; -1 if they do not agree or there is nothing to
+    compare. off_ms: how far each wrong clock is off, by node; positive if it is ahead. Without a majority it is the
+    distance to the furthest clock. alone: there is only one broker.
     """
 
     median_ms: int
@@ -27,19 +28,19 @@ class Comparison(NamedTuple):
 
 
 class BrokerClocks:
-    """Times are milliseconds: now_ms monotonic, wall_ms since the epoch."""
+    """Compares clocks. Times are in milliseconds: now_ms is monotonic, wall_ms is since the epoch."""
 
     def __init__(self) -> None:
-        # node -> (its wall clock minus our monotonic one, when it was told)
+        # node -> (its wall clock minus our monotonic clock, when it was reported)
         self._heard: dict[int, tuple[int, int]] = {}
 
     def heard(self, node_id: int, wall_ms: int, now_ms: int) -> None:
-        """A heartbeat said what a broker's clock shows; -1: it is of a release that does not say so."""
+        """Note the wall clock of a broker's heartbeat; -1 comes from a release that does not report it."""
         if wall_ms >= 0:
             self._heard[node_id] = wall_ms - now_ms, now_ms
 
     def compare(self, live: Collection[int], now_ms: int) -> Comparison:
-        """live: the brokers that serve. Those that have not been heard of lately do not count."""
+        """Compare the clocks. live: the unfenced brokers. Brokers without a recent heartbeat do not count."""
         if len(live) <= 1:
             return Comparison(-1, {}, alone=True)
         clocks = {
@@ -52,12 +53,9 @@ class BrokerClocks:
         ordered = sorted(clocks.values())
         low, high = ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2]
         if high - low >= DIFFERS_MS:
-            # As many say this as that: of two that differ both may be wrong.
+            # There is no majority: if two clocks differ, either or both may be wrong.
             first, last = ordered[0], ordered[-1]
-            off = {
-                node_id: max(offset - first, offset - last, key=abs)
-                for node_id, offset in clocks.items()
-            }
+            off = {node_id: max(offset - first, offset - last, key=abs) for node_id, offset in clocks.items()}
             return Comparison(-1, off, alone=False)
         median = (low + high) // 2
         off = {node_id: offset - median for node_id, offset in clocks.items()}

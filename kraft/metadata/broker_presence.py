@@ -1,20 +1,20 @@
-"""Since when each broker has been unfenced: soft state of the controller, as far back as this process has seen.
+"""Tracks since when each broker has been unfenced: soft state of the controller, from what this process has seen.
 
-Leaderships go back only to brokers that have stayed for a while. librdkafka, when it hears that a leader has moved away
-and back before it has carried out the first move, stays with the wrong broker until the leader moves once more.
+Leadership returns only to brokers that have been back for a while. If a leadership moves away and back before
+librdkafka has processed the first move, librdkafka stays with the wrong broker until the next move.
 """
 
 from ottla.kraft.metadata.image import MetadataImage
 
 
 class BrokerPresence:
-    """Times are monotonic milliseconds, handed in."""
+    """Tracks the brokers' presence. Times are monotonic milliseconds and are passed in."""
 
     def __init__(self) -> None:
         self._since_ms: dict[int, int] = {}
 
     def note(self, old: MetadataImage, new: MetadataImage, now_ms: int) -> None:
-        """A newer image: who has come, who has gone."""
+        """Update the presence of brokers after a change of the image."""
         if old.brokers is new.brokers:
             return
         present = {each.node_id for each in new.brokers.values() if not each.fenced}
@@ -24,7 +24,5 @@ class BrokerPresence:
             self._since_ms.setdefault(node_id, now_ms)
 
     def settled(self, now_ms: int, for_ms: int) -> tuple[int, ...]:
-        """The brokers that have been there for so long, by id."""
-        return tuple(
-            sorted(node for node, since_ms in self._since_ms.items() if now_ms - since_ms >= for_ms)
-        )
+        """Return the brokers that have been present for at least this long, by id."""
+        return tuple(sorted(node for node, since_ms in self._since_ms.items() if now_ms - since_ms >= for_ms))

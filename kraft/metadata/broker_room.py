@@ -1,6 +1,7 @@
-"""Which brokers' disks are full: soft state of the controller, as their heartbeats say.
+"""Tracks which brokers' disks are full: soft state of the controller, from their heartbeats.
 
-A full broker serves reads and takes nothing: what it leads stands still for producers, though other replicas have room.
+A full broker serves reads but accepts no records: producers cannot write to the partitions that it leads, even if other
+replicas have disk space.
 """
 
 from collections.abc import Collection
@@ -8,8 +9,8 @@ from collections.abc import Collection
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 
 
-class BrokerRoom:
-    """Pure. A new controller hears of everybody within a heartbeat."""
+class FullBrokers:
+    """Tracks full brokers. Pure. A new controller learns the state of all brokers within one heartbeat interval."""
 
     def __init__(self) -> None:
         self._full: set[int] = set()
@@ -18,11 +19,11 @@ class BrokerRoom:
 
     @property
     def full(self) -> Collection[int]:
-        """The brokers without room."""
+        """The brokers without disk space."""
         return self._full
 
     def heard(self, node_id: int, *, full: bool) -> bool:
-        """A broker's own word. Returns whether it is news."""
+        """Note a broker's own report. Returns whether it is a change."""
         if full is (node_id in self._full):
             return False
         (self._full.add if full else self._full.discard)(node_id)
@@ -30,8 +31,8 @@ class BrokerRoom:
         return True
 
     def must_move(self, image: MetadataImage) -> tuple[int, ...]:
-        """The brokers that should lead nothing which another can lead; none when nothing has changed since the last
-        question.
+        """Return the full brokers, whose leaderships should move to other replicas; none if nothing has changed since
+        the last call.
         """
         old, self._image = self._image, image
         news, self._news = self._news, False

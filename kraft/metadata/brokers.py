@@ -1,6 +1,6 @@
-"""Brokers come, prove that they live, stop and go: registration, heartbeats, fencing (KIP-631, KIP-841, KIP-903)."""
+"""The life cycle of brokers: registration, heartbeats, fencing, shutdown (KIP-631, KIP-841, KIP-903)."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Container
 from uuid import UUID
 
 import msgspec
@@ -12,9 +12,9 @@ from ottla.kraft.metadata.errors import (
     DuplicateBrokerRegistrationError,
     InconsistentClusterIdError,
     InvalidRequestError,
-    UnsupportedVersionError,
+    UnsupportedMetadataLevelError,
 )
-from ottla.kraft.metadata.image import BrokerRegistration
+from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
 from ottla.kraft.metadata.partition_change import WantedReplicas
 from ottla.kraft.metadata.records import NIL_ID, BrokerChange, RegisterBroker, UnregisterBroker
 from ottla.kraft.metadata.replies import BrokerRegistered, Done, HeartbeatReply, LeadersRebalanced
@@ -26,16 +26,17 @@ from ottla.kraft.metadata.requests import (
     UnregisterBrokerRequest,
 )
 
-# So many topics are named in a refusal.
+# The maximum number of topics that a refusal names.
 NAMED = 3
-# So many partitions change in one log entry when a broker comes or goes.
+# The maximum number of partitions that one log entry changes when a broker is fenced or unfenced.
 AT_ONCE = 500
 
 
 def register(draft: Draft, request: RegisterBrokerRequest) -> ControllerResult:
-    """A broker process introduces itself; asked again by the same incarnation it gets the same answer.
+    """Register a broker process. The same incarnation gets the same reply when it registers again.
 
-    Raises InconsistentClusterIdError, UnsupportedVersionError, DuplicateBrokerRegistrationError, InvalidRequestError.
+    Raises InconsistentClusterIdError, UnsupportedMetadataLevelError, DuplicateBrokerRegistrationError,
+    InvalidRequestError.
     """
     _check_fit(draft, request)
     old = draft.delta.broker(request.node_id)
@@ -44,8 +45,8 @@ def register(draft: Draft, request: RegisterBrokerRequest) -> ControllerResult:
         return draft.result(_registered(draft, old.broker_epoch))
     if old is not None and not old.fenced:
         raise DuplicateBrokerRegistrationError(
-            f"node id {request.node_id} belongs to a live broker (epoch {old.broker_epoch}, {_where(old)}): give this "
-            f"node another node.id, or wait until the other one is noticed to be dead"
+            f"node id {request.node_id} is in use by a live broker (epoch {old.broker_epoch}, {_where(old)}): give "
+            "this node another node.id, or wait until the other broker is fenced"
         )
     draft.emit(_record(request, draft.next_offset))
     if old is not None:
@@ -59,14 +60,14 @@ def _check_fit(draft: Draft, request: RegisterBrokerRequest) -> None:
         raise InvalidRequestError(f"node id {request.node_id} is negative")
     if request.cluster_id and request.cluster_id != image.cluster_id:
         raise InconsistentClusterIdError(
-            f"the data folder of broker {request.node_id} belongs to cluster {request.cluster_id}, this is cluster "
-            f"{image.cluster_id}: start it with the right quorum voters or with an empty data folder"
+            f"the data folder of broker {request.node_id} belongs to cluster {request.cluster_id}, but this is "
+            f"cluster {image.cluster_id}: start it with the right quorum voters or with an empty data folder"
         )
     level = image.metadata_level
     if not request.min_metadata_level <= level <= request.max_metadata_level:
-        raise UnsupportedVersionError(
-            f"broker {request.node_id} knows the metadata levels {request.min_metadata_level} to "
-            f"{request.max_metadata_level}, the cluster is at {level}: run a release that knows it"
+        raise UnsupportedMetadataLevelError(
+            f"broker {request.node_id} supports the metadata levels {request.min_metadata_level} to "
+            f"{request.max_metadata_level}, the cluster is at {level}: run a release that supports it"
         )
 
 
@@ -92,7 +93,9 @@ def _record(request: RegisterBrokerRequest, broker_epoch: int) -> RegisterBroker
 
 
 def _refresh(draft: Draft, old: BrokerRegistration, request: RegisterBrokerRequest) -> None:
-    """The same incarnation again, perhaps with new listeners: epoch, fencing and ISRs stay as they are."""
+    """Update the registration of the same incarnation, for example its listeners; epoch, fencing and ISRs stay
+    unchanged.
+    """
     record = msgspec.structs.replace(
         _record(request, old.broker_epoch), fenced=old.fenced, shutdown_offset=old.shutdown_offset
     )
@@ -102,21 +105,18 @@ def _refresh(draft: Draft, old: BrokerRegistration, request: RegisterBrokerReque
 
 
 def _forget_lost(draft: Draft, old: BrokerRegistration, request: RegisterBrokerRequest) -> None:
-    """Take a broker out of the ELRs in which its word is no longer good.
+    """Remove a broker from the ELRs for which it may have lost data.
 
-    Another data folder: out of all, and whoever has anything is the better one to elect. The same one after a crash:
-    out of those whose records were acknowledged from the page cache; fsynced ones are still there (KIP-966 "unclean
-    shutdown").
+    With another data folder, it is removed from all of them, and any replica that has data is preferred in elections.
+    After a crash with the same folder, it is removed from those whose records were acknowledged from the page cache;
+    fsynced records are still there (KIP-966, "unclean shutdown").
     """
     node_id = request.node_id
     this_broker = frozenset([node_id])
-    other_disk = NIL_ID not in (old.directory_id, request.directory_id) and (
-        old.directory_id != request.directory_id
-    )
+    other_disk = NIL_ID not in (old.directory_id, request.directory_id) and (old.directory_id != request.directory_id)
     if other_disk:
         draft.change_all(
-            lambda partition: partition.waits and node_id in partition.replicas,
-            WantedReplicas(emptied=this_broker),
+            lambda partition: partition.waits and node_id in partition.replicas, WantedReplicas(emptied=this_broker)
         )
     elif not request.clean_shutdown:
         for topic_id, number, partition in draft.partitions():
@@ -125,15 +125,16 @@ def _forget_lost(draft: Draft, old: BrokerRegistration, request: RegisterBrokerR
 
 
 def _fsyncs(draft: Draft, topic_id: UUID) -> bool:
-    floors = draft.floors(draft.delta.topic_name(topic_id))
-    return bool(topic_value(floors, "flush.policy") == "sync")
+    config_layers = draft.config_layers(draft.delta.topic_name(topic_id))
+    return bool(topic_value(config_layers, "flush.policy") == "sync")
 
 
 def heartbeat(draft: Draft, request: BrokerHeartbeat, brokers_applied: int) -> ControllerResult:
-    """A broker lives. It is unfenced once it has applied its own registration; it may stop once everybody knows that
-    its leaderships have moved. brokers_applied: the metadata offset that all live brokers have applied.
+    """Process a heartbeat. The broker is unfenced once it has applied its own registration, and may stop once all
+    brokers know that its leaderships have moved.
 
-    Raises BrokerNotRegisteredError, StaleBrokerEpochError.
+    brokers_applied: the metadata offset that all live brokers have applied. Raises BrokerNotRegisteredError,
+    StaleBrokerEpochError.
     """
     broker = draft.caller(request.node_id, request.broker_epoch)
     caught_up = request.metadata_offset >= broker.broker_epoch
@@ -149,17 +150,14 @@ def heartbeat(draft: Draft, request: BrokerHeartbeat, brokers_applied: int) -> C
     now = draft.known_broker(request.node_id)
     return draft.result(
         HeartbeatReply(
-            fenced=now.fenced,
-            caught_up=caught_up,
-            in_controlled_shutdown=now.in_controlled_shutdown,
-            may_stop=may_stop,
+            fenced=now.fenced, caught_up=caught_up, in_controlled_shutdown=now.in_controlled_shutdown, may_stop=may_stop
         )
     )
 
 
 def _shut_down(draft: Draft, broker: BrokerRegistration, brokers_applied: int) -> bool:
-    """One step of a controlled shutdown: leaderships move and ISRs shrink, later the broker is fenced. Whether it may
-    stop.
+    """Do one step of a controlled shutdown: leaderships move and ISRs shrink, and later the broker is fenced. Returns
+    whether it may stop.
     """
     if broker.fenced:
         return True
@@ -182,44 +180,53 @@ def _unfence(draft: Draft, broker: BrokerRegistration) -> None:
     settle_some(draft, broker.node_id)
 
 
-def settle_some(draft: Draft, node_id: int) -> LeadersRebalanced:
-    """Let the rules of partition_change take a broker that is no longer eligible out of ISRs and leaderships, and give
-    to one that is what waits for it: of some partitions, since who applies the changes answers nobody meanwhile.
+def settle_some(draft: Draft, node_id: int, in_use: Container[tuple[UUID, int]] = ()) -> LeadersRebalanced:
+    """Apply a broker's new state to its partitions, a limited number at a time, because the nodes answer no requests
+    while they apply the changes. The rules are those of partition_change: a broker that is no longer eligible loses
+    ISR memberships and leaderships; one that is eligible gets the partitions that wait for it.
+
+    Partitions that need another leader come first, since clients cannot use them until then. If they exceed one log
+    entry, those in use get an entry of their own before the others, so that it is applied at once.
     """
-    serves = node_id in draft.eligible
+    first = []
+    if node_id in draft.eligible:
+        affected = [each for each in draft.partitions() if not each[2].isr and node_id in each[2].replicas]
+    else:
+        affected = [each for each in draft.partitions() if each[2].leader == node_id]
+        if len(affected) <= AT_ONCE:
+            affected += [each for each in draft.partitions() if node_id in each[2].isr and each[2].leader != node_id]
+        else:
+            first = [each for each in affected if each[:2] in in_use]
+            affected = first or affected
     moved = 0
-    for topic_id, number, partition in draft.partitions():
-        waits = not partition.isr and node_id in partition.replicas
-        if not (waits if serves else node_id in partition.isr):
-            continue
+    for topic_id, number, partition in affected:
         if moved == AT_ONCE:
             return LeadersRebalanced(moved=moved, more=True)
         moved += draft.change(topic_id, number, partition) is not None
-    return LeadersRebalanced(moved=moved)
+    return LeadersRebalanced(moved=moved, more=bool(first))
 
 
 def _change(
     broker: BrokerRegistration, *, fenced: bool | None = None, shutdown_offset: int | None = None
 ) -> BrokerChange:
     return BrokerChange(
-        node_id=broker.node_id,
-        broker_epoch=broker.broker_epoch,
-        fenced=fenced,
-        shutdown_offset=shutdown_offset,
+        node_id=broker.node_id, broker_epoch=broker.broker_epoch, fenced=fenced, shutdown_offset=shutdown_offset
     )
 
 
 def fence(draft: Draft, request: FenceBroker) -> ControllerResult:
-    """A broker is dead or silent. Does nothing when it is fenced, gone, or came back as another incarnation."""
+    """Fence a dead or silent broker. Does nothing if this incarnation is already fenced, replaced or unregistered."""
     broker = draft.delta.broker(request.node_id)
     if broker is None or broker.broker_epoch != request.broker_epoch or broker.fenced:
         return draft.result(LeadersRebalanced(moved=0))
     draft.emit(_change(broker, fenced=True))
-    return draft.result(settle_some(draft, request.node_id))
+    return draft.result(settle_some(draft, request.node_id, request.in_use))
 
 
 def settle(draft: Draft, request: SettleBroker) -> ControllerResult:
-    """Go on with what a broker's coming or going has begun. One that leaves waits until everybody knows it all."""
+    """Continue the partition changes after a broker was fenced or unfenced. A broker in shutdown waits until all
+    brokers have applied them.
+    """
     reply = settle_some(draft, request.node_id)
     broker = draft.delta.broker(request.node_id)
     if reply.moved and broker is not None and broker.in_controlled_shutdown:
@@ -227,28 +234,28 @@ def settle(draft: Draft, request: SettleBroker) -> ControllerResult:
     return draft.result(reply)
 
 
-def unregister(
-    draft: Draft, request: UnregisterBrokerRequest, voters: Collection[int]
-) -> ControllerResult:
-    """Take a dead broker out of the cluster, and out of every ISR and ELR with it. Assignments keep naming it until
-    they are changed. voters: of the metadata quorum, which the image does not know.
+def unregister(draft: Draft, request: UnregisterBrokerRequest, voters: Collection[int]) -> ControllerResult:
+    """Remove a dead broker from the cluster, and from every ISR and ELR. Replica assignments still contain it until
+    they are changed.
 
-    Raises BrokerNotRegisteredError; InvalidRequestError while it lives, votes, or is the last to have a partition's
-    acknowledged records.
+    voters: those of the metadata quorum, which are not in the image. Raises BrokerNotRegisteredError, and
+    InvalidRequestError while the broker is alive, is a voter, or is the last one with all acknowledged records of a
+    partition.
     """
     node_id = request.node_id
     broker = draft.delta.broker(node_id)
     if broker is None:
         raise BrokerNotRegisteredError(
-            f"there is no broker {node_id} in the cluster; `ottla cluster describe` names those there are"
+            f"there is no broker {node_id} in the cluster; `ottla cluster describe` lists the brokers"
         )
     if not broker.fenced:
         raise InvalidRequestError(
-            f"broker {node_id} lives: stop it first; one that died counts as living until its session is over"
+            f"broker {node_id} is alive: stop it first; a dead broker counts as alive until its session has expired"
         )
     if node_id in voters:
         raise InvalidRequestError(
-            f"node {node_id} has a vote in the metadata quorum: take it away first with `ottla quorum remove {node_id}`"
+            f"node {node_id} is a voter of the metadata quorum: remove it there first with `ottla quorum remove "
+            f"{node_id}`"
         )
     _require_others_in_sync(draft, node_id)
     draft.emit(UnregisterBroker(node_id=node_id, broker_epoch=broker.broker_epoch))
@@ -259,21 +266,26 @@ def unregister(
     return draft.result(Done())
 
 
+def _has_live_replica(draft: Draft, partition: PartitionRegistration) -> bool:
+    found = [draft.delta.broker(replica) for replica in partition.replicas]
+    return any(each is not None and each.eligible for each in found)
+
+
 def _require_others_in_sync(draft: Draft, node_id: int) -> None:
     last = [
-        (draft.delta.topic_name(topic_id) or "", partition.replicas == (node_id,))
+        (draft.delta.topic_name(topic_id) or "", not _has_live_replica(draft, partition))
         for topic_id, _, partition in draft.partitions()
         if {*partition.isr, *partition.elr} == {node_id}
     ]
     if not last:
         return
     topics = " ".join(sorted({name for name, _ in last})[:NAMED])
-    # A partition to which nobody else is assigned has nobody to elect.
+    # A partition without a live replica on another broker has no candidate for an election.
     moves = "".join(
         f"`ottla topics reassign {name} --move-off {node_id}`, "
         for name in sorted({name for name, alone in last if alone})[:NAMED]
     )
     raise InvalidRequestError(
-        f"broker {node_id} is the last that has all acknowledged records of {len(last)} partitions ({topics}): start "
-        f"it; or, if its disk is gone, give up what only it had: {moves}`ottla topics elect --unclean {topics}`"
+        f"broker {node_id} is the last one with all acknowledged records of {len(last)} partitions ({topics}): start "
+        f"it; or, if its disk is lost, accept the loss of its data: {moves}`ottla topics elect --unclean {topics}`"
     )

@@ -1,4 +1,4 @@
-"""Subscriptions to the metrics of clients (KIP-714): kept and shown. Nothing collects them yet."""
+"""Subscriptions to client metrics (KIP-714): they are stored and shown, but nothing collects the metrics yet."""
 
 import re
 import types
@@ -14,19 +14,14 @@ from ottla.kraft.metadata.records import ConfigResource
 
 
 class ClientMetricsConfig(Struct, frozen=True, kw_only=True, rename=dotted):
-    """One subscription."""
+    """The settings of one subscription."""
 
-    interval_ms: Annotated[
-        int, Meta(description="How often clients push their metrics: 100 to 3600000.")
-    ] = 300_000
+    interval_ms: Annotated[int, Meta(description="How often clients push their metrics: 100 to 3600000.")] = 300_000
     match: Annotated[
-        str,
-        Meta(
-            description="Which clients: `label=regular expression`, separated by commas; empty: all."
-        ),
+        str, Meta(description="Selects clients: `label=regular expression`, separated by commas; empty: all clients.")
     ] = ""
     metrics: Annotated[
-        str, Meta(description="Which metrics: prefixes of names, separated by commas; empty: none.")
+        str, Meta(description="Selects metrics: prefixes of names, separated by commas; empty: none.")
     ] = ""
 
 
@@ -44,7 +39,7 @@ LABELS = (
 
 
 def check_client_metrics(resource: ConfigResource, values: Mapping[str, str]) -> None:
-    """Whether a subscription may be that. Raises InvalidConfigError, InvalidRequestError."""
+    """Validate the settings of a subscription. Raises InvalidConfigError, InvalidRequestError."""
     if not resource.name:
         raise InvalidRequestError("a subscription to client metrics needs a name")
     for key, text in values.items():
@@ -54,15 +49,15 @@ def check_client_metrics(resource: ConfigResource, values: Mapping[str, str]) ->
             )
         value = CLIENT_METRICS_KEYS[key].parse(text)
         if key == "interval.ms" and not INTERVAL_MS[0] <= value <= INTERVAL_MS[1]:
-            raise InvalidRequestError(
-                f"interval.ms={value}: between {INTERVAL_MS[0]} and {INTERVAL_MS[1]}"
-            )
+            raise InvalidRequestError(f"interval.ms={value}: must be between {INTERVAL_MS[0]} and {INTERVAL_MS[1]}")
         if key == "match":
             _check_match(value)
 
 
 def describe_client_metrics(values: Mapping[str, str]) -> list[EffectiveValue]:
-    """Every key of a subscription with its value and source; `values` are its own. A default is no place."""
+    """Return every key of a subscription with its value and source; `values` are those that were set. Defaults are not
+    listed as synonyms.
+    """
     described = []
     for key, definition in CLIENT_METRICS_KEYS.items():
         own = (Synonym(key, values[key], ConfigSource.CLIENT_METRICS),) if key in values else ()
@@ -83,9 +78,9 @@ def _check_match(text: str) -> None:
         label, equals, pattern = part.partition("=")
         if not equals or label.strip() not in LABELS:
             raise InvalidConfigError(
-                f"match={part!r}: label=pattern, the label one of {', '.join(LABELS)}"
+                f"match={part!r}: must be label=pattern, where the label is one of {', '.join(LABELS)}"
             )
         try:
             re.compile(pattern.strip())
         except re.error as error:
-            raise InvalidConfigError(f"match={part!r}: no regular expression: {error}") from error
+            raise InvalidConfigError(f"match={part!r}: not a regular expression: {error}") from error

@@ -1,7 +1,7 @@
-"""What clients may use: set and unset in the metadata log (KIP-546), and found for one client. Pure.
+"""Sets and removes client quotas in the metadata log (KIP-546), and finds the quota of a client. Pure.
 
-An entity is a user, a client id, or a client id of a user; each may be named or stand for all that have no quota of
-their own (name None). Only what is enforced is taken.
+An entity is a user, a client id, or a client id of a user. Each part is a name, or None for all that have no quota of
+their own. Only quotas that are enforced are accepted.
 """
 
 from collections.abc import Iterator, Mapping
@@ -9,12 +9,7 @@ from typing import NamedTuple
 
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.errors import InvalidRequestError, MetadataError, Refusal
-from ottla.kraft.metadata.records import (
-    CLIENT_SETTINGS_LEVEL,
-    ClientQuota,
-    QuotaEntity,
-    QuotaPart,
-)
+from ottla.kraft.metadata.records import ClientQuota, QuotaEntity, QuotaPart
 from ottla.kraft.metadata.replies import AlteredQuota, ClientQuotasAltered
 from ottla.kraft.metadata.requests import AlterClientQuotas, QuotaAlteration
 
@@ -23,13 +18,13 @@ PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE = "producer_byte_rate", "consumer_byte_ra
 ENFORCED = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE)
 NOT_ENFORCED = ("request_percentage", "controller_mutation_rate", "connection_creation_rate")
 RATE_MAX = 2**53
-"""The largest number that counts bytes exactly."""
+"""The largest rate that a float represents exactly."""
 
 
 class Quota(NamedTuple):
-    """What a group of clients may send or receive.
+    """The byte rate of a group of clients.
 
-    rate: bytes a second. user, client_id: who uses it together, "" for all of them.
+    rate: bytes per second. user, client_id: the clients that share it; "" means all of them.
     """
 
     rate: float
@@ -38,15 +33,13 @@ class Quota(NamedTuple):
 
 
 def entity(parts: Mapping[str, str | None]) -> QuotaEntity:
-    """An entity in the order in which it is kept."""
+    """Return an entity in its canonical order."""
     return tuple(QuotaPart(kind, parts[kind]) for kind in sorted(parts))
 
 
-def quota_of(
-    quotas: Mapping[QuotaEntity, Mapping[str, float]], user: str, client_id: str, key: str
-) -> Quota | None:
-    """What holds for one client, Kafka's order: the client id of the user, the user, the client id, and of each the
-    named one before the one for all others. None: no quota.
+def quota_of(quotas: Mapping[QuotaEntity, Mapping[str, float]], user: str, client_id: str, key: str) -> Quota | None:
+    """Return the quota of a client in Kafka's order of precedence: the client id of the user, then the user, then the
+    client id; each by name before its default. None: there is no quota.
     """
     for wanted, by_user, by_client in _candidates(user, client_id):
         rate = quotas.get(wanted, {}).get(key)
@@ -65,8 +58,7 @@ def _candidates(user: str, client_id: str) -> Iterator[tuple[QuotaEntity, bool, 
 
 
 def alter_client_quotas(draft: Draft, request: AlterClientQuotas) -> ControllerResult:
-    """Set and unset; each entity is changed or refused by itself. With validate_only nothing is changed."""
-    draft.require_level(CLIENT_SETTINGS_LEVEL, "client quotas")
+    """Set and remove quotas; each entity succeeds or fails by itself. With validate_only nothing is changed."""
     altered = []
     for each in request.alterations:
         try:
@@ -82,7 +74,7 @@ def _alter(draft: Draft, wanted: QuotaAlteration) -> None:
     _check_entity(wanted.entity)
     keys = [key for key, _ in wanted.ops]
     if len(set(keys)) < len(keys):
-        raise InvalidRequestError(f"a quota of {shown(wanted.entity)} stands twice in one request")
+        raise InvalidRequestError(f"a quota of {shown(wanted.entity)} is given twice in one request")
     for key, rate in wanted.ops:
         _check(key, rate)
     old = draft.delta.quotas(wanted.entity)
@@ -95,29 +87,27 @@ def _check_entity(wanted: QuotaEntity) -> None:
     kinds = [each.kind for each in wanted]
     if kinds == [IP]:
         raise InvalidRequestError(
-            "quotas of addresses are not enforced here; max.connections.per.ip limits their connections"
+            "quotas of addresses are not enforced; max.connections.per.ip limits their connections"
         )
     if kinds not in ([USER], [CLIENT_ID], [CLIENT_ID, USER]):
         raise InvalidRequestError(
-            f"{shown(wanted)} is nobody: a quota belongs to a user, a client-id, or both"
+            f"{shown(wanted)} is not a valid entity: a quota belongs to a user, a client-id, or both"
         )
     if any(each.name == "" for each in wanted):
-        raise InvalidRequestError("an empty name; null stands for all that have no quota")
+        raise InvalidRequestError("an entity has an empty name; use null for the default quota")
 
 
 def _check(key: str, rate: float | None) -> None:
     if key in NOT_ENFORCED:
         raise InvalidRequestError(
-            f"{key} is not enforced here and therefore not taken; there are {', '.join(ENFORCED)}"
+            f"{key} is not enforced and therefore not accepted; supported are {', '.join(ENFORCED)}"
         )
     if key not in ENFORCED:
-        raise InvalidRequestError(f"unknown quota {key!r}: there are {', '.join(ENFORCED)}")
+        raise InvalidRequestError(f"unknown quota {key!r}: supported are {', '.join(ENFORCED)}")
     if rate is not None and not (1 <= rate <= RATE_MAX and rate == int(rate)):
-        raise InvalidRequestError(f"{key}={rate}: a whole number of bytes a second, at least 1")
+        raise InvalidRequestError(f"{key}={rate}: must be a whole number of bytes per second, at least 1")
 
 
 def shown(found: QuotaEntity) -> str:
-    """For people."""
-    return (
-        " ".join(f"{each.kind} {each.name or '<default>'}" for each in found) or "an empty entity"
-    )
+    """Return the text of an entity for messages."""
+    return " ".join(f"{each.kind} {each.name or '<default>'}" for each in found) or "an empty entity"

@@ -1,4 +1,4 @@
-"""What belongs to the cluster as a whole: its id, its metadata level, its producer ids."""
+"""State of the cluster as a whole: its id, its metadata level, its producer ids."""
 
 import base64
 
@@ -6,29 +6,16 @@ from ottla.kraft.metadata.config_definitions import CLUSTER_ONLY_KEYS
 from ottla.kraft.metadata.configs import normalised
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.errors import FeatureUpdateFailedError
-from ottla.kraft.metadata.records import (
-    CLUSTER,
-    CLUSTER_DEFAULTS_LEVEL,
-    LATEST_METADATA_LEVEL,
-    ClusterId,
-    Config,
-    FeatureLevel,
-    ProducerIds,
-)
+from ottla.kraft.metadata.records import CLUSTER, LATEST_METADATA_LEVEL, ClusterId, Config, FeatureLevel, ProducerIds
 from ottla.kraft.metadata.replies import Done, MetadataLevelUpdated, ProducerIdBlock
-from ottla.kraft.metadata.requests import (
-    AllocateProducerIds,
-    Bootstrap,
-    ReadIndex,
-    UpdateMetadataLevel,
-)
+from ottla.kraft.metadata.requests import AllocateProducerIds, Bootstrap, ReadIndex, UpdateMetadataLevel
 
 PRODUCER_ID_BLOCK = 1000
 
 
 def bootstrap(draft: Draft, request: Bootstrap) -> ControllerResult:
-    """What the first controller writes first: level, cluster id, and from its static configuration the keys that hold
-    for the whole cluster (CLUSTER_ONLY_KEYS). Does nothing in a cluster that has an id.
+    """Write the first records of a cluster: the level, the cluster id, and the cluster-wide keys (CLUSTER_ONLY_KEYS)
+    from the controller's static configuration. Does nothing in a cluster that has an id.
     """
     if draft.image.cluster_id:
         return draft.result(Done())
@@ -40,24 +27,20 @@ def bootstrap(draft: Draft, request: Bootstrap) -> ControllerResult:
 
 
 def _write_cluster_defaults(draft: Draft) -> None:
-    """The controller's own file speaks once for the whole cluster, where the log does not say anything yet."""
+    """Write the cluster-wide settings of the controller's static configuration for which the log has no value yet."""
     known = draft.image.cluster_config
-    told = {
-        key: value
-        for key, value in sorted(draft.static.items())
-        if key in CLUSTER_ONLY_KEYS and key not in known
-    }
+    told = {key: value for key, value in sorted(draft.static.items()) if key in CLUSTER_ONLY_KEYS and key not in known}
     for key, value in normalised(CLUSTER, told).items():
         draft.emit(Config(resource_type=CLUSTER.type, name=CLUSTER.name, key=key, value=value))
 
 
 def read_index(draft: Draft, _request: ReadIndex) -> ControllerResult:
-    """Nothing changes: the offset that every answer carries is what was asked for."""
+    """Change nothing: the requested offset is part of every reply."""
     return draft.result(Done())
 
 
 def update_metadata_level(draft: Draft, request: UpdateMetadataLevel) -> ControllerResult:
-    """Raise the level once every registered broker knows it. Raises FeatureUpdateFailedError."""
+    """Raise the level once every registered broker supports it. Raises FeatureUpdateFailedError."""
     now = draft.image.metadata_level
     if request.level < now:
         raise FeatureUpdateFailedError(
@@ -65,7 +48,7 @@ def update_metadata_level(draft: Draft, request: UpdateMetadataLevel) -> Control
         )
     if request.level > LATEST_METADATA_LEVEL:
         raise FeatureUpdateFailedError(
-            f"the metadata level {request.level} is not known to this controller, which knows up to "
+            f"the metadata level {request.level} is not supported by this controller, which supports up to "
             f"{LATEST_METADATA_LEVEL}: upgrade all nodes first"
         )
     behind = [
@@ -75,25 +58,21 @@ def update_metadata_level(draft: Draft, request: UpdateMetadataLevel) -> Control
     ]
     if behind:
         raise FeatureUpdateFailedError(
-            f"the brokers {behind} do not know the metadata level {request.level}: upgrade or unregister them first"
+            f"the brokers {behind} do not support the metadata level {request.level}: upgrade or unregister them first"
         )
     if request.level > now:
         draft.emit(FeatureLevel(metadata_level=request.level))
-        if now < CLUSTER_DEFAULTS_LEVEL <= request.level:
-            _write_cluster_defaults(draft)
     return draft.result(MetadataLevelUpdated(level=request.level))
 
 
 def allocate_producer_ids(draft: Draft, request: AllocateProducerIds) -> ControllerResult:
-    """Hand a block of producer ids to a broker: to any, as a client may come while its node is still registering.
-    Nobody gets a block twice, so that one which an earlier life of the node asked for is only wasted.
+    """Allocate a block of producer ids to a broker, even to an unregistered one: a client may need an id while its node
+    is still registering.
+
+    No block is allocated twice, so a block that an earlier incarnation of the node requested is only wasted.
     """
     first = draft.image.next_producer_id
     draft.emit(
-        ProducerIds(
-            next_id=first + PRODUCER_ID_BLOCK,
-            broker=request.node_id,
-            broker_epoch=request.broker_epoch,
-        )
+        ProducerIds(next_id=first + PRODUCER_ID_BLOCK, broker=request.node_id, broker_epoch=request.broker_epoch)
     )
     return draft.result(ProducerIdBlock(first_id=first, count=PRODUCER_ID_BLOCK))

@@ -1,7 +1,7 @@
-"""Every configuration key that can change while the cluster runs: of topics, and of brokers.
+"""Every configuration key that can change while the cluster runs, of topics and of brokers.
 
-Names, defaults and units are Kafka's, where Kafka has the setting. A topic that does not set a key takes the broker's
-key of the same meaning (TOPIC_SYNONYMS). docs/CONFIGURATION.md is generated from here.
+Names, defaults and units are Kafka's where Kafka has the setting. A topic that does not set a key uses the broker key
+of the same meaning (TOPIC_SYNONYMS). docs/CONFIGURATION.md is generated from this module.
 """
 
 import types
@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from ottla.kraft.metadata.config_engine import INT32_MAX, INT64_MAX, Definition, definitions, dotted
-from ottla.storage.log_config import MAX_BATCH_BYTES
+from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
 DAY_MS = 24 * 60 * 60 * 1000
 WEEK_MS = 7 * DAY_MS
@@ -19,9 +19,7 @@ CleanupPolicy = Literal["delete", "compact", "compact,delete", "delete,compact"]
 CompressionType = Literal["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]
 TimestampType = Literal["CreateTime", "LogAppendTime"]
 FlushPolicy = Literal["sync", "os"]
-ReplicaSelector = Literal[
-    "none", "rack-aware", "org.apache.kafka.common.replica.RackAwareReplicaSelector"
-]
+ReplicaSelector = Literal["none", "rack-aware", "org.apache.kafka.common.replica.RackAwareReplicaSelector"]
 MigrationPolicy = Literal["disabled", "upgrade", "downgrade", "bidirectional"]
 ConsumerAssignors = Literal["uniform", "range", "uniform,range", "range,uniform"]
 _REPLICA = r"(?:0|[1-9][0-9]{0,9}+):(?:0|[1-9][0-9]{0,9}+)"
@@ -29,7 +27,7 @@ ThrottledReplicas = Annotated[
     str,
     Meta(
         pattern=rf"^(?:\*|{_REPLICA}(?:,{_REPLICA})*+)?$",
-        # What a text of Kafka's protocol may have.
+        # The length limit of a string in Kafka's protocol.
         max_length=2**15 - 1,
         title="a list like 0:1,0:2 (partition:node), or * for all replicas",
     ),
@@ -39,20 +37,21 @@ Milliseconds = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 
 
 class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
-    """What can be set on a topic. Durations in milliseconds, sizes in bytes."""
+    """The settings of a topic. Durations are in milliseconds, sizes in bytes."""
 
     cleanup_policy: Annotated[
         CleanupPolicy,
         Meta(
-            description="What becomes of old records: `delete` drops whole segments by age and size, `compact` keeps "
-            "the last record of each key, both do both."
+            description="What happens to old records: `delete` drops whole segments by age and size, `compact` keeps "
+            "the last record of each key, and both can be combined."
         ),
     ] = "delete"
     compression_type: Annotated[
         CompressionType,
         Meta(
-            description="The codec records are kept in; `producer` keeps what the producer chose. Any other value is "
-            "work for the leader at every append of a batch in another codec: better let producers choose it."
+            description="The codec in which records are stored; `producer` keeps the producer's choice. With any "
+            "other value the leader recompresses every batch that has another codec, which takes "
+            "processor time."
         ),
     ] = "producer"
     delete_retention_ms: Annotated[
@@ -60,31 +59,29 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=0,
             le=INT64_MAX,
-            description="How long a compacted topic keeps the marker of a deleted key, so that readers can see it.",
+            description="How long a compacted topic keeps the tombstone of a deleted key, so that readers can see it.",
         ),
     ] = DAY_MS
     follower_replication_throttled_replicas: Annotated[
         ThrottledReplicas,
-        Meta(
-            description="Replicas that catch up no faster than `follower.replication.throttled.rate` of their node."
-        ),
+        Meta(description="Replicas that catch up no faster than `follower.replication.throttled.rate` of their node."),
     ] = ""
     flush_policy: Annotated[
         FlushPolicy,
         Meta(
             description="`sync`: a record counts as stored on a node once it is fsynced there, so that acknowledged "
-            "records survive power loss. `os`: once it is in the page cache, as in Kafka. Ottla's own key."
+            "records survive power loss. `os`: once it is in the page cache, as in Kafka. Kafka does not "
+            "have this key."
         ),
     ] = "sync"
     index_interval_bytes: Annotated[
-        int,
-        Meta(ge=0, le=INT32_MAX, description="Bytes of log between two entries of its index."),
+        int, Meta(ge=0, le=INT32_MAX, description="Bytes of log between two entries of its index.")
     ] = 4096
     leader_replication_throttled_replicas: Annotated[
         ThrottledReplicas,
         Meta(
-            description="Leaders that bring others up to date no faster than `leader.replication.throttled.rate` of "
-            "their node."
+            description="Leaders that send to catching-up replicas no faster than "
+            "`leader.replication.throttled.rate` of their node."
         ),
     ] = ""
     max_compaction_lag_ms: Annotated[
@@ -92,17 +89,17 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=INT64_MAX,
-            description="A compacted log is compacted when a record has reached this age, "
-            "whatever its dirty ratio.",
+            description="A log is compacted when a record has reached this age, whatever its dirty ratio.",
         ),
     ] = INT64_MAX
     max_message_bytes: Annotated[
         int,
         Meta(
             ge=62,
-            le=MAX_BATCH_BYTES,
-            description="The largest record batch taken, after compression. While a node copies a large one, others "
-            "wait: some milliseconds a megabyte.",
+            le=MAX_MESSAGE_BYTES,
+            description="The largest accepted record batch, after compression. While a node copies a large batch, "
+            "other requests wait: some milliseconds per megabyte. Retry logs and dead-letter topics "
+            "accept every record that another topic accepts.",
         ),
     ] = 1_048_588
     message_timestamp_after_max_ms: Annotated[
@@ -110,7 +107,7 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=0,
             le=INT64_MAX,
-            description="How far in the future a producer's timestamp may lie; unused with LogAppendTime.",
+            description="How far in the future a producer's timestamp may be; not used with LogAppendTime.",
         ),
     ] = 3_600_000
     message_timestamp_before_max_ms: Annotated[
@@ -118,39 +115,35 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=0,
             le=INT64_MAX,
-            description="How far in the past a producer's timestamp may lie; unused with LogAppendTime.",
+            description="How far in the past a producer's timestamp may be; not used with LogAppendTime.",
         ),
     ] = INT64_MAX
     message_timestamp_type: Annotated[
-        TimestampType,
-        Meta(description="Whose clock stamps a record: the producer's or the leader's."),
+        TimestampType, Meta(description="The clock of record timestamps: the producer's or the leader's.")
     ] = "CreateTime"
     min_cleanable_dirty_ratio: Annotated[
         float,
-        Meta(
-            ge=0,
-            le=1,
-            description="A log is compacted when this part of its closed segments was never compacted.",
-        ),
+        Meta(ge=0, le=1, description="A log is compacted when this share of its closed segments was never compacted."),
     ] = 0.5
     min_compaction_lag_ms: Annotated[
-        int,
-        Meta(ge=0, le=INT64_MAX, description="A record younger than this is never compacted away."),
+        int, Meta(ge=0, le=INT64_MAX, description="A record younger than this is never removed by compaction.")
     ] = 0
     min_insync_replicas: Annotated[
         int,
         Meta(
             ge=1,
             le=INT32_MAX,
-            description="A write with acks=all is taken and acknowledged only while so many replicas are in sync, "
-            "the leader included. With 2 of 3 replicas an acknowledged record survives the loss of any one node.",
+            description="A write with acks=all is accepted and acknowledged only while at least this many replicas "
+            "are in sync, the leader included. With 2 of 3 replicas, an acknowledged record survives the "
+            "loss of any one node.",
         ),
     ] = 1
     records_check_enable: Annotated[
         bool,
         Meta(
-            description="Decode every record before it is taken, as Kafka does, and refuse what no reader could read. "
-            "Otherwise the header and the sizes are judged: a broker does twice as much with it. Ottla's own key."
+            description="Decode every record before it is accepted, as Kafka does, and refuse unreadable ones. "
+            "Otherwise only the header and the sizes are checked; a full check doubles the broker's "
+            "work. Kafka does not have this key."
         ),
     ] = False
     retention_bytes: Annotated[
@@ -158,7 +151,7 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=-1,
             le=INT64_MAX,
-            description="The oldest segments go while a partition is larger than this; -1: no limit.",
+            description="The oldest segments are deleted while a partition is larger than this; -1: no limit.",
         ),
     ] = -1
     retention_ms: Annotated[
@@ -166,72 +159,64 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=-1,
             le=INT64_MAX,
-            description="Segments go when their last record was taken so long ago; -1: never.",
+            description="Segments are deleted when their last record was appended this long ago; -1: never.",
         ),
     ] = WEEK_MS
     segment_bytes: Annotated[
-        int,
-        Meta(ge=64, le=INT32_MAX, description="A log goes on in a new file after so many bytes."),
+        int, Meta(ge=64, le=INT32_MAX, description="A log continues in a new segment after this many bytes.")
     ] = 1 << 30
     segment_index_bytes: Annotated[
-        int,
-        Meta(ge=8, le=INT32_MAX, description="The largest index; a full one begins a new segment."),
+        int, Meta(ge=8, le=INT32_MAX, description="The maximum size of an index; a full index begins a new segment.")
     ] = 10 << 20
     segment_ms: Annotated[
-        int,
-        Meta(ge=1, le=INT64_MAX, description="A log goes on in a new file after this time."),
+        int, Meta(ge=1, le=INT64_MAX, description="A log continues in a new segment after this time.")
     ] = WEEK_MS
     unclean_leader_election_enable: Annotated[
         bool,
         Meta(
-            description="Elect a replica that may lack acknowledged records when no other is alive. It loses data; "
+            description="Elect a replica that may lack acknowledged records when no other is alive. This loses data; "
             "each such election is counted."
         ),
     ] = False
 
     @property
     def deletes(self) -> bool:
-        """Whether old segments are dropped."""
+        """Whether old segments are deleted."""
         return "delete" in self.cleanup_policy
 
     @property
     def compacts(self) -> bool:
-        """Whether only the last record of a key is kept."""
+        """Whether only the last record of each key is kept."""
         return "compact" in self.cleanup_policy
 
 
 class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
-    """What can be set for all brokers while they run, besides the defaults of topics (TOPIC_SYNONYMS)."""
+    """The settings of all brokers that can change while they run, besides the defaults of topics (TOPIC_SYNONYMS)."""
 
     auto_create_topics_enable: Annotated[
-        bool,
-        Meta(
-            description="Create a topic when a Kafka client asks for one that is not there; the gRPC API never does."
-        ),
+        bool, Meta(description="Create a missing topic when a Kafka client requests it; the gRPC API never does.")
     ] = True
     auto_leader_rebalance_enable: Annotated[
-        bool,
-        Meta(description="Give leadership back to preferred replicas by and by."),
+        bool, Meta(description="Gradually return leadership to preferred replicas.")
     ] = True
     default_replication_factor: Annotated[
-        int,
-        Meta(ge=1, le=32767, description="Replicas of a topic created without a number of them."),
+        int, Meta(ge=1, le=32767, description="The replication factor of topics that are created without one.")
     ] = 1
     follower_replication_throttled_rate: Annotated[
         int,
         Meta(
             ge=0,
             le=INT64_MAX,
-            description="Bytes a second that a node takes for its replicas listed in "
-            "`follower.replication.throttled.replicas`, all together, while they catch up. What is not committed yet "
-            "is never held back.",
+            description="The limit in bytes per second for all replicas of a node listed in "
+            "`follower.replication.throttled.replicas` together, while they catch up. Uncommitted "
+            "records are never throttled.",
         ),
     ] = INT64_MAX
     group_consumer_assignors: Annotated[
         ConsumerAssignors,
         Meta(
             description="The assignors of groups with the protocol of KIP-848 (`group.protocol=consumer`); the first "
-            "is taken when the members do not ask for one."
+            "one is used when the members do not request one."
         ),
     ] = "uniform,range"
     group_consumer_heartbeat_interval_ms: Annotated[
@@ -239,43 +224,39 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=INT32_MAX,
-            description="How often members of KIP-848 groups are told to send a heartbeat; the limits are "
+            description="How often members of KIP-848 groups send a heartbeat; the limits are "
             "`group.consumer.min.heartbeat.interval.ms` and `group.consumer.max.heartbeat.interval.ms`.",
         ),
     ] = 5_000
     group_consumer_max_heartbeat_interval_ms: Annotated[
-        int,
-        Meta(ge=1, le=INT32_MAX, description="The longest heartbeat interval of KIP-848 groups."),
+        int, Meta(ge=1, le=INT32_MAX, description="The longest heartbeat interval of KIP-848 groups.")
     ] = 15_000
     group_consumer_max_session_timeout_ms: Annotated[
-        int,
-        Meta(ge=1, le=INT32_MAX, description="The longest session of members of KIP-848 groups."),
+        int, Meta(ge=1, le=INT32_MAX, description="The longest session timeout of members of KIP-848 groups.")
     ] = 60_000
     group_consumer_max_size: Annotated[
-        int,
-        Meta(ge=1, le=INT32_MAX, description="The most members that a KIP-848 group may have."),
+        int, Meta(ge=1, le=INT32_MAX, description="The maximum number of members in a KIP-848 group.")
     ] = INT32_MAX
     group_consumer_migration_policy: Annotated[
         MigrationPolicy,
         Meta(
-            description="Which way a group with members may change between the classic protocol and that of KIP-848: "
-            "`upgrade` when the first member with the new one joins, `downgrade` when the last one leaves."
+            description="The directions in which a group with members may change between the classic protocol and "
+            "that of KIP-848: `upgrade` when the first member with the new one joins, `downgrade` when "
+            "the last one leaves."
         ),
     ] = "bidirectional"
     group_consumer_min_heartbeat_interval_ms: Annotated[
-        int,
-        Meta(ge=1, le=INT32_MAX, description="The shortest heartbeat interval of KIP-848 groups."),
+        int, Meta(ge=1, le=INT32_MAX, description="The shortest heartbeat interval of KIP-848 groups.")
     ] = 5_000
     group_consumer_min_session_timeout_ms: Annotated[
-        int,
-        Meta(ge=1, le=INT32_MAX, description="The shortest session of members of KIP-848 groups."),
+        int, Meta(ge=1, le=INT32_MAX, description="The shortest session timeout of members of KIP-848 groups.")
     ] = 45_000
     group_consumer_session_timeout_ms: Annotated[
         int,
         Meta(
             ge=1,
             le=INT32_MAX,
-            description="A member of a KIP-848 group that is silent for so long is taken out; the limits are "
+            description="A member of a KIP-848 group that is silent for this long is removed; the limits are "
             "`group.consumer.min.session.timeout.ms` and `group.consumer.max.session.timeout.ms`.",
         ),
     ] = 45_000
@@ -288,30 +269,22 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         ),
     ] = 3_000
     group_max_session_timeout_ms: Annotated[
-        int,
-        Meta(
-            ge=1, le=INT32_MAX, description="The longest session timeout that a member may ask for."
-        ),
+        int, Meta(ge=1, le=INT32_MAX, description="The longest session timeout that a member may request.")
     ] = 1_800_000
     group_max_size: Annotated[
-        int,
-        Meta(ge=1, le=INT32_MAX, description="The most members that a consumer group may have."),
+        int, Meta(ge=1, le=INT32_MAX, description="The maximum number of members in a consumer group.")
     ] = INT32_MAX
     group_min_session_timeout_ms: Annotated[
-        int,
-        Meta(
-            ge=1,
-            le=INT32_MAX,
-            description="The shortest session timeout that a member may ask for.",
-        ),
+        int, Meta(ge=1, le=INT32_MAX, description="The shortest session timeout that a member may request.")
     ] = 6_000
     leader_imbalance_check_interval_seconds: Annotated[
         int,
         Meta(
             ge=1,
             le=INT32_MAX,
-            description="How often leaders are checked for not being preferred, and how long a broker must have been "
-            "back. Kafka waits 300 s; a leadership is cheap to move here.",
+            description="How often the controller checks for leaders that are not the preferred ones, and how long a "
+            "broker must have been back before it gets leaderships. Kafka waits 300 s; moving a "
+            "leadership is cheap here.",
         ),
     ] = 5
     leader_replication_throttled_rate: Annotated[
@@ -319,8 +292,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=0,
             le=INT64_MAX,
-            description="Bytes a second that a node sends to replicas that catch up with its leaders listed in "
-            "`leader.replication.throttled.replicas`, all together.",
+            description="The limit in bytes per second for what a node sends to catching-up replicas of its "
+            "partitions listed in `leader.replication.throttled.replicas`, all together.",
         ),
     ] = INT64_MAX
     log_cleaner_threads: Annotated[
@@ -328,25 +301,24 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=64,
-            description="How many logs are compacted at a time. They share one thread here, which works slowly so that "
-            "nobody notices it: more makes nothing faster, but a large log does not hold up the others.",
+            description="How many logs are compacted at a time. They share one thread, which works slowly so that it "
+            "does not disturb requests: a higher number does not speed up compaction, but a large log "
+            "does not delay the others.",
         ),
     ] = 1
     num_partitions: Annotated[
-        int,
-        Meta(ge=1, le=INT32_MAX, description="Partitions of a topic created without a number."),
+        int, Meta(ge=1, le=INT32_MAX, description="The number of partitions of topics that are created without one.")
     ] = 1
     offset_metadata_max_bytes: Annotated[
-        int,
-        Meta(ge=0, le=INT32_MAX, description="The longest note beside a committed offset."),
+        int, Meta(ge=0, le=INT32_MAX, description="The maximum size of the metadata of a committed offset.")
     ] = 4096
     offsets_retention_minutes: Annotated[
         int,
         Meta(
             ge=1,
             le=INT32_MAX,
-            description="A group's offsets are forgotten so long after its last member has left, or after the last "
-            "commit of a group that never had any.",
+            description="A group's offsets are deleted this long after its last member has left, or after the last "
+            "commit of a group that never had members.",
         ),
     ] = 7 * 24 * 60
     offsets_topic_num_partitions: Annotated[
@@ -354,7 +326,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=INT32_MAX,
-            description="Partitions of `__consumer_offsets`, which is made with the first group; fixed from then on.",
+            description="The number of partitions of `__consumer_offsets`, which is created with the first group; it "
+            "cannot change afterwards.",
         ),
     ] = 50
     offsets_topic_replication_factor: Annotated[
@@ -362,8 +335,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=32767,
-            description="Replicas of `__consumer_offsets` and `__delayed_records`; as many as there are brokers when "
-            "there are fewer.",
+            description="The replication factor of `__consumer_offsets` and `__delayed_records`; with fewer brokers, "
+            "their number.",
         ),
     ] = 3
     offsets_topic_segment_bytes: Annotated[
@@ -371,8 +344,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=INT32_MAX,
-            description="Segments of `__consumer_offsets` and `__delayed_records` are small, so that they are "
-            "compacted and loaded quickly.",
+            description="The segment size of `__consumer_offsets` and `__delayed_records`. It is small so that they "
+            "are compacted and loaded quickly.",
         ),
     ] = 100 << 20
     producer_id_expiration_ms: Annotated[
@@ -380,7 +353,7 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=INT32_MAX,
-            description="A silent idempotent producer is forgotten after this time.",
+            description="The state of an idempotent producer is deleted when it has been silent for this long.",
         ),
     ] = DAY_MS
     replica_lag_time_max_ms: Annotated[
@@ -388,19 +361,20 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=INT64_MAX,
-            description="A follower that has not held all records for so long leaves the ISR.",
+            description="A follower that has not caught up with the leader for this long leaves the ISR.",
         ),
     ] = 30_000
     replica_selector_class: Annotated[
         ReplicaSelector,
         Meta(
-            description="`rack-aware`, which Kafka's class name means, too: a Kafka consumer with a `client.rack` is "
-            "sent to an in-sync replica whose `broker.rack` is the same (KIP-392). `none`: it reads from the leader."
+            description="`rack-aware`, or Kafka's class name for it: a Kafka consumer with a `client.rack` is sent "
+            "to an in-sync replica with the same `broker.rack` (KIP-392). `none`: it reads from the "
+            "leader."
         ),
     ] = "none"
 
 
-# A topic's key -> the broker's key of the same meaning, for all but those that make sense for one topic only.
+# Topic key -> broker key of the same meaning, for all keys that make sense for more than one topic.
 TOPIC_SYNONYMS = types.MappingProxyType(
     {
         "cleanup.policy": "log.cleanup.policy",
@@ -426,11 +400,11 @@ TOPIC_SYNONYMS = types.MappingProxyType(
     }
 )
 
-# Keys that the leader of a partition and the controller must read alike (KIP-966): per-broker values and values of
-# one node's file would let the two disagree on what is safe, so they come from the metadata log alone.
+# Keys for which the leader of a partition and the controller must use the same value (KIP-966). With values per
+# broker or from a node's file they could disagree on what is safe, so the values come from the metadata log only.
 SAFETY_KEYS = ("min.insync.replicas", "unclean.leader.election.enable", "flush.policy")
 
-# Broker keys that mean something for the cluster as a whole only.
+# Broker keys that only make sense for the cluster as a whole.
 CLUSTER_ONLY_KEYS = frozenset(
     [TOPIC_SYNONYMS[key] for key in SAFETY_KEYS]
     + [

@@ -1,8 +1,8 @@
-"""Configuration keys made from msgspec Structs: parsing, ranges in words, the nearest key to a wrong one.
+"""Defines configuration keys by msgspec Structs: parsing, allowed ranges in words, suggestions for unknown keys.
 
 A field `min_insync_replicas: Annotated[int, Meta(ge=1, description=...)] = 1` is the key `min.insync.replicas`. Its
-type and Meta are the validation, its description the documentation, its default the default. A text that must match a
-pattern is a list, and its title says in words what may stand in it.
+type and Meta define the validation, its description is the documentation. A string with a pattern is a list, and its
+title describes the allowed items.
 """
 
 import difflib
@@ -18,11 +18,11 @@ from ottla.kraft.metadata.errors import InvalidConfigError
 INT64_MAX = 2**63 - 1
 INT32_MAX = 2**31 - 1
 KEY_SHOWN = 100
-"""Characters of a key that is compared with others: none is as long."""
+"""The maximum length of a key that is compared with the known ones, which are all shorter."""
 
 
 def dotted(field: str) -> str:
-    """A field's name as a key: `retention_ms` is `retention.ms`."""
+    """Return the key of a field: `retention_ms` is `retention.ms`."""
     return field.replace("_", ".")
 
 
@@ -39,10 +39,10 @@ class Definition(Struct, frozen=True):
     list_of: str = ""
 
     def parse(self, text: str) -> Any:
-        """The typed value of a text. Raises InvalidConfigError naming the key, the value and what is allowed."""
+        """Parse a value. Raises InvalidConfigError naming the key, the value and what is allowed."""
         text = text.strip()
         if " " in text and (self._choices or self.list_of):
-            # Lists are written with and without blanks.
+            # Lists may be written with or without spaces.
             text = ",".join(part.strip() for part in text.split(","))
         try:
             return msgspec.convert(text, self.type, strict=False)
@@ -50,19 +50,21 @@ class Definition(Struct, frozen=True):
             raise InvalidConfigError(f"{self.key}={text!r}: must be {self.allowed}") from error
 
     def at_most(self, text: str) -> str:
-        """A text that stands in the metadata log, or the largest value that is allowed when a release took more."""
+        """Return a value from the metadata log, limited to the allowed maximum: an earlier release may have accepted
+        more.
+        """
         if self.maximum is None or not text.isdecimal() or int(text) <= self.maximum:
             return text
         return as_text(self.maximum)
 
     @property
     def default_text(self) -> str:
-        """The default as it would be written in a file."""
+        """The default value as text."""
         return as_text(self.default)
 
     @property
     def allowed(self) -> str:
-        """The allowed values in words."""
+        """A description of the allowed values."""
         if self._choices:
             return "one of " + ", ".join(self._choices)
         if self.list_of:
@@ -87,12 +89,12 @@ class Definition(Struct, frozen=True):
 
 
 def as_text(value: object) -> str:
-    """A typed value as Kafka's tools write it."""
+    """Return a typed value in the notation of Kafka's tools."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def definitions(struct: type[Struct]) -> dict[str, Definition]:
-    """The keys of a Struct, in the order of its fields."""
+    """Return the keys of a Struct, in the order of its fields."""
     hints = get_type_hints(struct, include_extras=True)
     found = {}
     for field in msgspec.structs.fields(struct):
@@ -113,12 +115,12 @@ def definitions(struct: type[Struct]) -> dict[str, Definition]:
 
 
 def _told(metas: Iterable[Meta], what: str) -> Any:
-    """What a type or its use in a field says."""
+    """Return an attribute of the first Meta that has it."""
     return next((found for each in metas if (found := getattr(each, what)) is not None), None)
 
 
 def lookup(known: Mapping[str, Definition], key: str, what: str) -> Definition:
-    """The definition of a key. Raises InvalidConfigError naming the nearest key; `what` is e.g. `topic`."""
+    """Return the definition of a key. Raises InvalidConfigError naming the nearest key; `what` is e.g. `topic`."""
     found = known.get(key)
     if found is None:
         raise InvalidConfigError(f"unknown {what} configuration {key!r}{nearest(key, known)}")
@@ -126,12 +128,14 @@ def lookup(known: Mapping[str, Definition], key: str, what: str) -> Definition:
 
 
 def nearest(key: str, known: Iterable[str]) -> str:
-    """Words that name the known key most like `key`, or all of them when none is."""
+    """Return a phrase that suggests the known key most similar to `key`, or lists all if none is similar."""
     return _nearest(key[:KEY_SHOWN], tuple(sorted(known)))
 
 
 @lru_cache(1000)
 def _nearest(key: str, names: Sequence[str]) -> str:
-    """Remembered, because it takes half a millisecond, and what is wrong in one topic is wrong in a thousand."""
+    """Find the nearest key. The result is cached: it takes half a millisecond, and the same mistake may be in a
+    thousand topics.
+    """
     close = difflib.get_close_matches(key, names, n=1, cutoff=0.5)
     return f"; did you mean {close[0]!r}?" if close else f"; known are {', '.join(names)}"

@@ -1,4 +1,4 @@
-"""Configuration values are set and unset. A change of what elections go by is acted upon in the same log entry."""
+"""Sets and removes configuration values. If a change affects elections, they follow in the same log entry."""
 
 from collections.abc import Mapping
 
@@ -9,20 +9,9 @@ from ottla.kraft.metadata.config_definitions import SAFETY_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import check, check_together
-from ottla.kraft.metadata.errors import (
-    InvalidConfigError,
-    InvalidRequestError,
-    MetadataError,
-    Refusal,
-)
+from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, MetadataError, Refusal
 from ottla.kraft.metadata.group_config import GROUP_KEYS, check_group
-from ottla.kraft.metadata.records import (
-    CLIENT_SETTINGS_LEVEL,
-    CLUSTER,
-    Config,
-    ConfigResource,
-    ResourceType,
-)
+from ottla.kraft.metadata.records import CLUSTER, Config, ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import AlteredConfig, ConfigsAltered
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
 
@@ -30,12 +19,12 @@ _ELECTION_KEYS = frozenset([*SAFETY_KEYS, *(TOPIC_SYNONYMS[key] for key in SAFET
 
 
 def normalised(resource: ConfigResource, values: Mapping[str, str]) -> dict[str, str]:
-    """Values as they are stored. Raises InvalidConfigError naming key, value and what is allowed."""
+    """Return values as they are stored. Raises InvalidConfigError naming the key, the value and what is allowed."""
     return {key: as_text(check(resource, key, value).parse(value)) for key, value in values.items()}
 
 
 def alter_configs(draft: Draft, request: AlterConfigs) -> ControllerResult:
-    """Set and unset values; each resource is changed or refused by itself. With validate_only nothing is changed."""
+    """Set and remove values; each resource succeeds or fails by itself. With validate_only nothing is changed."""
     altered = []
     for change in request.changes:
         try:
@@ -63,24 +52,23 @@ def _alter(draft: Draft, change: ConfigChange) -> None:
 
 
 def _values(draft: Draft, change: ConfigChange, old: Mapping[str, str]) -> dict[str, str | None]:
-    """What becomes of which key; None: unset."""
+    """Return the new value of each key; None removes it."""
     resource = change.resource
     if resource.type in (ResourceType.TOPIC, ResourceType.BROKER):
         for key in change.unset:
             check(resource, key, None)
         told = normalised(resource, change.set)
         after = {key: value for key, value in old.items() if key not in change.unset} | told
-        floors = draft.floors()
+        config_layers = draft.config_layers()
         if resource.type == ResourceType.TOPIC:
-            check_together(structs.replace(floors, topic=after))
+            check_together(structs.replace(config_layers, topic=after))
         elif resource == CLUSTER:
-            check_together(structs.replace(floors, cluster=after))
+            check_together(structs.replace(config_layers, cluster=after))
         return {**told, **dict.fromkeys(change.unset)}
-    draft.require_level(CLIENT_SETTINGS_LEVEL, "settings of groups and of client metrics")
     after = {key: value for key, value in old.items() if key not in change.unset}
     after |= change.set
     if resource.type == ResourceType.GROUP:
-        check_group(resource, after, draft.floors())
+        check_group(resource, after, draft.config_layers())
         keys = GROUP_KEYS
     else:
         check_client_metrics(resource, after)
@@ -96,13 +84,15 @@ def _check_resource(draft: Draft, resource: ConfigResource) -> None:
         return
     elif resource != CLUSTER and not (resource.name.isascii() and resource.name.isdigit()):
         raise InvalidRequestError(
-            f"{resource.name!r} is no broker: give a node id in digits, or an empty name for all brokers"
+            f"{resource.name!r} is not a broker: give a node id in digits, or an empty name for all brokers"
         )
 
 
 def _act(draft: Draft, resource: ConfigResource) -> None:
-    """A smaller min ISR lets the high watermark move again, which voids ELRs (KIP-966), and may be all that a
-    reassignment waited for; a permission for unclean elections is for the partitions that have no leader now.
+    """Apply a changed setting to the partitions that it affects.
+
+    A smaller min ISR lets the high watermark advance again, which clears ELRs (KIP-966) and may complete a
+    reassignment. Permission for unclean elections affects the partitions that have no leader now.
     """
     topic_id = draft.delta.topic_id(resource.name) if resource.name else None
     for found_id, number, partition in draft.partitions():

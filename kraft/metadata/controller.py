@@ -1,8 +1,8 @@
-"""The pure controller: an image and a request make records and a reply.
+"""The pure controller: it turns an image and a request into records and a reply.
 
-It holds no state. Its shell, on the node that leads the metadata quorum, hands it an image that includes every record
-proposed so far (committed or not), proposes the records of a result as one log entry, and sends the reply when that
-entry is committed. The brokers' leases, which are soft state, are in broker_leases.py.
+It holds no state. The I/O layer, on the node that leads the metadata quorum, passes an image that includes every
+record proposed so far (committed or not), proposes the records of a result as one log entry, and sends the reply when
+that entry is committed. The brokers' leases, which are soft state, are in broker_leases.py.
 """
 
 import random
@@ -22,7 +22,7 @@ from ottla.kraft.metadata import (
 from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.config_engine import INT64_MAX
 from ottla.kraft.metadata.draft import ControllerResult, Draft
-from ottla.kraft.metadata.effective_config import broker_value, floors
+from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.image import MetadataImage
 
@@ -38,7 +38,7 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
     q.AlterPartition: isr_changes.alter_partition,
     q.ElectLeaders: elections.elect_leaders,
     q.RebalanceLeaders: elections.rebalance_leaders,
-    q.SpareBrokers: elections.spare_brokers,
+    q.MoveLeadersOff: elections.spare_brokers,
     q.AlterPartitionReassignments: reassignments.alter_reassignments,
     q.AllocateProducerIds: cluster_state.allocate_producer_ids,
     q.UpdateMetadataLevel: cluster_state.update_metadata_level,
@@ -48,7 +48,7 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
 
 
 class Controller:
-    """Decides what a request changes in the metadata. Pure.
+    """Decides how a request changes the metadata. Pure.
 
     rng: for ids and placement. static: this node's static configuration by broker key, as text.
     """
@@ -58,8 +58,8 @@ class Controller:
         self._static = static
 
     def rebalance_interval_s(self, image: MetadataImage) -> float:
-        """How long between two RebalanceLeaders, in seconds, as it is set now."""
-        found = floors(image, static=self._static)
+        """Return the configured interval between two RebalanceLeaders requests, in seconds."""
+        found = config_layers(image, static=self._static)
         return float(broker_value(found, "leader.imbalance.check.interval.seconds"))
 
     def handle(
@@ -71,11 +71,12 @@ class Controller:
         brokers_applied: int = INT64_MAX,
         voters: Collection[int] = (),
     ) -> ControllerResult:
-        """Answer a request. next_offset: the log offset that the records will get (a registration's broker epoch).
-        brokers_applied: what every unfenced broker has applied (BrokerLeases.lowest_offset). voters: of the metadata
-        quorum.
+        """Handle a request.
 
-        Raises MetadataError (errors.py) when the request as a whole is refused; then there are no records.
+        next_offset: the log offset that the records will get (it becomes the broker epoch of a registration).
+        brokers_applied: the offset that every unfenced broker has applied (BrokerLeases.lowest_offset). voters: those
+        of the metadata quorum. Raises MetadataError (errors.py) when the request as a whole is refused; there are no
+        records then.
         """
         if not image.cluster_id and not isinstance(request, q.Bootstrap):
             raise NotControllerError("the cluster has no id yet: its first controller is starting")

@@ -1,7 +1,7 @@
-"""A batch of records on top of an image: what the image becomes, and what changed.
+"""Applies a batch of records to an image, and tracks what has changed.
 
-`MetadataDelta` reads as the image that it is about to become, so that a controller's handler may go on from its own
-records; `apply` freezes it. A broker asks it for the changed topics, brokers and configs to make its local changes.
+`MetadataDelta` can be read like the resulting image, so that a controller's handler sees its own records; `apply`
+returns that image.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -11,17 +11,12 @@ from uuid import UUID
 import msgspec
 
 from ottla.kraft.metadata import records as r
-from ottla.kraft.metadata.image import (
-    BrokerRegistration,
-    MetadataImage,
-    PartitionRegistration,
-    TopicImage,
-)
+from ottla.kraft.metadata.image import TERMS_KEPT, BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage
 from ottla.kraft.metadata.records import ConfigResource, QuotaEntity, Record
 
 
 class TopicDelta:
-    """The partitions of one topic that a batch made or changed."""
+    """The partitions of one topic that a batch has created or changed."""
 
     __slots__ = ("base", "changed", "name", "topic_id")
 
@@ -32,24 +27,24 @@ class TopicDelta:
         self.changed: dict[int, PartitionRegistration] = {}
 
     def partition(self, number: int) -> PartitionRegistration | None:
-        """A partition as it is after the records so far."""
+        """Return a partition as of the records so far."""
         found = self.changed.get(number)
         if found is None and self.base is not None:
             return self.base.partitions.get(number)
         return found
 
     def freeze(self) -> TopicImage:
-        """The topic as it is after the records so far."""
+        """Return the topic as of the records so far."""
         old = {} if self.base is None else self.base.partitions
         return TopicImage(self.name, self.topic_id, {**old, **self.changed})
 
 
 class MetadataDelta:
-    """Records replayed on top of `base`. The changed things are public for reading:
+    """Records replayed on top of `base`. The changes are public for reading:
 
-    changed_brokers (None: unregistered), changed_topics by id (created ones included), created_topics (their ids, in
-    order), deleted_topics (as they were in `base`; a topic created and deleted in the same batch is not among them),
-    changed_configs (resource -> everything now set on it), changed_quotas (entity -> all its rates).
+    changed_brokers (None: unregistered), changed_topics by id (including created ones), created_topics (their ids, in
+    order), deleted_topics (as they were in `base`; without topics created and deleted in the same batch),
+    changed_configs (resource -> all its values now), changed_quotas (entity -> all its rates).
     """
 
     def __init__(self, base: MetadataImage) -> None:
@@ -64,6 +59,7 @@ class MetadataDelta:
         self.changed_quotas: dict[QuotaEntity, dict[str, float]] = {}
         self.last_producer_ids = base.last_producer_ids
         self.unclean_elections = base.unclean_elections
+        self.term_starts = base.term_starts
         self._names: dict[str, UUID | None] = {}
 
     def replay_all(self, batch: Iterable[Record]) -> None:
@@ -71,32 +67,39 @@ class MetadataDelta:
         for record in batch:
             self.replay(record)
 
+    def begin_term(self, term_id: bytes, offset: int) -> None:
+        """Note that the entry at `offset` is the first one of a term."""
+        start = r.TermStart(term_id, offset)
+        self.term_starts = (*self.term_starts[1 - TERMS_KEPT :], start)
+
     def replay(self, record: Record) -> None:
-        """Take one record in. A record that does not fit is our own bug: AssertionError."""
+        """Replay one record. Raises AssertionError for a record that does not fit the state, because that is a bug in
+        Ottla.
+        """
         self._REPLAY[type(record)](self, record)
 
-    # What the image is to become
+    # Queries on the resulting image.
 
     def broker(self, node_id: int) -> BrokerRegistration | None:
-        """The registration of a node id after the records so far."""
+        """Return the registration of a node id as of the records so far."""
         if node_id in self.changed_brokers:
             return self.changed_brokers[node_id]
         return self.base.brokers.get(node_id)
 
     def brokers(self) -> dict[int, BrokerRegistration]:
-        """All registrations after the records so far."""
+        """Return all registrations as of the records so far."""
         merged = {**self.base.brokers, **self.changed_brokers}
         return {node_id: broker for node_id, broker in merged.items() if broker is not None}
 
     def topic_id(self, name: str) -> UUID | None:
-        """The id of the topic of that name."""
+        """Return the id of the topic with this name."""
         if name in self._names:
             return self._names[name]
         found = self.base.topics_by_name.get(name)
         return None if found is None else found.topic_id
 
     def topic_name(self, topic_id: UUID) -> str | None:
-        """The name of the topic of that id."""
+        """Return the name of the topic with this id."""
         changed = self.changed_topics.get(topic_id)
         if changed is not None:
             return changed.name
@@ -104,7 +107,7 @@ class MetadataDelta:
         return None if found is None else found.name
 
     def topic_names(self) -> Iterator[str]:
-        """The names of all topics."""
+        """Return the names of all topics."""
         for name in self.base.topics_by_name:
             if name not in self._names:
                 yield name
@@ -113,7 +116,7 @@ class MetadataDelta:
                 yield name
 
     def partition(self, topic_id: UUID, number: int) -> PartitionRegistration | None:
-        """A partition after the records so far."""
+        """Return a partition as of the records so far."""
         changed = self.changed_topics.get(topic_id)
         if changed is not None:
             return changed.partition(number)
@@ -122,7 +125,7 @@ class MetadataDelta:
         return self.base.partition(topic_id, number)
 
     def partitions_of(self, topic_id: UUID) -> Mapping[int, PartitionRegistration]:
-        """All partitions of a topic after the records so far."""
+        """Return all partitions of a topic as of the records so far."""
         changed = self.changed_topics.get(topic_id)
         if changed is not None:
             return changed.freeze().partitions
@@ -130,24 +133,24 @@ class MetadataDelta:
         return {} if found is None else found.partitions
 
     def topic_ids(self) -> Iterator[UUID]:
-        """The ids of all topics, oldest first."""
+        """Return the ids of all topics, oldest first."""
         for topic_id in self.base.topics_by_id:
             if topic_id not in self.deleted_topics:
                 yield topic_id
         yield from self.created_topics
 
     def config(self, resource: ConfigResource) -> Mapping[str, str]:
-        """What is set on a resource itself."""
+        """Return the values that are set on a resource itself."""
         changed = self.changed_configs.get(resource)
         return self.base.config(resource) if changed is None else changed
 
     def quotas(self, entity: QuotaEntity) -> Mapping[str, float]:
-        """The rates of one entity."""
+        """Return the rates of one entity."""
         changed = self.changed_quotas.get(entity)
         return self.base.quotas.get(entity, {}) if changed is None else changed
 
     def apply(self, offset: int, term: int) -> MetadataImage:
-        """The new image, as of the log's (offset, term). The delta must not be used for more records afterwards."""
+        """Return the new image as of the log's (offset, term). The delta must not get more records afterwards."""
         by_id, by_name = self._frozen_topics()
         return MetadataImage(
             cluster_id=self.cluster_id,
@@ -159,6 +162,7 @@ class MetadataDelta:
             quotas=self._frozen_quotas(),
             last_producer_ids=self.last_producer_ids,
             unclean_elections=self.unclean_elections,
+            term_starts=self.term_starts,
             offset=offset,
             term=term,
         )
@@ -187,7 +191,7 @@ class MetadataDelta:
         merged = {**self.base.quotas, **self.changed_quotas}
         return {entity: rates for entity, rates in merged.items() if rates}
 
-    # One method a record
+    # One method for each kind of record.
 
     def _feature_level(self, record: r.FeatureLevel) -> None:
         assert record.metadata_level > self.metadata_level, record
@@ -196,6 +200,7 @@ class MetadataDelta:
     def _cluster_id(self, record: r.ClusterId) -> None:
         assert not self.cluster_id, (self.cluster_id, record)
         self.cluster_id = record.cluster_id
+        self.term_starts = record.term_starts or self.term_starts
 
     def _register_broker(self, record: r.RegisterBroker) -> None:
         old = self.broker(record.node_id)
@@ -318,7 +323,9 @@ class MetadataDelta:
 
 
 def merged(old: PartitionRegistration, change: r.PartitionChange) -> PartitionRegistration:
-    """A partition after a change. The partition epoch grows by one each time, the leader epoch never shrinks."""
+    """Return a partition after a change. The partition epoch grows by one each time; the leader epoch never
+    decreases.
+    """
     assert change.partition_epoch == old.partition_epoch + 1, (old, change)
     epoch = old.leader_epoch if change.leader_epoch is None else change.leader_epoch
     assert epoch >= old.leader_epoch, (old, change)
@@ -326,9 +333,7 @@ def merged(old: PartitionRegistration, change: r.PartitionChange) -> PartitionRe
         replicas=old.replicas if change.replicas is None else change.replicas,
         isr=old.isr if change.isr is None else change.isr,
         elr=old.elr if change.elr is None else change.elr,
-        last_known_elr=(
-            old.last_known_elr if change.last_known_elr is None else change.last_known_elr
-        ),
+        last_known_elr=(old.last_known_elr if change.last_known_elr is None else change.last_known_elr),
         leader=old.leader if change.leader is None else change.leader,
         leader_epoch=epoch,
         partition_epoch=change.partition_epoch,

@@ -1,6 +1,6 @@
-"""A request being answered: the image, the records made so far, and the facts that hold after them.
+"""The state of a request that is being handled: the image, and the records created so far.
 
-Handlers read through the draft and emit records into it, so that the second thing of a bulk request sees the first.
+Handlers read through the draft and emit records into it, so that later items of a bulk request see the earlier ones.
 """
 
 import random
@@ -10,25 +10,15 @@ from uuid import UUID
 from msgspec import Struct
 
 from ottla.kraft.metadata.delta import MetadataDelta
-from ottla.kraft.metadata.effective_config import (
-    Floors,
-    decided_by_the_log,
-    topic_resource,
-    topic_value,
-)
+from ottla.kraft.metadata.effective_config import ConfigLayers, topic_resource, topic_value
 from ottla.kraft.metadata.errors import (
     BrokerNotRegisteredError,
     StaleBrokerEpochError,
     UnknownTopicError,
-    UnsupportedVersionError,
+    UnsupportedMetadataLevelError,
 )
 from ottla.kraft.metadata.image import BrokerRegistration, MetadataImage, PartitionRegistration
-from ottla.kraft.metadata.partition_change import (
-    NOTHING_WANTED,
-    Facts,
-    WantedReplicas,
-    partition_change,
-)
+from ottla.kraft.metadata.partition_change import NOTHING_WANTED, Facts, WantedReplicas, partition_change
 from ottla.kraft.metadata.records import (
     CLUSTER,
     BrokerChange,
@@ -42,22 +32,16 @@ from ottla.kraft.metadata.replies import Reply
 
 
 class ControllerResult(Struct, frozen=True):
-    """What a request comes to. The records are one log entry, all or none; the reply is sent once it is committed."""
+    """The result of a request. The records form one atomic log entry; the reply is sent once it is committed."""
 
     records: list[Record]
     reply: Reply
 
 
 class Draft:
-    """Records in the making on top of `image`. next_offset: where in the log they will stand."""
+    """Collects records on top of `image`. next_offset: the log offset that they will get."""
 
-    def __init__(
-        self,
-        image: MetadataImage,
-        rng: random.Random,
-        static: Mapping[str, str],
-        next_offset: int,
-    ) -> None:
+    def __init__(self, image: MetadataImage, rng: random.Random, static: Mapping[str, str], next_offset: int) -> None:
         self.image = image
         self.rng = rng
         self.static = static
@@ -68,7 +52,7 @@ class Draft:
         self._facts: dict[UUID, Facts] = {}
 
     def emit(self, record: Record) -> None:
-        """Add a record; everything read from now on sees it."""
+        """Add a record; all later reads see it."""
         self.records.append(record)
         self.delta.replay(record)
         if isinstance(record, RegisterBroker | UnregisterBroker | BrokerChange):
@@ -78,11 +62,11 @@ class Draft:
             self._facts.clear()
 
     def result(self, reply: Reply) -> ControllerResult:
-        """The request is answered."""
+        """Return the result with the records so far."""
         return ControllerResult(self.records, reply)
 
     def new_uuid(self) -> UUID:
-        """A random id that no topic has."""
+        """Return a random id that no topic has."""
         while True:
             drawn = UUID(int=self.rng.getrandbits(128), version=4)
             if self.delta.topic_name(drawn) is None:
@@ -90,105 +74,92 @@ class Draft:
 
     @property
     def eligible(self) -> frozenset[int]:
-        """Brokers that may lead and be in an ISR."""
+        """The brokers that may lead and be in an ISR."""
         if self._eligible is None:
-            self._eligible = frozenset(
-                node_id for node_id, broker in self.delta.brokers().items() if broker.eligible
-            )
+            self._eligible = frozenset(node_id for node_id, broker in self.delta.brokers().items() if broker.eligible)
         return self._eligible
 
-    def floors(self, topic: str | None = None) -> Floors:
-        """Where configuration values are looked up."""
+    def config_layers(self, topic: str | None = None) -> ConfigLayers:
+        """Return the layers in which configuration values are looked up."""
         values = {} if topic is None else self.delta.config(topic_resource(topic))
-        return Floors(
-            topic=values,
-            cluster=self.delta.config(CLUSTER),
-            static=self.static,
-            decided=decided_by_the_log(self.delta.metadata_level),
-        )
+        return ConfigLayers(topic=values, cluster=self.delta.config(CLUSTER), static=self.static)
 
     def facts(self, topic_id: UUID) -> Facts:
-        """What elections in a topic go by."""
+        """Return the facts that elections in a topic depend on."""
         found = self._facts.get(topic_id)
         if found is None:
-            floors = self.floors(self.delta.topic_name(topic_id))
+            config_layers = self.config_layers(self.delta.topic_name(topic_id))
             found = self._facts[topic_id] = Facts(
                 self.eligible,
-                topic_value(floors, "min.insync.replicas"),
-                topic_value(floors, "unclean.leader.election.enable"),
+                topic_value(config_layers, "min.insync.replicas"),
+                topic_value(config_layers, "unclean.leader.election.enable"),
             )
         return found
 
     def change(
-        self,
-        topic_id: UUID,
-        number: int,
-        partition: PartitionRegistration,
-        wanted: WantedReplicas = NOTHING_WANTED,
+        self, topic_id: UUID, number: int, partition: PartitionRegistration, wanted: WantedReplicas = NOTHING_WANTED
     ) -> PartitionChange | None:
-        """Bring a partition to what is wanted and allowed now; None: nothing was to be done."""
+        """Change a partition to the wanted state, as far as it is allowed now. Returns None if there was nothing to
+        change.
+        """
         record = partition_change(topic_id, number, partition, self.facts(topic_id), wanted)
         if record is not None:
             self.emit(record)
         return record
 
     def change_all(
-        self,
-        affected: Callable[[PartitionRegistration], bool],
-        wanted: WantedReplicas = NOTHING_WANTED,
+        self, affected: Callable[[PartitionRegistration], bool], wanted: WantedReplicas = NOTHING_WANTED
     ) -> None:
-        """Bring every affected partition of the cluster to what is wanted and allowed now."""
+        """Change every affected partition of the cluster to the wanted state, as far as it is allowed now."""
         for topic_id, number, partition in self.partitions():
             if affected(partition):
                 self.change(topic_id, number, partition, wanted)
 
     def partitions(self) -> Iterator[tuple[UUID, int, PartitionRegistration]]:
-        """Every partition; records may be emitted meanwhile, but none that make or remove topics."""
+        """Return every partition. The caller may emit records meanwhile, but none that create or delete topics."""
         for topic_id in self.delta.topic_ids():
             for number, partition in self.delta.partitions_of(topic_id).items():
                 yield topic_id, number, partition
 
     def require_level(self, level: int, what: str) -> None:
-        """Records of a later level must not get into the log before. Raises UnsupportedVersionError."""
+        """Check that the cluster's level allows certain records. Raises UnsupportedMetadataLevelError."""
         if self.delta.metadata_level < level:
-            raise UnsupportedVersionError(
+            raise UnsupportedMetadataLevelError(
                 f"{what} need the metadata level {level}, the cluster is at {self.delta.metadata_level}: upgrade all "
                 f"nodes, then raise the level"
             )
 
     def known_broker(self, node_id: int) -> BrokerRegistration:
-        """The registration of a node id. Raises BrokerNotRegisteredError."""
+        """Return the registration of a node id. Raises BrokerNotRegisteredError."""
         broker = self.delta.broker(node_id)
         if broker is None:
             raise BrokerNotRegisteredError(
                 f"broker {node_id} is not registered in cluster {self.image.cluster_id}: "
-                f"it must register before it asks for anything"
+                f"it must register before it sends other requests"
             )
         return broker
 
     def caller(self, node_id: int, broker_epoch: int) -> BrokerRegistration:
-        """The broker that asks. Raises BrokerNotRegisteredError, StaleBrokerEpochError."""
+        """Return the broker that sent the request. Raises BrokerNotRegisteredError, StaleBrokerEpochError."""
         broker = self.known_broker(node_id)
         if broker.broker_epoch != broker_epoch:
             raise StaleBrokerEpochError(
-                f"broker {node_id} asked with broker epoch {broker_epoch}, but its registration has epoch "
-                f"{broker.broker_epoch}: a later incarnation has taken its place"
+                f"broker {node_id} sent broker epoch {broker_epoch}, but its registration has epoch "
+                f"{broker.broker_epoch}: a later incarnation has replaced it"
             )
         return broker
 
     def known_partition(self, topic: str, number: int) -> tuple[UUID, PartitionRegistration]:
-        """A partition by its topic's name. Raises UnknownTopicError."""
+        """Return a partition by its topic's name. Raises UnknownTopicError."""
         topic_id = self.known_topic(topic)
         partition = self.delta.partition(topic_id, number)
         if partition is None:
             count = len(self.delta.partitions_of(topic_id))
-            raise UnknownTopicError(
-                f"topic {topic!r} has no partition {number}: it has 0 to {count - 1}"
-            )
+            raise UnknownTopicError(f"topic {topic!r} has no partition {number}: it has 0 to {count - 1}")
         return topic_id, partition
 
     def known_topic(self, name: str) -> UUID:
-        """The id of a topic. Raises UnknownTopicError."""
+        """Return the id of a topic. Raises UnknownTopicError."""
         topic_id = self.delta.topic_id(name)
         if topic_id is None:
             raise UnknownTopicError(f"there is no topic {name!r}")

@@ -1,4 +1,4 @@
-"""Elections that somebody asks for: preferred leaders, unclean ones, and the periodic return to preferred leaders."""
+"""Elections on request: preferred and unclean ones, and the periodic return of leadership to preferred replicas."""
 
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import broker_value
@@ -14,18 +14,17 @@ from ottla.kraft.metadata.leader_election import Election
 from ottla.kraft.metadata.partition_change import WantedReplicas
 from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata.replies import ElectedLeader, LeadersElected, LeadersRebalanced
-from ottla.kraft.metadata.requests import ElectLeaders, RebalanceLeaders, SpareBrokers
+from ottla.kraft.metadata.requests import ElectLeaders, MoveLeadersOff, RebalanceLeaders
 
 PREFERRED = WantedReplicas(election=Election.PREFERRED)
 UNCLEAN = WantedReplicas(election=Election.UNCLEAN)
 
 
 def elect_leaders(draft: Draft, request: ElectLeaders) -> ControllerResult:
-    """Elect in the named partitions, or wherever there is something to do; each is elected or refused by itself."""
+    """Elect leaders in the given partitions, or in all that need it; each partition succeeds or fails by itself."""
     if request.partitions:
         elected = [
-            _elect_or_refuse(draft, topic, number, unclean=request.unclean)
-            for topic, number in request.partitions
+            _elect_or_refuse(draft, topic, number, unclean=request.unclean) for topic, number in request.partitions
         ]
     else:
         names = [
@@ -33,10 +32,7 @@ def elect_leaders(draft: Draft, request: ElectLeaders) -> ControllerResult:
             for topic_id, number, partition in draft.partitions()
             if _needed(partition, unclean=request.unclean)
         ]
-        elected = [
-            _elect_or_refuse(draft, topic, number, unclean=request.unclean)
-            for topic, number in names
-        ]
+        elected = [_elect_or_refuse(draft, topic, number, unclean=request.unclean) for topic, number in names]
     return draft.result(LeadersElected(partitions=tuple(elected)))
 
 
@@ -59,16 +55,14 @@ def _elect(draft: Draft, topic: str, number: int, *, unclean: bool) -> int:
     named = f"partition {number} of topic {topic!r}"
     preferred = partition.preferred_leader
     if not _needed(partition, unclean=unclean):
-        raise ElectionNotNeededError(f"{named} is led by {partition.leader} already")
+        raise ElectionNotNeededError(f"{named} is already led by {partition.leader}")
     change = draft.change(topic_id, number, partition, UNCLEAN if unclean else PREFERRED)
     leader = partition.leader if change is None or change.leader is None else change.leader
     if unclean and partition.reassigning:
-        # The new leader may be all that the move waited for.
+        # The new leader may be the last step that the reassignment waited for.
         draft.change(topic_id, number, draft.known_partition(topic, number)[1])
     if unclean and leader == NO_LEADER:
-        raise EligibleLeadersNotAvailableError(
-            f"{named}: none of its replicas {list(partition.replicas)} is alive"
-        )
+        raise EligibleLeadersNotAvailableError(f"{named}: none of its replicas {list(partition.replicas)} is alive")
     if not unclean and leader != preferred:
         raise PreferredLeaderNotAvailableError(
             f"{named}: its preferred leader {preferred} is not in the ISR {list(partition.isr)}"
@@ -77,9 +71,9 @@ def _elect(draft: Draft, topic: str, number: int, *, unclean: bool) -> int:
 
 
 def rebalance_leaders(draft: Draft, request: RebalanceLeaders) -> ControllerResult:
-    """Give leadership back to preferred replicas that are in sync, a bounded number at a time, where that is wanted."""
+    """Return leadership to preferred replicas that are in sync, a limited number at a time, if this is enabled."""
     moved = 0
-    if not broker_value(draft.floors(), "auto.leader.rebalance.enable"):
+    if not broker_value(draft.config_layers(), "auto.leader.rebalance.enable"):
         return draft.result(LeadersRebalanced(moved=moved))
     for topic_id, number, partition in draft.partitions():
         preferred = partition.preferred_leader
@@ -93,8 +87,8 @@ def rebalance_leaders(draft: Draft, request: RebalanceLeaders) -> ControllerResu
     return draft.result(LeadersRebalanced(moved=moved))
 
 
-def spare_brokers(draft: Draft, request: SpareBrokers) -> ControllerResult:
-    """Move leaderships to in-sync replicas that are not named. A leader that nobody can take over from goes on."""
+def spare_brokers(draft: Draft, request: MoveLeadersOff) -> ControllerResult:
+    """Move leaderships from the given brokers to other in-sync replicas. Where there is none, the leader stays."""
     wanted = WantedReplicas(spared=frozenset(request.brokers))
     moved = 0
     for topic_id, number, partition in draft.partitions():

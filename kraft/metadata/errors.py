@@ -1,6 +1,6 @@
-"""The controller's refusals. Each carries Kafka's code; the message names the thing, the value and the way out.
+"""Errors of the controller. Each has Kafka's code; the message names the object, the value and the remedy.
 
-`Refusal` is the same thing as a struct, for replies that answer many things at once and for the way between nodes.
+`Refusal` is an error as a struct, for replies to bulk requests and for transport between nodes.
 """
 
 from msgspec import Struct
@@ -9,11 +9,11 @@ from ottla.errors import ErrorCode, OttlaError
 
 
 class MetadataError(OttlaError):
-    """The root of what the controller refuses; raised itself for codes that this build has no class for."""
+    """The base class of the controller's errors; raised itself for codes without a class in this release."""
 
 
 class Refusal(Struct, frozen=True):
-    """An error as it travels in a reply."""
+    """An error in a reply."""
 
     code: int
     message: str
@@ -21,11 +21,11 @@ class Refusal(Struct, frozen=True):
 
     @classmethod
     def of(cls, error: OttlaError) -> "Refusal":
-        """The struct that says what `error` says."""
+        """Convert an exception."""
         return cls(int(error.code), str(error), error.retriable)
 
     def to_error(self) -> OttlaError:
-        """The exception that says what this struct says; unknown codes become a MetadataError with that code."""
+        """Convert to an exception; an unknown code becomes a MetadataError with that code."""
         kind = _BY_CODE.get(self.code)
         if kind is not None:
             return kind(self.message)
@@ -37,87 +37,87 @@ class Refusal(Struct, frozen=True):
 
 
 class TopicExistsError(MetadataError):
-    """A topic of that name is there already."""
+    """A topic with this name exists already."""
 
     code = ErrorCode.TOPIC_ALREADY_EXISTS
 
 
 class UnknownTopicError(MetadataError):
-    """No topic of that name, or no such partition of it."""
+    """There is no topic with this name, or it has no such partition."""
 
     code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 class UnknownTopicIdError(MetadataError):
-    """No topic has that id: it was deleted, or this controller has not heard of it yet."""
+    """No topic has this id: it was deleted, or this controller does not know it yet."""
 
     code = ErrorCode.UNKNOWN_TOPIC_ID
     retriable = True
 
 
 class InvalidTopicNameError(MetadataError):
-    """A name that breaks Kafka's rules for topic names, or collides with another topic's."""
+    """The name breaks Kafka's rules for topic names, or collides with another topic's."""
 
     code = ErrorCode.INVALID_TOPIC_EXCEPTION
 
 
 class InvalidPartitionsError(MetadataError):
-    """A number of partitions that cannot be."""
+    """The number of partitions is invalid."""
 
     code = ErrorCode.INVALID_PARTITIONS
 
 
 class InvalidReplicationFactorError(MetadataError):
-    """More replicas asked for than there are brokers to hold them, or fewer than one."""
+    """The replication factor exceeds the number of brokers, or is less than one."""
 
     code = ErrorCode.INVALID_REPLICATION_FACTOR
 
 
 class InvalidReplicaAssignmentError(MetadataError):
-    """An assignment by hand that names unknown or repeated brokers, or differs in length."""
+    """A manual assignment names unknown or repeated brokers, or has the wrong length."""
 
     code = ErrorCode.INVALID_REPLICA_ASSIGNMENT
 
 
 class InvalidConfigError(MetadataError):
-    """An unknown configuration key or a value outside its range."""
+    """A configuration key is unknown, or its value is out of range."""
 
     code = ErrorCode.INVALID_CONFIG
 
 
 class InvalidRequestError(MetadataError):
-    """A request that makes no sense whatever the state of the cluster."""
+    """The request is invalid, whatever the state of the cluster."""
 
     code = ErrorCode.INVALID_REQUEST
 
 
 class PolicyViolationError(MetadataError):
-    """A request larger than the controller takes in one piece."""
+    """The request exceeds the controller's size limit."""
 
     code = ErrorCode.POLICY_VIOLATION
 
 
 class NotControllerError(MetadataError):
-    """This node is not the active controller, or knows less than the caller does."""
+    """This node is not the active controller, or its metadata is older than the caller's."""
 
     code = ErrorCode.NOT_CONTROLLER
     retriable = True
 
 
 class StaleBrokerEpochError(MetadataError):
-    """The caller is an incarnation that was replaced by a later one of the same node."""
+    """A later incarnation of the same node has replaced the caller."""
 
     code = ErrorCode.STALE_BROKER_EPOCH
 
 
 class BrokerNotRegisteredError(MetadataError):
-    """No broker is registered under that node id."""
+    """No broker is registered with this node id."""
 
     code = ErrorCode.BROKER_ID_NOT_REGISTERED
 
 
 class DuplicateBrokerRegistrationError(MetadataError):
-    """Another incarnation of the same node id is alive. It is retriable: that one may be dead but not yet noticed."""
+    """Another incarnation of the same node id is alive. This is retriable: it may be dead but not fenced yet."""
 
     code = ErrorCode.DUPLICATE_BROKER_REGISTRATION
     retriable = True
@@ -130,33 +130,33 @@ class InconsistentClusterIdError(MetadataError):
 
 
 class FencedLeaderEpochError(MetadataError):
-    """The caller led in an older leader epoch than the present one."""
+    """The caller was leader in an older leader epoch than the present one."""
 
     code = ErrorCode.FENCED_LEADER_EPOCH
     retriable = True
 
 
 class InvalidUpdateVersionError(MetadataError):
-    """The caller's picture of the partition is older than the controller's; it will hear of the newer one."""
+    """The caller's state of the partition is older than the controller's; it will receive the newer one."""
 
     code = ErrorCode.INVALID_UPDATE_VERSION
 
 
 class IneligibleReplicaError(MetadataError):
-    """A proposed ISR member is fenced, shutting down or another incarnation than the leader saw (KIP-841, KIP-903)."""
+    """A proposed ISR member is fenced, shutting down, or not the incarnation that the leader saw (KIP-841, KIP-903)."""
 
     code = ErrorCode.INELIGIBLE_REPLICA
     retriable = True
 
 
 class NewLeaderElectedError(MetadataError):
-    """The ISR change completed a reassignment that moved the leadership away from the caller."""
+    """The ISR change has completed a reassignment that moved the leadership away from the caller."""
 
     code = ErrorCode.NEW_LEADER_ELECTED
 
 
 class ElectionNotNeededError(MetadataError):
-    """The partition has the leader that was asked for."""
+    """The partition already has the requested leader."""
 
     code = ErrorCode.ELECTION_NOT_NEEDED
 
@@ -168,37 +168,35 @@ class PreferredLeaderNotAvailableError(MetadataError):
 
 
 class EligibleLeadersNotAvailableError(MetadataError):
-    """No replica that may lead is alive."""
+    """No eligible replica is alive."""
 
     code = ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
 
 
 class NoReassignmentInProgressError(MetadataError):
-    """There is nothing to cancel."""
+    """There is no reassignment to cancel."""
 
     code = ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
 
 
-class UnsupportedVersionError(MetadataError):
-    """A broker that does not understand the cluster's metadata level."""
+class UnsupportedMetadataLevelError(MetadataError):
+    """A broker does not support the cluster's metadata level."""
 
     code = ErrorCode.UNSUPPORTED_VERSION
 
 
 class FeatureUpdateFailedError(MetadataError):
-    """The metadata level cannot be moved to the level asked for."""
+    """The metadata level cannot be changed to the requested level."""
 
     code = ErrorCode.FEATURE_UPDATE_FAILED
 
 
 class UnreadableMetadataError(MetadataError):
-    """Bytes of the metadata log or a snapshot that this build cannot read. Nothing is skipped, nothing deleted."""
+    """This release cannot read a part of the metadata log or of a snapshot. Nothing is skipped or deleted."""
 
     code = ErrorCode.UNSUPPORTED_VERSION
 
 
 _BY_CODE: dict[int, type[MetadataError]] = {
-    int(kind.code): kind
-    for kind in MetadataError.__subclasses__()
-    if kind is not UnreadableMetadataError
+    int(kind.code): kind for kind in MetadataError.__subclasses__() if kind is not UnreadableMetadataError
 }

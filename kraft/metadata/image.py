@@ -1,11 +1,13 @@
-"""The cluster's metadata at one point of the log: an immutable picture.
+"""An immutable image of the cluster's metadata at one position of the log.
 
-Brokers decide from it, controllers make records against it. A new one is made from an old one by a `MetadataDelta`
-(delta.py), sharing every topic that did not change. Nobody may change the mappings in it.
+Brokers take their partitions and settings from it, and the controller computes new records from it. A `MetadataDelta`
+(delta.py) makes a new image from an old one; both share the topics that did not change. The mappings in it must never
+be modified.
 """
 
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
+from typing import NamedTuple
 from uuid import UUID
 
 from msgspec import Struct
@@ -26,15 +28,26 @@ from ottla.kraft.metadata.records import (
     Record,
     RegisterBroker,
     ResourceType,
+    TermStart,
     Topic,
     UncleanElections,
 )
 
+TERMS_KEPT = 1000
+"""The number of recent terms whose first entries an image has. Positions in earlier terms cannot be checked."""
+
 Configs = Mapping[ConfigResource, Mapping[str, str]]
 
 
+class MetadataPosition(NamedTuple):
+    """The position of an entry in the metadata log: its index, and the id of the term in which it was written."""
+
+    offset: int
+    term_id: bytes
+
+
 class BrokerRegistration(Struct, frozen=True, kw_only=True):
-    """What the cluster knows of a broker. Fields: see records.RegisterBroker."""
+    """The registration of a broker. The fields are those of records.RegisterBroker."""
 
     node_id: int
     broker_epoch: int
@@ -49,7 +62,7 @@ class BrokerRegistration(Struct, frozen=True, kw_only=True):
 
     @property
     def in_controlled_shutdown(self) -> bool:
-        """Whether the broker asked to stop, so that it gets no leadership and no ISR membership any more."""
+        """Whether the broker is shutting down, so that it gets no more leaderships and ISR memberships."""
         return self.shutdown_offset >= 0
 
     @property
@@ -59,7 +72,7 @@ class BrokerRegistration(Struct, frozen=True, kw_only=True):
 
 
 class PartitionRegistration(Struct, frozen=True, kw_only=True):
-    """A partition's state. Fields: see records.PartitionRecord."""
+    """A partition's state. The fields are those of records.PartitionRecord."""
 
     replicas: tuple[int, ...]
     isr: tuple[int, ...]
@@ -83,17 +96,17 @@ class PartitionRegistration(Struct, frozen=True, kw_only=True):
 
     @property
     def waits(self) -> bool:
-        """Whether nobody leads, or the high watermark stands still until replicas that left are back."""
+        """Whether there is no leader, or the high watermark cannot advance until former ISR members are back."""
         return bool(not self.isr or self.elr or self.last_known_elr)
 
     @property
     def target_replicas(self) -> tuple[int, ...]:
-        """The replicas once the reassignment under way, if any, is complete."""
+        """The replicas after the present reassignment, if there is one."""
         return tuple(replica for replica in self.replicas if replica not in self.removing)
 
 
 class TopicImage(Struct, frozen=True):
-    """A topic; its partitions are numbered 0 to n-1."""
+    """A topic; its partitions are numbered from 0 to n-1."""
 
     name: str
     topic_id: UUID
@@ -101,7 +114,10 @@ class TopicImage(Struct, frozen=True):
 
 
 class MetadataImage(Struct, frozen=True, kw_only=True):
-    """Everything, as of (offset, term) of the metadata log. An empty cluster_id: no controller was ever elected."""
+    """All metadata, as of (offset, term) of the metadata log.
+
+    cluster_id: empty if no controller was ever elected. term_starts: the first entries of the last terms.
+    """
 
     cluster_id: str = ""
     metadata_level: int = 0
@@ -112,40 +128,63 @@ class MetadataImage(Struct, frozen=True, kw_only=True):
     quotas: Mapping[QuotaEntity, Mapping[str, float]] = {}
     last_producer_ids: ProducerIds | None = None
     unclean_elections: int = 0
+    term_starts: tuple[TermStart, ...] = ()
     offset: int = -1
     term: int = 0
 
+    @property
+    def position(self) -> MetadataPosition:
+        """The position of the last applied entry."""
+        return MetadataPosition(self.offset, self.term_starts[-1].term_id if self.term_starts else b"")
+
+    def continues(self, position: MetadataPosition) -> bool:
+        """Return whether the image includes all entries up to `position`. If so, a topic that it does not have was
+        deleted; otherwise the topic may have been lost.
+
+        Entries are lost after `ottla quorum recover`, and when voters were restored from an older copy. The log then
+        has no term with this id, or the term ends earlier. The term's number does not show this, since it may be used
+        again.
+        """
+        if position.offset < 0:
+            return True
+        end = self.offset
+        for start in reversed(self.term_starts):
+            if start.term_id == position.term_id:
+                return start.offset <= position.offset <= end
+            end = start.offset - 1
+        return False
+
     def broker(self, node_id: int) -> BrokerRegistration | None:
-        """The registration of a node id."""
+        """Return the registration of a node id."""
         return self.brokers.get(node_id)
 
     def topic(self, key: str | UUID) -> TopicImage | None:
-        """A topic by its name or by its id."""
+        """Return a topic by its name or its id."""
         return self.topics_by_name.get(key) if isinstance(key, str) else self.topics_by_id.get(key)
 
     def partition(self, topic: str | UUID, partition: int) -> PartitionRegistration | None:
-        """A partition by its topic's name or id and its number."""
+        """Return a partition by its topic's name or id and its number."""
         found = self.topic(topic)
         return None if found is None else found.partitions.get(partition)
 
     def partitions(self) -> Iterator[tuple[TopicImage, int, PartitionRegistration]]:
-        """Every partition of every topic, in the order in which topics were created."""
+        """Return every partition of every topic, in the order in which the topics were created."""
         for topic in self.topics_by_id.values():
             for number, partition in topic.partitions.items():
                 yield topic, number, partition
 
     def config(self, resource: ConfigResource) -> Mapping[str, str]:
-        """What is set on a resource itself, as text; nothing inherited."""
+        """Return the values that are set on a resource itself, as text, without inherited ones."""
         return self.configs.get(resource, {})
 
     @property
     def next_producer_id(self) -> int:
-        """All producer ids below were handed out."""
+        """The next producer id; all lower ones were allocated."""
         return 0 if self.last_producer_ids is None else self.last_producer_ids.next_id
 
     @property
     def cluster_config(self) -> Mapping[str, str]:
-        """What is set for all brokers."""
+        """The values that are set for all brokers."""
         return self.configs.get(CLUSTER, {})
 
 
@@ -153,16 +192,17 @@ EMPTY_IMAGE = MetadataImage()
 
 
 def snapshot_records(image: MetadataImage) -> list[Record]:
-    """Records that make this image out of the empty one: what a snapshot holds.
+    """Return the records that create this image from the empty one: the content of a snapshot.
 
-    Replaying them and then the log's suffix gives the same image as replaying the whole log. The order is the image's
-    own, so that a replica built from the snapshot walks topics in the same order as one that has replayed the log.
+    Replaying them and then the rest of the log gives the same image as replaying the whole log. They keep the image's
+    order, so that a node that starts from the snapshot iterates over topics in the same order as one that has
+    replayed the log.
     """
     records: list[Record] = []
     if image.metadata_level:
         records.append(FeatureLevel(metadata_level=image.metadata_level))
     if image.cluster_id:
-        records.append(ClusterId(cluster_id=image.cluster_id))
+        records.append(ClusterId(cluster_id=image.cluster_id, term_starts=image.term_starts))
     records.extend(_broker_records(image))
     records.extend(_topic_records(image))
     for resource, values in image.configs.items():
@@ -178,9 +218,10 @@ def snapshot_records(image: MetadataImage) -> list[Record]:
 
 
 def changed_configs(old: Configs, new: Configs) -> Mapping[ResourceType, AbstractSet[str]]:
-    """Whose settings have changed from one image to the next: who works on settings need not do it for all.
+    """Return the names of the resources whose settings differ between two images, by type, so that callers need not
+    process all.
 
-    Names by type, and each type is there. What has not changed is the same object in both.
+    Every type is a key of the result. Unchanged settings are the same object in both images.
     """
     changed: dict[ResourceType, set[str]] = {each: set() for each in ResourceType}
     if old is not new:

@@ -1,14 +1,15 @@
-"""ISR proposals of leaders (AlterPartition: KIP-497; who may join: KIP-841, KIP-903).
+"""Changes of the ISR that leaders propose (AlterPartition: KIP-497; eligible members: KIP-841, KIP-903).
 
-What an answer proves to the leader, whose high watermark stands on the *maximal* ISR while a proposal is in flight:
+While a proposal is in flight, the leader computes its high watermark with the *maximal* ISR. A response means:
 
-- Taken, NEW_LEADER_ELECTED, INVALID_UPDATE_VERSION, FENCED_LEADER_EPOCH, NOT_CONTROLLER, silence: the proposal, or an
-  earlier sending of it, may be true. It stays in flight until the metadata log says more. Unless it was taken, it is
-  sent again until then: what a controller refused it for may be a change of its own that is never committed.
-- DEFINITE_REFUSALS: this sending changed nothing. Only if no earlier sending of it has an unknown fate may the leader
-  go back to its committed ISR; otherwise the earlier one could still arrive and be taken.
-- To get rid of a proposal of unknown fate the leader proposes its committed ISR: that raises the partition epoch, so
-  that whatever is still on its way comes too late.
+- Accepted, NEW_LEADER_ELECTED, INVALID_UPDATE_VERSION, FENCED_LEADER_EPOCH, NOT_CONTROLLER, or no response: the
+  proposal, or an earlier attempt, may have succeeded. It stays in flight until the metadata log shows the result.
+  Unless it was accepted, it is sent again until then: the controller may have refused it because of a change of its
+  own that is never committed.
+- DEFINITE_REFUSALS: this attempt changed nothing. The leader may return to its committed ISR only if no earlier
+  attempt has an unknown outcome; otherwise the earlier one could still arrive and be accepted.
+- To cancel a proposal with an unknown outcome, the leader proposes its committed ISR: that raises the partition
+  epoch, so that anything still in transit comes too late.
 """
 
 from ottla.errors import ErrorCode
@@ -35,7 +36,7 @@ DEFINITE_REFUSALS = frozenset([ErrorCode.INELIGIBLE_REPLICA, ErrorCode.INVALID_R
 
 
 def alter_partition(draft: Draft, request: AlterPartition) -> ControllerResult:
-    """Take or refuse each proposal by itself. Raises BrokerNotRegisteredError, StaleBrokerEpochError."""
+    """Accept or refuse each proposal by itself. Raises BrokerNotRegisteredError, StaleBrokerEpochError."""
     draft.caller(request.node_id, request.broker_epoch)
     altered = []
     for proposal in request.proposals:
@@ -43,11 +44,7 @@ def alter_partition(draft: Draft, request: AlterPartition) -> ControllerResult:
             altered.append(_alter(draft, request.node_id, proposal))
         except MetadataError as error:
             altered.append(
-                AlteredPartition(
-                    topic_id=proposal.topic_id,
-                    partition=proposal.partition,
-                    refusal=Refusal.of(error),
-                )
+                AlteredPartition(topic_id=proposal.topic_id, partition=proposal.partition, refusal=Refusal.of(error))
             )
     return draft.result(PartitionsAltered(partitions=tuple(altered)))
 
@@ -59,26 +56,19 @@ def _alter(draft: Draft, leader: int, proposal: IsrProposal) -> AlteredPartition
         return _relieve(draft, leader, partition, proposal)
     _check_members(draft, leader, partition, proposal)
     isr = tuple(member.node_id for member in proposal.isr)
-    if (
-        draft.change(proposal.topic_id, proposal.partition, partition, WantedReplicas(isr=isr))
-        is None
-    ):
+    if draft.change(proposal.topic_id, proposal.partition, partition, WantedReplicas(isr=isr)) is None:
         draft.emit(_only_epoch(partition, proposal))
     now = _known_partition(draft, proposal)
     refusal = None
     if now.leader != leader:
         refusal = Refusal.of(
-            NewLeaderElectedError(
-                f"{_named(proposal)}: the ISR {isr} completed a reassignment, {now.leader} leads now"
-            )
+            NewLeaderElectedError(f"{_named(proposal)}: the ISR {isr} completed a reassignment, {now.leader} leads now")
         )
     return _altered(now, proposal, refusal)
 
 
-def _relieve(
-    draft: Draft, leader: int, partition: PartitionRegistration, proposal: IsrProposal
-) -> AlteredPartition:
-    """Elect somebody who has all that was acknowledged. Raises IneligibleReplicaError where nobody else has."""
+def _relieve(draft: Draft, leader: int, partition: PartitionRegistration, proposal: IsrProposal) -> AlteredPartition:
+    """Elect another leader that has all acknowledged records. Raises IneligibleReplicaError if there is none."""
     record = partition_change(
         proposal.topic_id,
         proposal.partition,
@@ -88,15 +78,13 @@ def _relieve(
     )
     if record is None or record.leader is None or record.leader == NO_LEADER:
         raise IneligibleReplicaError(
-            f"{_named(proposal)}: no other live replica has all that was acknowledged, {leader} goes on leading it"
+            f"{_named(proposal)}: no other live replica has all acknowledged records, {leader} remains the leader"
         )
     draft.emit(record)
     return _altered(_known_partition(draft, proposal), proposal)
 
 
-def _altered(
-    now: PartitionRegistration, proposal: IsrProposal, refusal: Refusal | None = None
-) -> AlteredPartition:
+def _altered(now: PartitionRegistration, proposal: IsrProposal, refusal: Refusal | None = None) -> AlteredPartition:
     return AlteredPartition(
         topic_id=proposal.topic_id,
         partition=proposal.partition,
@@ -109,11 +97,9 @@ def _altered(
 
 
 def _only_epoch(partition: PartitionRegistration, proposal: IsrProposal) -> PartitionChange:
-    """The ISR as it is, so that proposals made before this one are void."""
+    """Keep the ISR but raise the epoch, so that earlier proposals become invalid."""
     return PartitionChange(
-        topic_id=proposal.topic_id,
-        partition=proposal.partition,
-        partition_epoch=partition.partition_epoch + 1,
+        topic_id=proposal.topic_id, partition=proposal.partition, partition_epoch=partition.partition_epoch + 1
     )
 
 
@@ -127,57 +113,42 @@ def _known_partition(draft: Draft, proposal: IsrProposal) -> PartitionRegistrati
 
 
 def _check_picture(leader: int, partition: PartitionRegistration, proposal: IsrProposal) -> None:
-    """The proposal must be made from exactly the state that it is to change."""
+    """Check that the proposal is based on the present state of the partition."""
     named = _named(proposal)
     epochs = f"leader epoch {proposal.leader_epoch}, partition epoch {proposal.partition_epoch}"
     known = f"leader epoch {partition.leader_epoch}, partition epoch {partition.partition_epoch}"
-    if (
-        proposal.leader_epoch > partition.leader_epoch
-        or proposal.partition_epoch > partition.partition_epoch
-    ):
+    if proposal.leader_epoch > partition.leader_epoch or proposal.partition_epoch > partition.partition_epoch:
         raise NotControllerError(
             f"{named}: {epochs} are newer than this controller's {known}: another controller is active"
         )
     if proposal.leader_epoch < partition.leader_epoch:
         raise FencedLeaderEpochError(f"{named}: {epochs} are not current, which is {known}")
     if leader != partition.leader:
-        raise InvalidRequestError(
-            f"{named}: broker {leader} does not lead it in {epochs}, {partition.leader} does"
-        )
+        raise InvalidRequestError(f"{named}: broker {leader} does not lead it in {epochs}, {partition.leader} does")
     if proposal.partition_epoch < partition.partition_epoch:
         raise InvalidUpdateVersionError(f"{named}: {epochs} are not current, which is {known}")
 
 
-def _check_members(
-    draft: Draft, leader: int, partition: PartitionRegistration, proposal: IsrProposal
-) -> None:
+def _check_members(draft: Draft, leader: int, partition: PartitionRegistration, proposal: IsrProposal) -> None:
     named = _named(proposal)
     members = [member.node_id for member in proposal.isr]
-    strangers = [member for member in members if member not in partition.replicas]
-    if strangers or len(set(members)) != len(members):
-        raise InvalidRequestError(
-            f"{named}: the ISR {members} is no set of its replicas {list(partition.replicas)}"
-        )
+    not_assigned = [member for member in members if member not in partition.replicas]
+    if not_assigned or len(set(members)) != len(members):
+        raise InvalidRequestError(f"{named}: the ISR {members} is not a set of its replicas {list(partition.replicas)}")
     if leader not in members:
         raise InvalidRequestError(f"{named}: the ISR {members} lacks its leader {leader}")
     for member in proposal.isr:
         _check_member(draft, partition, member, named)
 
 
-def _check_member(
-    draft: Draft, partition: PartitionRegistration, member: IsrMember, named: str
-) -> None:
-    """A member must be alive, staying, and the incarnation that the leader saw catch up."""
+def _check_member(draft: Draft, partition: PartitionRegistration, member: IsrMember, named: str) -> None:
+    """Check that a member is alive, not shutting down, and the incarnation that the leader saw catch up."""
     broker = draft.delta.broker(member.node_id)
     if broker is None:
-        raise IneligibleReplicaError(
-            f"{named}: replica {member.node_id} cannot be in the ISR: it is not registered"
-        )
+        raise IneligibleReplicaError(f"{named}: replica {member.node_id} cannot be in the ISR: it is not registered")
     if not broker.eligible:
         state = "fenced" if broker.fenced else "shutting down"
-        raise IneligibleReplicaError(
-            f"{named}: replica {member.node_id} cannot be in the ISR: it is {state}"
-        )
+        raise IneligibleReplicaError(f"{named}: replica {member.node_id} cannot be in the ISR: it is {state}")
     unsaid = member.broker_epoch == -1 and member.node_id in partition.isr
     if not unsaid and member.broker_epoch != broker.broker_epoch:
         raise IneligibleReplicaError(

@@ -1,7 +1,8 @@
-"""Who leads a partition: a pure choice among its replicas.
+"""Chooses the leader of a partition among its replicas. Pure.
 
-From the ISR; when nobody there is alive, from the eligible leader replicas (KIP-966), which hold everything below the
-high watermark; and only where the operator allows it, from any live replica, which is counted (KAFKA-4623).
+The leader comes from the ISR; if none of its members is alive, from the eligible leader replicas (KIP-966), which
+have everything below the high watermark; and only if the operator allows it, from any live replica. Such unclean
+elections are counted (KAFKA-4623).
 """
 
 from collections.abc import Container
@@ -14,10 +15,10 @@ from ottla.kraft.metadata.records import NO_LEADER
 
 
 class Election(Enum):
-    """What an election is for.
+    """The purpose of an election.
 
-    ONLINE: somebody who may lead, the present leader if possible. PREFERRED: the first replica if it may lead.
-    UNCLEAN: as ONLINE, and any live replica rather than nobody.
+    ONLINE: any replica that may lead, the present leader if possible. PREFERRED: the first replica if it may lead.
+    UNCLEAN: like ONLINE, and any live replica rather than none.
     """
 
     ONLINE = "online"
@@ -26,7 +27,7 @@ class Election(Enum):
 
 
 class Elected(Struct, frozen=True):
-    """A partition's new leader. isr and elr: as they are under the new leader."""
+    """A partition's new leader. isr and elr: those under the new leader."""
 
     leader: int
     isr: tuple[int, ...]
@@ -45,17 +46,19 @@ def elect(
     unclean_allowed: bool,
     spared: Container[int] = (),
 ) -> Elected:
-    """Choose a leader among `replicas`, whose order is the preference. isr, elr: the wanted ones, without the dead.
-    spared: who leads only when no other in-sync replica can.
+    """Choose a leader among `replicas`, in their order of preference.
+
+    isr, elr: the wanted ones, without dead brokers. spared: replicas that become leader only if no other in-sync
+    replica can.
     """
     alive = [replica for replica in replicas if replica in eligible]
     in_sync = [replica for replica in alive if replica in isr]
     in_sync = [replica for replica in in_sync if replica not in spared] or in_sync
     if in_sync:
         return Elected(_from_isr(old, in_sync, replicas[0], election), isr, elr)
-    heir = next((replica for replica in alive if replica in elr), None)
-    if heir is not None:
-        return Elected(heir, (heir,), tuple(other for other in elr if other != heir))
+    candidate = next((replica for replica in alive if replica in elr), None)
+    if candidate is not None:
+        return Elected(candidate, (candidate,), tuple(other for other in elr if other != candidate))
     if alive and (unclean_allowed or election is Election.UNCLEAN):
         best = _most_complete(old, alive)
         return Elected(best, (best,), (), unclean=True)
@@ -63,14 +66,12 @@ def elect(
 
 
 def _most_complete(old: PartitionRegistration, alive: list[int]) -> int:
-    """Who probably has the most, of replicas that all lack something. One that is being added has hardly begun."""
+    """Return the replica that probably has the most records when all lack some. One that is being added has few."""
     settled = [replica for replica in alive if replica not in old.adding] or alive
     return next((replica for replica in old.last_known_elr if replica in alive), settled[0])
 
 
-def _from_isr(
-    old: PartitionRegistration, in_sync: list[int], preferred: int, election: Election
-) -> int:
+def _from_isr(old: PartitionRegistration, in_sync: list[int], preferred: int, election: Election) -> int:
     if election is Election.PREFERRED and preferred in in_sync:
         return preferred
     return old.leader if old.leader in in_sync else in_sync[0]

@@ -1,13 +1,14 @@
-"""One change of one partition: its state, the facts and what is wanted make one PartitionChange, or none.
+"""Computes a partition's next state from its present state, the facts and the wanted change: one PartitionChange, or
+none.
 
-Every change of ISR, leader or assignment is made here, so that the rules hold whatever the cause (model: Kafka's
+Every change of ISR, leader or assignment is made here, so that the rules hold whatever the cause (based on Kafka's
 PartitionChangeBuilder; KIP-455, KIP-841, KIP-966):
 
-- The ISR holds eligible brokers only. It may become empty; then there is no leader.
-- While the ISR is smaller than the min ISR the high watermark stands still, so whoever was in the ISR at that moment
-  goes on holding everything below it: those are the ELR. When the ISR is large enough again the ELR is void.
-- The leader epoch grows when the leader changes or a replica is dropped from the assignment (which fences its fetches);
-  the partition epoch grows always.
+- The ISR contains eligible brokers only. It may become empty; there is no leader then.
+- While the ISR is smaller than the min ISR, the high watermark does not advance, so the members of the ISR at that
+  moment keep everything below it: these are the ELR. When the ISR is large enough again, the ELR is cleared.
+- The leader epoch grows when the leader changes or a replica is dropped from the assignment (which fences its
+  fetches); the partition epoch grows with each change.
 """
 
 from collections.abc import Container
@@ -24,7 +25,7 @@ NOBODY: frozenset[int] = frozenset()
 
 
 class Facts(Struct, frozen=True):
-    """What holds for all partitions of a topic.
+    """Facts that apply to all partitions of a topic.
 
     eligible: brokers that may lead and be in an ISR. min_isr: the topic's min.insync.replicas. unclean_allowed: its
     unclean.leader.election.enable.
@@ -36,8 +37,10 @@ class Facts(Struct, frozen=True):
 
 
 class WantedReplicas(Struct, frozen=True, kw_only=True):
-    """What the change is for; None: as it is. lost: replicas whose disk lost some of what they had acknowledged.
-    emptied: those that lost all of it. spared: replicas that lead only where no other in-sync one can.
+    """The wanted change; None keeps a field as it is.
+
+    lost: replicas whose disk lost some acknowledged records. emptied: replicas that lost all of them. spared:
+    replicas that become leader only if no other in-sync replica can.
     """
 
     isr: tuple[int, ...] | None = None
@@ -51,7 +54,7 @@ class WantedReplicas(Struct, frozen=True, kw_only=True):
 
     @property
     def untrusted(self) -> frozenset[int]:
-        """Replicas that may lack acknowledged records, whatever was known of them."""
+        """Replicas that may lack acknowledged records, even if they are in the ISR or the ELR."""
         return self.lost | self.emptied
 
 
@@ -59,18 +62,16 @@ NOTHING_WANTED = WantedReplicas()
 
 
 def effective_min_isr(min_insync_replicas: int, replicas: int) -> int:
-    """The ISR size below which the high watermark must stand still: a topic cannot ask for more than its replicas."""
+    """Return the ISR size below which the high watermark must not advance: at most the number of replicas."""
     return min(min_insync_replicas, replicas)
 
 
 def partition_change(
-    topic_id: UUID,
-    number: int,
-    old: PartitionRegistration,
-    facts: Facts,
-    wanted: WantedReplicas = NOTHING_WANTED,
+    topic_id: UUID, number: int, old: PartitionRegistration, facts: Facts, wanted: WantedReplicas = NOTHING_WANTED
 ) -> PartitionChange | None:
-    """The record that brings a partition from `old` to what is wanted and allowed; None: it is there already."""
+    """Return the record that changes a partition from `old` to the wanted state, as far as allowed; None if nothing
+    changes.
+    """
     replicas = old.replicas if wanted.replicas is None else wanted.replicas
     adding = old.adding if wanted.adding is None else wanted.adding
     removing = old.removing if wanted.removing is None else wanted.removing
@@ -111,7 +112,7 @@ def partition_change(
 def _eligible_isr(
     members: tuple[int, ...], replicas: tuple[int, ...], facts: Facts, wanted: WantedReplicas
 ) -> tuple[int, ...]:
-    """The wanted ISR without the dead, in the order of the assignment."""
+    """Return the wanted ISR without ineligible brokers, in the order of the assignment."""
     return tuple(
         replica
         for replica in replicas
@@ -120,48 +121,35 @@ def _eligible_isr(
 
 
 def _complete(
-    isr: tuple[int, ...],
-    replicas: tuple[int, ...],
-    adding: tuple[int, ...],
-    removing: tuple[int, ...],
-    min_isr: int,
+    isr: tuple[int, ...], replicas: tuple[int, ...], adding: tuple[int, ...], removing: tuple[int, ...], min_isr: int
 ) -> bool:
-    """Whether a reassignment may end: all new replicas are in sync, and dropping the old ones keeps the min ISR."""
+    """Return whether a reassignment is complete: all new replicas are in sync, and removing the old ones keeps the min
+    ISR.
+    """
     if not adding and not removing:
         return False
     staying = [replica for replica in replicas if replica not in removing]
     in_sync = sum(replica in isr for replica in staying)
-    return all(replica in isr for replica in adding) and in_sync >= effective_min_isr(
-        min_isr, len(staying)
-    )
+    return all(replica in isr for replica in adding) and in_sync >= effective_min_isr(min_isr, len(staying))
 
 
 def _elr(
-    old: PartitionRegistration,
-    isr: tuple[int, ...],
-    replicas: tuple[int, ...],
-    min_isr: int,
-    untrusted: frozenset[int],
+    old: PartitionRegistration, isr: tuple[int, ...], replicas: tuple[int, ...], min_isr: int, untrusted: frozenset[int]
 ) -> tuple[int, ...]:
     if len(isr) >= effective_min_isr(min_isr, len(replicas)):
         return ()
     return tuple(
         replica
         for replica in replicas
-        if (replica in old.elr or replica in old.isr)
-        and replica not in isr
-        and replica not in untrusted
+        if (replica in old.elr or replica in old.isr) and replica not in isr and replica not in untrusted
     )
 
 
 def _last_known(
-    old: PartitionRegistration,
-    trusted: Container[int],
-    replicas: tuple[int, ...],
-    emptied: frozenset[int],
+    old: PartitionRegistration, trusted: Container[int], replicas: tuple[int, ...], emptied: frozenset[int]
 ) -> tuple[int, ...]:
-    """Who of the others has the most, best first: who was eligible until now, then who was so before. Once somebody
-    lost everything, anybody else is better than that one.
+    """Return the other replicas, probably the most complete first: those in the ISR or ELR until now, then those that
+    were in them before. If there are none because a replica has lost everything, return all that are not being added.
     """
     others = [each for each in replicas if each not in trusted and each not in emptied]
     until_now = [each for each in others if each in old.elr or each in old.isr]
@@ -172,20 +160,11 @@ def _last_known(
 
 
 def _record(
-    topic_id: UUID,
-    number: int,
-    old: PartitionRegistration,
-    new: dict[str, Any],
-    *,
-    unclean: bool,
+    topic_id: UUID, number: int, old: PartitionRegistration, new: dict[str, Any], *, unclean: bool
 ) -> PartitionChange | None:
     changed = {name: value for name, value in new.items() if value != getattr(old, name)}
     if not changed:
         return None
     return PartitionChange(
-        topic_id=topic_id,
-        partition=number,
-        partition_epoch=old.partition_epoch + 1,
-        unclean=unclean,
-        **changed,
+        topic_id=topic_id, partition=number, partition_epoch=old.partition_epoch + 1, unclean=unclean, **changed
     )

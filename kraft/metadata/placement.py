@@ -1,8 +1,8 @@
-"""Where the replicas of new partitions go: leaders evenly over brokers, replicas over racks, the dead last.
+"""Places the replicas of new partitions: leaders evenly over brokers, replicas over racks, dead brokers last.
 
-In effect Kafka's StripedReplicaPlacer. Each replica goes to the broker that suits best by (alive, rack not yet used
-by this partition, little load, seldom behind this leader), chance deciding between equals, so that the partitions of
-a lost leader are taken over by all the others alike.
+The effect is that of Kafka's StripedReplicaPlacer. Each replica goes to the best broker by (alive, rack not yet used
+by this partition, low load, rarely a follower of this leader), with a random choice between equals. So if a broker
+fails, all others take over about the same number of its partitions.
 """
 
 import random
@@ -13,7 +13,7 @@ from msgspec import Struct
 
 
 class UsableBroker(Struct, frozen=True):
-    """A broker that may hold replicas. An empty rack is a rack of its own kind: no rack."""
+    """A broker that may get replicas. An empty rack means that it has no rack; all such brokers count as one rack."""
 
     node_id: int
     rack: str = ""
@@ -21,19 +21,19 @@ class UsableBroker(Struct, frozen=True):
 
 
 class _Load:
-    """What the partitions placed so far weigh."""
+    """The load of the partitions placed so far."""
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
         self.leaders: Counter[int] = Counter()
         self.replicas: Counter[int] = Counter()
-        self.heirs: Counter[tuple[int, int]] = Counter()
+        self.first_followers: Counter[tuple[int, int]] = Counter()
 
     def add(self, replicas: Sequence[int]) -> None:
         self.leaders[replicas[0]] += 1
         self.replicas.update(replicas)
         if len(replicas) > 1:
-            self.heirs[replicas[0], replicas[1]] += 1
+            self.first_followers[replicas[0], replicas[1]] += 1
 
     def best_leader(self, brokers: Iterable[UsableBroker]) -> UsableBroker:
         return min(
@@ -46,16 +46,14 @@ class _Load:
             ),
         )
 
-    def best_follower(
-        self, brokers: Iterable[UsableBroker], leader: int, racks: Counter[str]
-    ) -> UsableBroker:
+    def best_follower(self, brokers: Iterable[UsableBroker], leader: int, racks: Counter[str]) -> UsableBroker:
         return min(
             brokers,
             key=lambda broker: (
                 not broker.alive,
                 racks[broker.rack],
                 self.replicas[broker.node_id],
-                self.heirs[leader, broker.node_id],
+                self.first_followers[leader, broker.node_id],
                 self.rng.random(),
             ),
         )
@@ -68,7 +66,9 @@ def place(
     rng: random.Random,
     existing: Iterable[Sequence[int]] = (),
 ) -> list[tuple[int, ...]]:
-    """Replicas of `partitions` new partitions, preferred leader first; `existing` ones of the same topic weigh in."""
+    """Return the replicas of new partitions, preferred leader first; `existing` ones of the same topic count
+    as load.
+    """
     assert 1 <= replication_factor <= len(brokers), (replication_factor, len(brokers))
     load = _Load(rng)
     for replicas in existing:
@@ -81,9 +81,7 @@ def place(
     return placed
 
 
-def _place_one(
-    brokers: Sequence[UsableBroker], replication_factor: int, load: _Load
-) -> tuple[int, ...]:
+def _place_one(brokers: Sequence[UsableBroker], replication_factor: int, load: _Load) -> tuple[int, ...]:
     leader = load.best_leader(brokers)
     chosen = [leader.node_id]
     racks = Counter([leader.rack])

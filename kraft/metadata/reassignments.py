@@ -1,7 +1,7 @@
-"""Replicas move between brokers (KIP-455).
+"""Partition reassignments (KIP-455).
 
-While a reassignment is under way the assignment is the target followed by the replicas that are to go; it completes
-by itself, in partition_change, with the ISR change that brings the last new replica in.
+During a reassignment, the assignment is the target followed by the replicas to remove. It completes automatically, in
+partition_change, with the ISR change that adds the last new replica.
 """
 
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ from ottla.kraft.metadata.requests import AlterPartitionReassignments, Reassignm
 
 
 class OngoingReassignment(Struct, frozen=True):
-    """A partition whose replicas are being replaced. replicas: all that hold the partition now."""
+    """A partition whose replicas are being replaced. replicas: all that have the partition now."""
 
     topic: str
     partition: int
@@ -34,16 +34,14 @@ class OngoingReassignment(Struct, frozen=True):
 
 
 def ongoing_reassignments(image: MetadataImage) -> Iterator[OngoingReassignment]:
-    """What is under way; any node can answer it from its image."""
+    """Return the reassignments in progress, from the image of any node."""
     for topic, number, partition in image.partitions():
         if partition.reassigning:
-            yield OngoingReassignment(
-                topic.name, number, partition.replicas, partition.adding, partition.removing
-            )
+            yield OngoingReassignment(topic.name, number, partition.replicas, partition.adding, partition.removing)
 
 
 def alter_reassignments(draft: Draft, request: AlterPartitionReassignments) -> ControllerResult:
-    """Begin, replace or cancel reassignments; each is taken or refused by itself."""
+    """Begin, replace or cancel reassignments; each succeeds or fails by itself."""
     altered = []
     for wanted in request.reassignments:
         refusal = None
@@ -55,16 +53,14 @@ def alter_reassignments(draft: Draft, request: AlterPartitionReassignments) -> C
                 _cancel(draft, topic_id, partition, wanted)
         except MetadataError as error:
             refusal = Refusal.of(error)
-        altered.append(
-            AlteredReassignment(topic=wanted.topic, partition=wanted.partition, refusal=refusal)
-        )
+        altered.append(AlteredReassignment(topic=wanted.topic, partition=wanted.partition, refusal=refusal))
     return draft.result(ReassignmentsAltered(partitions=tuple(altered)))
 
 
-def _begin(
-    draft: Draft, topic_id: UUID, partition: PartitionRegistration, wanted: Reassignment
-) -> None:
-    """A newer target replaces the one under way; half-made replicas go at once, unless they hold what others lack."""
+def _begin(draft: Draft, topic_id: UUID, partition: PartitionRegistration, wanted: Reassignment) -> None:
+    """Begin a reassignment, or replace the present one. Replicas that the present one was adding are removed at once,
+    unless they are still wanted or are in the ISR or ELR.
+    """
     check_replicas(draft, wanted.topic, wanted.replicas)
     target = wanted.replicas
     original = [replica for replica in partition.replicas if replica not in partition.adding]
@@ -86,9 +82,7 @@ def _begin(
     )
 
 
-def _cancel(
-    draft: Draft, topic_id: UUID, partition: PartitionRegistration, wanted: Reassignment
-) -> None:
+def _cancel(draft: Draft, topic_id: UUID, partition: PartitionRegistration, wanted: Reassignment) -> None:
     named = f"partition {wanted.partition} of topic {wanted.topic!r}"
     if not partition.reassigning:
         raise NoReassignmentInProgressError(f"{named} has no reassignment to cancel")
@@ -96,12 +90,7 @@ def _cancel(
     holders = partition.isr or partition.elr
     if not any(replica in holders for replica in replicas):
         raise InvalidReplicaAssignmentError(
-            f"{named}: cancelling would leave the replicas {list(replicas)}, of which none holds all acknowledged "
-            f"records; wait until one is in sync or let the reassignment complete"
+            f"{named}: cancelling would leave the replicas {list(replicas)}, none of which has all acknowledged "
+            "records; wait until one is in sync or let the reassignment complete"
         )
-    draft.change(
-        topic_id,
-        wanted.partition,
-        partition,
-        WantedReplicas(replicas=replicas, adding=(), removing=()),
-    )
+    draft.change(topic_id, wanted.partition, partition, WantedReplicas(replicas=replicas, adding=(), removing=()))

@@ -1,8 +1,9 @@
-"""Metadata records: what the quorum's log holds and what an image is made of.
+"""Metadata records: the content of the quorum's log, from which images are built.
 
 A batch is msgpack of `[metadata level, [record, ...]]`. Within a level the format only grows: unknown fields are
-ignored and missing ones take their defaults, so that neighbouring releases read each other. A new record *kind* needs
-a new level, because a reader that skipped it would hold another image; hence an unknown tag is an error.
+ignored and missing ones get their defaults, so that neighbouring releases can read each other's records. A new *kind*
+of record needs a new level, because a reader that skipped it would have a different image; hence an unknown tag is an
+error.
 """
 
 from collections.abc import Sequence
@@ -16,25 +17,30 @@ from msgspec import Struct
 from ottla.kraft.metadata.errors import UnreadableMetadataError
 
 MIN_METADATA_LEVEL = 1
-LATEST_METADATA_LEVEL = 3
-# From this level on groups and subscriptions to client metrics have settings, and clients quotas.
-CLIENT_SETTINGS_LEVEL = 2
-# From this level on what holds for the whole cluster comes from the log alone, and no node's file has a say in it.
-CLUSTER_DEFAULTS_LEVEL = 3
+LATEST_METADATA_LEVEL = 1
 
 NO_LEADER = -1
 NIL_ID = UUID(int=0)
 
 
 class BrokerEndpoint(NamedTuple):
-    """Where a listener is reached, as advertised."""
+    """The advertised address of a listener."""
 
     host: str
     port: int
 
 
+class TermStart(NamedTuple):
+    """The first entry of a term of the metadata log, with the random id that the term's leader has written into it."""
+
+    term_id: bytes
+    offset: int
+
+
 class ResourceType(IntEnum):
-    """What a configuration value belongs to (numbers of ottla.v1.ResourceType, as far as that has them)."""
+    """The kind of resource that a configuration value belongs to (numbers of ottla.v1.ResourceType where it
+    has them).
+    """
 
     TOPIC = 1
     BROKER = 2
@@ -43,8 +49,8 @@ class ResourceType(IntEnum):
 
 
 class ConfigResource(NamedTuple):
-    """A topic, a group or a subscription by name, a broker by its node id in digits, or with BROKER and an empty name
-    all brokers.
+    """A resource with settings: a topic, a group or a subscription by name, or a broker by its node id in digits.
+    BROKER with an empty name means all brokers.
     """
 
     type: ResourceType
@@ -52,9 +58,9 @@ class ConfigResource(NamedTuple):
 
 
 class QuotaPart(NamedTuple):
-    """One part of what a quota is for.
+    """One part of a quota's entity.
 
-    kind: `user` or `client-id`. name: None stands for all that have no quota of their own.
+    kind: `user` or `client-id`. name: None means all that have no quota of their own.
     """
 
     kind: str
@@ -62,32 +68,36 @@ class QuotaPart(NamedTuple):
 
 
 QuotaEntity = tuple[QuotaPart, ...]
-"""Whose quota, the parts in the order of their kinds."""
+"""The entity of a quota, with its parts in the order of their kinds."""
 
 CLUSTER = ConfigResource(ResourceType.BROKER, "")
 
 
 class _Record(Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="kind"):
-    """The base of all records: immutable, tagged by kind, absent fields are defaults."""
+    """The base of all records: immutable, tagged by kind; absent fields have their defaults."""
 
 
 class FeatureLevel(_Record, frozen=True, tag="level"):
-    """The cluster speaks this metadata level from here on."""
+    """The cluster uses this metadata level from here on."""
 
     metadata_level: int
 
 
 class ClusterId(_Record, frozen=True, tag="cluster"):
-    """The cluster's name for ever, chosen at its first election."""
+    """The cluster's permanent id, chosen at its first election.
+
+    term_starts: the first entries of the last terms. Only snapshots have it: in a log, each entry has its term.
+    """
 
     cluster_id: str
+    term_starts: tuple[TermStart, ...] = ()
 
 
 class RegisterBroker(_Record, frozen=True, tag="register_broker"):
-    """A new incarnation of a broker, or the same one with changed facts.
+    """A new incarnation of a broker, or the same one with changed properties.
 
-    broker_epoch: the log offset of this incarnation's first registration. directory_id: names the data folder; another
-    one than before means that the broker came back without what it once acknowledged.
+    broker_epoch: the log offset of this incarnation's first registration. directory_id: identifies the data folder;
+    if it differs from before, the broker has lost the records that it had acknowledged.
     """
 
     node_id: int
@@ -103,7 +113,7 @@ class RegisterBroker(_Record, frozen=True, tag="register_broker"):
 
 
 class UnregisterBroker(_Record, frozen=True, tag="unregister_broker"):
-    """A broker is gone for good."""
+    """A broker was removed permanently."""
 
     node_id: int
     broker_epoch: int
@@ -129,7 +139,7 @@ class Topic(_Record, frozen=True, tag="topic"):
 
 
 class RemoveTopic(_Record, frozen=True, tag="remove_topic"):
-    """A topic went away with its partitions and its configuration."""
+    """A topic was deleted with its partitions and its configuration."""
 
     topic_id: UUID
 
@@ -137,9 +147,9 @@ class RemoveTopic(_Record, frozen=True, tag="remove_topic"):
 class PartitionRecord(_Record, frozen=True, tag="partition"):
     """A partition's whole state.
 
-    elr: replicas outside the ISR that hold everything below the high watermark (KIP-966). last_known_elr: who
-    is the best to elect when none of them comes back, best first: those that once did, and came back without some of
-    it; or, if all of it is gone, those that never did.
+    elr: replicas outside the ISR that have everything below the high watermark (KIP-966). last_known_elr: the replicas
+    to prefer in an unclean election, best first: those that once were in the ELR but may have lost some data; or, if
+    these have lost all of it, other replicas.
     """
 
     topic_id: UUID
@@ -156,9 +166,9 @@ class PartitionRecord(_Record, frozen=True, tag="partition"):
 
 
 class PartitionChange(_Record, frozen=True, tag="partition_change"):
-    """What changed in a partition; None: unchanged. partition_epoch is always the old one plus one.
+    """A change of a partition; None: unchanged. partition_epoch is always the previous one plus one.
 
-    unclean: the new leader may lack acknowledged records; counted in the image.
+    unclean: the new leader may lack acknowledged records; the image counts these elections.
     """
 
     topic_id: UUID
@@ -176,7 +186,7 @@ class PartitionChange(_Record, frozen=True, tag="partition_change"):
 
 
 class Config(_Record, frozen=True, tag="config"):
-    """A configuration value was set, or unset with None. Values are kept as text, as they were given."""
+    """A configuration value was set, or removed with None. Values are stored as the text that was given."""
 
     resource_type: ResourceType
     name: str
@@ -185,7 +195,7 @@ class Config(_Record, frozen=True, tag="config"):
 
 
 class ProducerIds(_Record, frozen=True, tag="producer_ids"):
-    """Producer ids below next_id are handed out; the last block went to this broker."""
+    """Producer ids below next_id are allocated; this broker got the last block."""
 
     next_id: int
     broker: int = -1
@@ -193,7 +203,7 @@ class ProducerIds(_Record, frozen=True, tag="producer_ids"):
 
 
 class ClientQuota(_Record, frozen=True, tag="client_quota"):
-    """A quota was set, or unset with None. rate: bytes a second."""
+    """A quota was set, or removed with None. rate: bytes per second."""
 
     entity: QuotaEntity
     key: str
@@ -201,7 +211,7 @@ class ClientQuota(_Record, frozen=True, tag="client_quota"):
 
 
 class UncleanElections(_Record, frozen=True, tag="unclean_elections"):
-    """How many unclean elections there have been. Only snapshots hold it: a log holds the elections themselves."""
+    """The number of unclean elections so far. Only snapshots have it: a log has the elections themselves."""
 
     count: int
 
@@ -229,14 +239,14 @@ _record_decoder: msgspec.msgpack.Decoder[Record] = msgspec.msgpack.Decoder(Recor
 
 
 def encode(records: Sequence[Record], level: int = LATEST_METADATA_LEVEL) -> bytes:
-    """One batch of records as bytes, written at a metadata level that this build knows; 0: none is set yet."""
+    """Encode one batch of records at a metadata level that this release supports; 0: no level is set yet."""
     level = level or MIN_METADATA_LEVEL
     assert MIN_METADATA_LEVEL <= level <= LATEST_METADATA_LEVEL, level
     return _encoder.encode((level, records))
 
 
 def decode(data: bytes | bytearray | memoryview) -> list[Record]:
-    """The records of one batch. Raises UnreadableMetadataError naming the record, the level and what to do."""
+    """Decode one batch. Raises UnreadableMetadataError naming the record, the level and the remedy."""
     try:
         return _decoder.decode(data)[1]
     except msgspec.MsgspecError as error:
@@ -244,20 +254,21 @@ def decode(data: bytes | bytearray | memoryview) -> list[Record]:
 
 
 def _explain(data: bytes | bytearray | memoryview, error: Exception) -> UnreadableMetadataError:
-    """Find out which record of the batch, if any, could not be read."""
+    """Return an error that names the unreadable record of the batch, if there is one."""
     try:
         level, raws = _raw_decoder.decode(data)
     except msgspec.MsgspecError:
         return UnreadableMetadataError(
-            f"{len(data)} bytes of metadata are no batch of records ({error}): the log or snapshot is damaged; "
-            f"take this node out of the quorum, move its metadata folder away and add it again"
+            f"{len(data)} bytes of metadata are not a batch of records ({error}): the log or snapshot is damaged; "
+            "remove this node from the quorum, move its metadata folder away and add it again"
         )
     for number, raw in enumerate(raws):
         try:
             _record_decoder.decode(raw)
         except msgspec.MsgspecError as found:
             return UnreadableMetadataError(
-                f"record {number} of a metadata batch of level {level} cannot be read ({found}); this build knows "
-                f"the levels {MIN_METADATA_LEVEL} to {LATEST_METADATA_LEVEL}: run a release that knows level {level}"
+                f"record {number} of a metadata batch of level {level} cannot be read ({found}); this release "
+                f"supports the levels {MIN_METADATA_LEVEL} to {LATEST_METADATA_LEVEL}: run a release that supports "
+                f"level {level}"
             )
     return UnreadableMetadataError(f"a metadata batch of level {level} cannot be read: {error}")

@@ -1,7 +1,7 @@
-"""What a survivor writes when the majority of the voters is lost for good. Pure.
+"""The records that a survivor writes when the majority of the voters is permanently lost. Pure.
 
-Controllers that are gone may have given out more than the survivor's log knows: leader epochs and producer ids go on
-well above anything that they can have reached. All other brokers count as dead, also those that will be back.
+The lost controllers may have allocated more than the survivor's log shows, so leader epochs and producer ids continue
+far above the last known ones. All other brokers count as dead, even if they come back later.
 """
 
 import random
@@ -17,7 +17,8 @@ PRODUCER_IDS = 1_000_000_000
 
 
 def recovery_records(image: MetadataImage, survivor: int, *, next_offset: int) -> list[Record]:
-    """The others are fenced, so that the survivor leads what it was in sync with, and epochs and ids move on.
+    """Return records that fence the other brokers, so that the survivor leads the partitions that it was in sync with,
+    and that increase epochs and ids.
 
     A partition that it was not in sync with waits for another replica, or for an unclean election.
     """

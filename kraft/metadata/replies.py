@@ -1,17 +1,15 @@
-"""What the active controller answers. A reply is sent once its records are committed.
+"""The replies of the active controller. A reply is sent once its records are committed.
 
-`Refused` answers a request that failed as a whole (the controller raised); entries of bulk replies carry their own
-`refusal`, None when it went well.
+`Refused` is the reply to a request that failed as a whole (the controller raised an error); entries of bulk replies
+have their own `refusal`, None on success.
 """
 
 from collections.abc import Mapping
-from typing import Any
 from uuid import UUID
 
-import msgspec
 from msgspec import Struct
 
-from ottla.kraft.metadata.errors import InvalidRequestError, Refusal
+from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.records import NIL_ID, NO_LEADER
 
 
@@ -26,14 +24,14 @@ class Refused(_Reply, frozen=True, tag="refused"):
 
 
 class Done(_Reply, frozen=True, tag="done"):
-    """It is done; there is no more to say."""
+    """The request succeeded, without further data."""
 
 
 class BrokerRegistered(_Reply, frozen=True, tag="registered"):
-    """To RegisterBrokerRequest.
+    """Reply to RegisterBrokerRequest.
 
-    broker_epoch: this incarnation's, to be said in every later request. The broker begins fenced: it heartbeats until
-    it has applied the metadata up to that offset.
+    broker_epoch: identifies this incarnation in every later request. The broker begins fenced: it sends heartbeats
+    until it has applied the metadata up to that offset.
     """
 
     broker_epoch: int
@@ -41,11 +39,10 @@ class BrokerRegistered(_Reply, frozen=True, tag="registered"):
 
 
 class HeartbeatReply(_Reply, frozen=True, tag="heartbeat"):
-    """To BrokerHeartbeat.
+    """Reply to BrokerHeartbeat.
 
-    may_stop: its leaderships have moved and the others know; the process may end.
-
-    median_ms, clocks_off_ms, alone: as in broker_clocks.Comparison. full: brokers whose disks take no records.
+    may_stop: its leaderships have moved and the other brokers know it; the process may end. median_ms, clocks_off_ms,
+    alone: as in broker_clocks.Comparison. full: brokers whose disks accept no records.
     """
 
     fenced: bool
@@ -69,7 +66,7 @@ class CreatedTopic(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class TopicsCreated(_Reply, frozen=True, tag="topics_created"):
-    """To CreateTopics."""
+    """Reply to CreateTopics."""
 
     topics: tuple[CreatedTopic, ...]
 
@@ -83,7 +80,7 @@ class DeletedTopic(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class TopicsDeleted(_Reply, frozen=True, tag="topics_deleted"):
-    """To DeleteTopics."""
+    """Reply to DeleteTopics."""
 
     topics: tuple[DeletedTopic, ...]
 
@@ -95,7 +92,7 @@ class AlteredConfig(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ConfigsAltered(_Reply, frozen=True, tag="configs_altered"):
-    """To AlterConfigs."""
+    """Reply to AlterConfigs."""
 
     changes: tuple[AlteredConfig, ...]
 
@@ -107,16 +104,17 @@ class AlteredQuota(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ClientQuotasAltered(_Reply, frozen=True, tag="client_quotas_altered"):
-    """To AlterClientQuotas."""
+    """Reply to AlterClientQuotas."""
 
     entries: tuple[AlteredQuota, ...]
 
 
 class AlteredPartition(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One proposal of PartitionsAltered: the partition as it is now.
+    """One proposal of PartitionsAltered, with the present state of the partition.
 
-    A leader takes its new ISR from the metadata log, not from here: the log orders it with `min.insync.replicas`, on
-    which the meaning of a small ISR depends (KIP-966). This says whether to wait for the log or to propose again.
+    A leader takes its new ISR from the metadata log, not from here: only the log orders it relative to changes of
+    `min.insync.replicas`, on which the meaning of a small ISR depends (KIP-966). This reply says whether to wait for
+    the log or to propose again.
     """
 
     topic_id: UUID
@@ -129,7 +127,7 @@ class AlteredPartition(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class PartitionsAltered(_Reply, frozen=True, tag="partitions_altered"):
-    """To AlterPartition."""
+    """Reply to AlterPartition."""
 
     partitions: tuple[AlteredPartition, ...]
 
@@ -144,7 +142,7 @@ class ElectedLeader(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class LeadersElected(_Reply, frozen=True, tag="leaders_elected"):
-    """To ElectLeaders."""
+    """Reply to ElectLeaders."""
 
     partitions: tuple[ElectedLeader, ...]
 
@@ -158,26 +156,26 @@ class AlteredReassignment(Struct, frozen=True, kw_only=True, omit_defaults=True)
 
 
 class ReassignmentsAltered(_Reply, frozen=True, tag="reassignments_altered"):
-    """To AlterPartitionReassignments."""
+    """Reply to AlterPartitionReassignments."""
 
     partitions: tuple[AlteredReassignment, ...]
 
 
 class ProducerIdBlock(_Reply, frozen=True, tag="producer_ids"):
-    """To AllocateProducerIds: first_id up to first_id + count - 1, given to nobody else ever."""
+    """Reply to AllocateProducerIds: the ids from first_id to first_id + count - 1, which are never allocated again."""
 
     first_id: int
     count: int
 
 
 class MetadataLevelUpdated(_Reply, frozen=True, tag="metadata_level"):
-    """To UpdateMetadataLevel."""
+    """Reply to UpdateMetadataLevel."""
 
     level: int
 
 
 class LeadersRebalanced(_Reply, frozen=True, tag="rebalanced"):
-    """To whatever moves leaderships a few at a time. more: there are others that could move."""
+    """Reply to requests that move leaderships a few at a time. more: there are others to move."""
 
     moved: int
     more: bool = False
@@ -199,20 +197,3 @@ Reply = (
     | MetadataLevelUpdated
     | LeadersRebalanced
 )
-
-_encoder = msgspec.msgpack.Encoder()
-_decoder: Any = msgspec.msgpack.Decoder(Reply)
-
-
-def encode(reply: Reply) -> bytes:
-    """A reply as bytes."""
-    return _encoder.encode(reply)
-
-
-def decode(data: bytes) -> Reply:
-    """A reply that came over the network. Raises InvalidRequestError when it is none."""
-    try:
-        reply: Reply = _decoder.decode(data)
-    except msgspec.MsgspecError as error:
-        raise InvalidRequestError(f"{len(data)} bytes are no controller reply: {error}") from error
-    return reply

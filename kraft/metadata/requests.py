@@ -1,25 +1,13 @@
-"""What the active controller is asked, by brokers over the peer RPC (`ControllerRequest`) or by its own shell
-(`InternalRequest`, never taken from the network). `encode`/`decode` are their form on the wire.
+"""The requests to the active controller: from brokers over the peer RPC (`ControllerRequest`), or from its own I/O
+layer (`InternalRequest`, never accepted from the network).
 """
 
 from collections.abc import Mapping
-from typing import Any
 from uuid import UUID
 
-import msgspec
 from msgspec import Struct
 
-from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.kraft.metadata.records import (
-    MIN_METADATA_LEVEL,
-    NIL_ID,
-    BrokerEndpoint,
-    ConfigResource,
-    QuotaEntity,
-)
-
-UNTOLD_METADATA_LEVEL = 2
-"""The level that those releases know which do not say what they know. It never changes: defaults are not sent."""
+from ottla.kraft.metadata.records import NIL_ID, BrokerEndpoint, ConfigResource, QuotaEntity
 
 
 class _Request(Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="request"):
@@ -27,27 +15,29 @@ class _Request(Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field=
 
 
 class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
-    """A broker process introduces itself. Reply: BrokerRegistered.
+    """Registers a broker process. Reply: BrokerRegistered.
 
-    cluster_id: as its data folder says, empty when that is new. incarnation: drawn anew at each start of the process.
-    directory_id: drawn when the data folder was made. clean_shutdown: whether the last process on this folder ended
-    with everything flushed.
+    cluster_id: that of its data folder, empty for a new folder. incarnation: random for each start of the process.
+    directory_id: random for each data folder. clean_shutdown: whether the last process on this folder ended with
+    everything flushed.
     """
 
     node_id: int
     cluster_id: str
     incarnation: UUID
     listeners: Mapping[str, BrokerEndpoint]
+    min_metadata_level: int
+    max_metadata_level: int
     rack: str = ""
     directory_id: UUID = NIL_ID
     clean_shutdown: bool = True
-    min_metadata_level: int = MIN_METADATA_LEVEL
-    max_metadata_level: int = UNTOLD_METADATA_LEVEL
 
 
 class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
-    """A broker renews its lease. Reply: HeartbeatReply. metadata_offset: what it has applied. full: its disk takes no
-    records. wall_ms: what its clock shows, in ms since the epoch.
+    """Renews a broker's lease. Reply: HeartbeatReply.
+
+    metadata_offset: the offset up to which it has applied the metadata. full: its disk accepts no records. wall_ms:
+    its wall clock, in ms since the epoch.
     """
 
     node_id: int
@@ -60,16 +50,16 @@ class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
 
 
 class UnregisterBrokerRequest(_Request, frozen=True, tag="unregister"):
-    """A dead broker is gone for good, its disk included. Reply: Done."""
+    """Removes a dead broker permanently; its records count as lost. Reply: Done."""
 
     node_id: int
 
 
 class NewTopic(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A topic to be made.
+    """A topic to create.
 
-    partitions, replication_factor: -1 or 0 for the cluster's default. assignments: replicas of partition 0, 1, ...
-    instead of those two.
+    partitions, replication_factor: -1 or 0 for the cluster's default. assignments: the replicas of partitions 0, 1,
+    ..., as an alternative to these numbers.
     """
 
     name: str
@@ -80,20 +70,22 @@ class NewTopic(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class CreateTopics(_Request, frozen=True, tag="create_topics"):
-    """Reply: TopicsCreated, one entry a topic in order."""
+    """Creates topics. Reply: TopicsCreated, with one entry per topic in order."""
 
     topics: tuple[NewTopic, ...]
     validate_only: bool = False
 
 
 class DeleteTopics(_Request, frozen=True, tag="delete_topics"):
-    """Reply: TopicsDeleted, one entry a name in order."""
+    """Deletes topics. Reply: TopicsDeleted, with one entry per name in order."""
 
     names: tuple[str, ...]
 
 
 class CreatePartitions(_Request, frozen=True, tag="create_partitions"):
-    """Give a topic more partitions. total_count: partitions afterwards. assignments: of the new ones. Reply: Done."""
+    """Adds partitions to a topic. total_count: the resulting number. assignments: those of the new ones.
+    Reply: Done.
+    """
 
     topic: str
     total_count: int
@@ -102,7 +94,7 @@ class CreatePartitions(_Request, frozen=True, tag="create_partitions"):
 
 
 class ConfigChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Keys to set and to unset on one resource; all or nothing."""
+    """Keys to set and to remove on one resource, atomically."""
 
     resource: ConfigResource
     set: Mapping[str, str] = {}
@@ -110,29 +102,29 @@ class ConfigChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class AlterConfigs(_Request, frozen=True, tag="alter_configs"):
-    """Reply: ConfigsAltered, one entry a change in order."""
+    """Changes settings. Reply: ConfigsAltered, with one entry per change in order."""
 
     changes: tuple[ConfigChange, ...]
     validate_only: bool = False
 
 
 class QuotaAlteration(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A change of the quotas of one entity. ops: (key, rate in bytes a second), None to unset; all or nothing."""
+    """An atomic change of the quotas of one entity. ops: (key, rate in bytes per second); None removes the quota."""
 
     entity: QuotaEntity
     ops: tuple[tuple[str, float | None], ...] = ()
 
 
 class AlterClientQuotas(_Request, frozen=True, tag="alter_client_quotas"):
-    """Reply: ClientQuotasAltered, one entry an alteration in order (KIP-546)."""
+    """Changes client quotas (KIP-546). Reply: ClientQuotasAltered, with one entry per alteration in order."""
 
     alterations: tuple[QuotaAlteration, ...]
     validate_only: bool = False
 
 
 class IsrMember(Struct, frozen=True, array_like=True):
-    """A proposed member and the incarnation of it that the leader saw catch up (KIP-903); -1: the leader cannot tell,
-    which is taken for members that are in the ISR already.
+    """A proposed ISR member, and its incarnation that the leader saw catch up (KIP-903). -1: the leader does not know
+    it, which is accepted for members that are in the ISR already.
     """
 
     node_id: int
@@ -140,8 +132,8 @@ class IsrMember(Struct, frozen=True, array_like=True):
 
 
 class IsrProposal(Struct, frozen=True, kw_only=True):
-    """What a leader wants its ISR to be, and the picture it was made from. log_lost: it cannot read its log, and asks
-    for another leader.
+    """The ISR that a leader proposes, and the epochs that it is based on. log_lost: the leader cannot read its log, and
+    requests another leader.
     """
 
     topic_id: UUID
@@ -153,7 +145,7 @@ class IsrProposal(Struct, frozen=True, kw_only=True):
 
 
 class AlterPartition(_Request, frozen=True, tag="alter_partition"):
-    """ISR proposals of one leader (KIP-497). Reply: PartitionsAltered, one entry a proposal in order."""
+    """Proposes ISR changes of one leader (KIP-497). Reply: PartitionsAltered, with one entry per proposal in order."""
 
     node_id: int
     broker_epoch: int
@@ -161,10 +153,10 @@ class AlterPartition(_Request, frozen=True, tag="alter_partition"):
 
 
 class ElectLeaders(_Request, frozen=True, tag="elect_leaders"):
-    """Elect leaders now.
+    """Elects leaders now. Reply: LeadersElected.
 
-    unclean False: the preferred replica; True: any live one, where no eligible one is alive. partitions: (topic name,
-    number); none: all. Reply: LeadersElected; of `all` only those that need one.
+    unclean: False elects the preferred replica; True elects any live one where no eligible one is alive. partitions:
+    (topic name, number); empty means all, and the reply then has only those that need an election.
     """
 
     unclean: bool = False
@@ -174,7 +166,7 @@ class ElectLeaders(_Request, frozen=True, tag="elect_leaders"):
 class Reassignment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """New replicas for one partition.
 
-    replicas: the wanted ones, preferred leader first; none: cancel the reassignment under way.
+    replicas: the wanted ones, preferred leader first; empty cancels the present reassignment.
     """
 
     topic: str
@@ -183,47 +175,50 @@ class Reassignment(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class AlterPartitionReassignments(_Request, frozen=True, tag="reassign"):
-    """Reply: ReassignmentsAltered, one entry a reassignment in order (KIP-455)."""
+    """Changes reassignments (KIP-455). Reply: ReassignmentsAltered, with one entry per reassignment in order."""
 
     reassignments: tuple[Reassignment, ...]
 
 
 class AllocateProducerIds(_Request, frozen=True, tag="producer_ids"):
-    """A block of producer ids for a broker. Reply: ProducerIdBlock."""
+    """Allocates a block of producer ids to a broker. Reply: ProducerIdBlock."""
 
     node_id: int
     broker_epoch: int
 
 
 class UpdateMetadataLevel(_Request, frozen=True, tag="metadata_level"):
-    """Raise the metadata level, on purpose and for good. Reply: MetadataLevelUpdated."""
+    """Raises the metadata level permanently. Reply: MetadataLevelUpdated."""
 
     level: int
 
 
 class ReadIndex(_Request, frozen=True, tag="read_index"):
-    """How far the cluster's metadata are. Reply: Done; who has applied the answer's offset knows all that the cluster
-    knew when it was asked (Raft paper, section 8, on read-only operations).
+    """Gets the present offset of the cluster's metadata. Reply: Done. A node that has applied the reply's offset has
+    everything that was committed at the time of the request (Raft paper, section 8, on read-only operations).
     """
 
 
 class FenceBroker(_Request, frozen=True, tag="fence"):
-    """The lease of this incarnation ran out, or a probe found its process dead. Reply: LeadersRebalanced, even if it is
-    no news; where `more`, go on with SettleBroker.
+    """Fences a broker incarnation whose lease has expired or whose process was found dead. Reply: LeadersRebalanced,
+    even if the broker was fenced already; if it has `more`, continue with SettleBroker.
+
+    in_use: topic id and number of the partitions that get another leader before all others.
     """
 
     node_id: int
     broker_epoch: int
+    in_use: frozenset[tuple[UUID, int]] = frozenset()
 
 
 class SettleBroker(_Request, frozen=True, tag="settle"):
-    """Let ISRs and leaderships follow from whether a broker serves, some at a time. Reply: LeadersRebalanced."""
+    """Continues to update ISRs and leaderships after a broker was fenced or unfenced. Reply: LeadersRebalanced."""
 
     node_id: int
 
 
 class RebalanceLeaders(_Request, frozen=True, tag="rebalance"):
-    """Give leadership back to preferred replicas, at most so many. brokers: those that may get it.
+    """Returns leadership to preferred replicas, at most max_changes at a time. brokers: those that may get it.
 
     Reply: LeadersRebalanced.
     """
@@ -232,16 +227,16 @@ class RebalanceLeaders(_Request, frozen=True, tag="rebalance"):
     max_changes: int = 1000
 
 
-class SpareBrokers(_Request, frozen=True, tag="spare"):
-    """Let others lead what these brokers lead, where somebody else is in sync. Reply: LeadersRebalanced."""
+class MoveLeadersOff(_Request, frozen=True, tag="spare"):
+    """Moves leaderships from these brokers to other in-sync replicas, where there are any. Reply: LeadersRebalanced."""
 
     brokers: tuple[int, ...]
 
 
 class Bootstrap(_Request, frozen=True, tag="bootstrap"):
-    """The first controller of a cluster gives it its id and level. Reply: Done, also when there was nothing to do.
+    """Gives a new cluster its id and level. Reply: Done, also if the cluster had them already.
 
-    cluster_id: the wanted one; empty: drawn by chance.
+    cluster_id: the wanted id; if empty, it is random.
     """
 
     cluster_id: str = ""
@@ -263,25 +258,5 @@ ControllerRequest = (
     | UpdateMetadataLevel
     | ReadIndex
 )
-InternalRequest = FenceBroker | SettleBroker | RebalanceLeaders | SpareBrokers | Bootstrap
+InternalRequest = FenceBroker | SettleBroker | RebalanceLeaders | MoveLeadersOff | Bootstrap
 Request = ControllerRequest | InternalRequest
-
-_encoder = msgspec.msgpack.Encoder()
-_decoder: Any = msgspec.msgpack.Decoder(ControllerRequest)
-
-
-def encode(request: ControllerRequest) -> bytes:
-    """A request as bytes."""
-    return _encoder.encode(request)
-
-
-def decode(data: bytes) -> ControllerRequest:
-    """A request that came over the network. Raises InvalidRequestError."""
-    try:
-        request: ControllerRequest = _decoder.decode(data)
-    except msgspec.MsgspecError as error:
-        raise InvalidRequestError(
-            f"{len(data)} bytes are no controller request ({error}); "
-            f"do both nodes run a release that speaks the same metadata level?"
-        ) from error
-    return request

@@ -1,66 +1,64 @@
-"""Which names a topic may have: Kafka's rules."""
+"""Kafka's rules for topic names."""
 
 import re
 from collections.abc import Iterable, Mapping
 
-from ottla.kraft.metadata.errors import (
-    InvalidPartitionsError,
-    InvalidRequestError,
-    InvalidTopicNameError,
-)
+from ottla.kraft.metadata.errors import InvalidPartitionsError, InvalidRequestError, InvalidTopicNameError
 
 MAX_NAME_LENGTH = 249
 METADATA_TOPIC = "__cluster_metadata"
-"""Kafka's name for the metadata log. A partition would lie in that log's folder, and take it along when deleted."""
+"""Kafka's name for the metadata log. A partition of such a topic would use that log's folder, and delete it with the
+topic.
+"""
 OFFSETS_TOPIC = "__consumer_offsets"
-"""What keeps the consumer groups and their positions."""
+"""The topic that stores consumer groups and their offsets."""
 DELAYS_TOPIC = "__delayed_records"
-"""What keeps records that nobody is to see yet."""
+"""The topic that stores delayed records until they are due."""
 _LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 def check_topic_name(name: str) -> None:
-    """Raises InvalidTopicNameError saying which rule the name breaks."""
+    """Check a topic name. Raises InvalidTopicNameError naming the broken rule."""
     problem = _problem(name)
     if problem:
         shown = name if len(name) <= MAX_NAME_LENGTH else f"{name[:40]}..."
         raise InvalidTopicNameError(f"topic name {shown!r} is invalid: {problem}")
 
 
-def check_may_be_made(name: str) -> None:
-    """Raises InvalidTopicNameError as `check_topic_name`, and InvalidRequestError for METADATA_TOPIC."""
+def check_new_name(name: str) -> None:
+    """Check the name of a new topic. Raises InvalidTopicNameError, and InvalidRequestError for METADATA_TOPIC."""
     check_topic_name(name)
     if name == METADATA_TOPIC:
-        raise InvalidRequestError(
-            f"topic name {name!r} stands for the log of the cluster's metadata: choose another"
-        )
+        raise InvalidRequestError(f"topic name {name!r} is reserved for the cluster's metadata log: choose another")
 
 
-def check_may_go(name: str) -> None:
-    """Raises InvalidRequestError for OFFSETS_TOPIC: every group would begin anew, and skip or repeat what it reads; and
-    for DELAYS_TOPIC: what was acknowledged would be lost.
+def check_deletable(name: str) -> None:
+    """Check that a topic may be deleted. Raises InvalidRequestError for OFFSETS_TOPIC, because every group would start
+    over and skip or repeat records; and for DELAYS_TOPIC, because acknowledged records would be lost.
     """
     if name == OFFSETS_TOPIC:
         raise InvalidRequestError(
-            f"topic {name!r} keeps the positions of all consumer groups and cannot be deleted: delete groups instead"
+            f"topic {name!r} stores the offsets of all consumer groups and cannot be deleted: delete groups instead"
         )
     if name == DELAYS_TOPIC:
         raise InvalidRequestError(
-            f"topic {name!r} keeps records of all topics until they are due and cannot be deleted: delete their topics"
+            f"topic {name!r} stores delayed records of all topics and cannot be deleted: delete their topics"
         )
 
 
-def check_may_grow(name: str) -> None:
-    """Raises InvalidPartitionsError for OFFSETS_TOPIC: groups are found by the number of its partitions; and for
-    DELAYS_TOPIC, where what is sent again is found so.
+def check_extendable(name: str) -> None:
+    """Check that partitions may be added. Raises InvalidPartitionsError for OFFSETS_TOPIC, because the number of
+    partitions determines the partition of a group; and for DELAYS_TOPIC, because it determines the partition of a
+    repeated request.
     """
     if name == OFFSETS_TOPIC:
         raise InvalidPartitionsError(
-            f"topic {name!r} has its number of partitions for good: with another, no group would find its positions"
+            f"topic {name!r} has a fixed number of partitions: with another number, no group would find its offsets"
         )
     if name == DELAYS_TOPIC:
         raise InvalidPartitionsError(
-            f"topic {name!r} has its number of partitions for good: with another, repeated requests would not be known"
+            f"topic {name!r} has a fixed number of partitions: with another number, repeated requests would not be "
+            "recognised"
         )
 
 
@@ -77,17 +75,17 @@ def _problem(name: str) -> str:
 
 
 def collision_key(name: str) -> str:
-    """Names of one key collide: metrics and files of tools write '.' as '_'."""
+    """Return a key that colliding names share: metrics and tools' file names replace '.' with '_'."""
     return name.replace(".", "_")
 
 
 def collision_keys(names: Iterable[str]) -> dict[str, str]:
-    """Collision key -> a name that has it."""
+    """Return a mapping from collision keys to names."""
     return {collision_key(name): name for name in names}
 
 
 def check_collision(name: str, taken: Mapping[str, str]) -> None:
-    """Raises InvalidTopicNameError when `name` differs from a taken one only in '.' and '_'."""
+    """Raise InvalidTopicNameError if `name` differs from an existing one only in '.' and '_'."""
     other = taken.get(collision_key(name), name)
     if other != name:
         raise InvalidTopicNameError(

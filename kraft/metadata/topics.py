@@ -1,4 +1,6 @@
-"""Topics are made, grown and removed. A topic's identity is its UUID (KAFKA-12257); a name may come back as another."""
+"""Creates, extends and deletes topics. A topic's identity is its UUID (KAFKA-12257); a name may be used again for
+another topic.
+"""
 
 from collections.abc import Mapping, Sequence
 from uuid import UUID
@@ -19,30 +21,24 @@ from ottla.kraft.metadata.errors import (
     TopicExistsError,
 )
 from ottla.kraft.metadata.records import Config, RemoveTopic, Topic
-from ottla.kraft.metadata.replies import (
-    CreatedTopic,
-    DeletedTopic,
-    Done,
-    TopicsCreated,
-    TopicsDeleted,
-)
+from ottla.kraft.metadata.replies import CreatedTopic, DeletedTopic, Done, TopicsCreated, TopicsDeleted
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
 from ottla.kraft.metadata.topic_names import (
     check_collision,
-    check_may_be_made,
-    check_may_go,
-    check_may_grow,
+    check_deletable,
+    check_extendable,
+    check_new_name,
     collision_keys,
 )
 
 
 def create_topics(draft: Draft, request: CreateTopics) -> ControllerResult:
-    """Make topics; each one is made or refused by itself. With validate_only nothing is made."""
+    """Create topics; each one succeeds or fails by itself. With validate_only nothing is created."""
     taken = collision_keys(draft.delta.topic_names())
     created = []
     for new in request.topics:
         try:
-            check_may_be_made(new.name)
+            check_new_name(new.name)
             if draft.delta.topic_id(new.name) is not None:
                 raise TopicExistsError(f"topic {new.name!r} already exists")
             check_collision(new.name, taken)
@@ -55,10 +51,10 @@ def create_topics(draft: Draft, request: CreateTopics) -> ControllerResult:
 
 
 def _create(draft: Draft, new: NewTopic) -> CreatedTopic:
-    """Check everything, then emit: a refused topic leaves no record behind."""
+    """Validate everything, then emit the records: a refused topic leaves no record behind."""
     resource = topic_resource(new.name)
     configs: Mapping[str, str] = normalised(resource, new.configs)
-    check_together(structs.replace(draft.floors(), topic=configs))
+    check_together(structs.replace(draft.config_layers(), topic=configs))
     replicas = _replicas(draft, new)
     topic_id = draft.new_uuid()
     draft.emit(Topic(name=new.name, topic_id=topic_id))
@@ -66,26 +62,21 @@ def _create(draft: Draft, new: NewTopic) -> CreatedTopic:
         draft.emit(assignments.new_partition(draft, topic_id, number, chosen))
     for key, value in configs.items():
         draft.emit(Config(resource_type=resource.type, name=resource.name, key=key, value=value))
-    return CreatedTopic(
-        name=new.name,
-        topic_id=topic_id,
-        partitions=len(replicas),
-        replication_factor=len(replicas[0]),
-    )
+    return CreatedTopic(name=new.name, topic_id=topic_id, partitions=len(replicas), replication_factor=len(replicas[0]))
 
 
 def _replicas(draft: Draft, new: NewTopic) -> list[tuple[int, ...]]:
     if new.assignments:
         _check_by_hand(new)
-        return assignments.by_hand(draft, new.name, new.assignments, len(new.assignments[0]))
+        return assignments.check_manual(draft, new.name, new.assignments, len(new.assignments[0]))
     _check_not_below(new)
-    floors = draft.floors()
+    config_layers = draft.config_layers()
     partitions, factor = new.partitions, new.replication_factor
     if partitions <= 0:
-        partitions = broker_value(floors, "num.partitions")
+        partitions = broker_value(config_layers, "num.partitions")
     if factor <= 0:
-        factor = broker_value(floors, "default.replication.factor")
-    return assignments.placed(draft, new.name, partitions, factor)
+        factor = broker_value(config_layers, "default.replication.factor")
+    return assignments.place_replicas(draft, new.name, partitions, factor)
 
 
 def _check_not_below(new: NewTopic) -> None:
@@ -102,23 +93,23 @@ def _check_not_below(new: NewTopic) -> None:
 def _check_by_hand(new: NewTopic) -> None:
     if new.partitions not in (-1, 0, len(new.assignments)):
         raise InvalidRequestError(
-            f"topic {new.name!r} asks for {new.partitions} partitions and gives {len(new.assignments)} assignments: "
+            f"topic {new.name!r} requests {new.partitions} partitions and gives {len(new.assignments)} assignments: "
             f"give one or the other"
         )
     if new.replication_factor not in (-1, 0, len(new.assignments[0])):
         raise InvalidReplicaAssignmentError(
-            f"topic {new.name!r} asks for replication factor {new.replication_factor} and assigns "
+            f"topic {new.name!r} requests replication factor {new.replication_factor} and assigns "
             f"{len(new.assignments[0])} replicas: give one or the other"
         )
 
 
 def delete_topics(draft: Draft, request: DeleteTopics) -> ControllerResult:
-    """Remove topics; each one is removed or refused by itself."""
+    """Delete topics; each one succeeds or fails by itself."""
     deleted = []
     for name in request.names:
         try:
             topic_id = draft.known_topic(name)
-            check_may_go(name)
+            check_deletable(name)
             draft.emit(RemoveTopic(topic_id=topic_id))
             deleted.append(DeletedTopic(name=name, topic_id=topic_id))
         except MetadataError as error:
@@ -127,15 +118,13 @@ def delete_topics(draft: Draft, request: DeleteTopics) -> ControllerResult:
 
 
 def create_partitions(draft: Draft, request: CreatePartitions) -> ControllerResult:
-    """Add partitions to a topic, with as many replicas as its first partition has.
+    """Add partitions to a topic, with the replication factor of its first partition.
 
     Raises UnknownTopicError, InvalidPartitionsError, InvalidReplicationFactorError, InvalidReplicaAssignmentError.
     """
     topic_id = draft.known_topic(request.topic)
-    check_may_grow(request.topic)
-    existing = [
-        partition.target_replicas for partition in draft.delta.partitions_of(topic_id).values()
-    ]
+    check_extendable(request.topic)
+    existing = [partition.target_replicas for partition in draft.delta.partitions_of(topic_id).values()]
     added = request.total_count - len(existing)
     if added <= 0:
         raise InvalidPartitionsError(
@@ -153,16 +142,14 @@ def _added_replicas(
 ) -> list[tuple[int, ...]]:
     factor = len(existing[0])
     if not request.assignments:
-        return assignments.placed(draft, request.topic, added, factor, existing)
+        return assignments.place_replicas(draft, request.topic, added, factor, existing)
     if len(request.assignments) != added:
         raise InvalidReplicaAssignmentError(
             f"topic {request.topic!r} gets {added} new partitions, but {len(request.assignments)} assignments are given"
         )
-    return assignments.by_hand(draft, request.topic, request.assignments, factor)
+    return assignments.check_manual(draft, request.topic, request.assignments, factor)
 
 
-def _emit_added(
-    draft: Draft, topic_id: UUID, first: int, replicas: Sequence[tuple[int, ...]]
-) -> None:
+def _emit_added(draft: Draft, topic_id: UUID, first: int, replicas: Sequence[tuple[int, ...]]) -> None:
     for number, chosen in enumerate(replicas, start=first):
         draft.emit(assignments.new_partition(draft, topic_id, number, chosen))

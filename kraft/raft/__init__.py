@@ -1,1 +1,1 @@
-"""The consensus core of the Raft paper: pure, so that it runs the same in a broker and in a simulator."""
+"""The consensus core of the Raft paper. It is pure, so that it runs the same way in a broker and in a simulator."""

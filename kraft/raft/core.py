@@ -1,7 +1,7 @@
-"""The state of one node that all parts of the algorithm share, and the few acts that all of them need.
+"""The state of one node that all parts of the algorithm share, and the operations that all of them need.
 
 The parts are modules of functions over a `Core`: roles, election, following (the follower's side of replication),
-replication (the leader's), snapshots, reconfiguration, reads, transfer. `node.RaftNode` is their face.
+replication (the leader's), snapshots, reconfiguration, reads, transfer. `node.RaftNode` is their public interface.
 """
 
 from random import Random
@@ -10,30 +10,17 @@ from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.raft.durability import Durability
 from ottla.kraft.raft.log import RaftLog
 from ottla.kraft.raft.membership import Membership
-from ottla.kraft.raft.messages import AnyMessage, Entry, EntryKind, Folders, Message, SnapshotMeta
+from ottla.kraft.raft.messages import AnyMessage, DirectoryIds, Entry, EntryKind, RaftMessage, SnapshotMeta
 from ottla.kraft.raft.progress import Progress
 from ottla.kraft.raft.reads import Reads
-from ottla.kraft.raft.ready import (
-    ChunkReceived,
-    ChunkToSend,
-    Fact,
-    LeadershipFact,
-    MembershipFact,
-    Restored,
-    Role,
-)
+from ottla.kraft.raft.ready import ChunkReceived, ChunkToSend, Fact, LeadershipFact, MembershipFact, Restored, Role
 
 
 class Core:
-    """Fields are the Raft paper's (Figure 2) where it has them. Only this package touches them."""
+    """The state of a node, for this package only. Fields that are in Figure 2 of the Raft paper have its names."""
 
     def __init__(
-        self,
-        config: RaftConfig,
-        restored: Restored,
-        initial_membership: Membership,
-        now_ms: int,
-        rng: Random,
+        self, config: RaftConfig, restored: Restored, initial_membership: Membership, now_ms: int, rng: Random
     ) -> None:
         self.config = config
         self.node_id = config.node_id
@@ -46,12 +33,10 @@ class Core:
         self.handed_index = snapshot_index
         self.applied_index = snapshot_index
         self.durability = Durability(restored.hard_state, self.log.last_index)
-        # (index, members from there on); the first as of the last applied entry, the last in force.
+        # (index, membership from this entry on). The first one is that of the last applied entry, the last one is in
+        # force.
         self.memberships: list[tuple[int, Membership]] = [
-            (
-                snapshot_index,
-                restored.snapshot.membership if restored.snapshot else initial_membership,
-            )
+            (snapshot_index, restored.snapshot.membership if restored.snapshot else initial_membership)
         ]
         self.membership = self.memberships[0][1]
         self.voters = self.membership.voters
@@ -63,19 +48,19 @@ class Core:
         self.role = Role.FOLLOWER
         self.leader_id: int | None = None
         self.leader_contact_ms = now_ms
-        # How late the leader's signs of life come, of late.
+        # The recent delay of the leader's heartbeats.
         self.delay_ms = 0
-        # This node was late for a deadline and has begun to wait once more.
+        # This node was late for a deadline and has extended it once.
         self.grace_given = False
-        # The leader's process is said to be gone: its lease does not hold.
+        # The leader's process was reported gone: its lease no longer holds.
         self.leader_reported_dead = False
-        # Until then elections are retried quickly, because the leader was reported dead.
+        # Elections are retried quickly until this time, because the leader was reported dead.
         self.hurry_until_ms = now_ms
         self.election_deadline_ms = self._first_election_ms(now_ms)
         self.votes: dict[int, bool] = {}
         self.campaign_is_transfer = False
 
-        # The leader's own.
+        # State of the leader.
         self.progress: dict[int, Progress] = {}
         self.term_start_index = 0
         self.heartbeat_deadline_ms = 0
@@ -85,7 +70,7 @@ class Core:
         self.transfer_deadline_ms = 0
         self.reads = Reads(config.max_pending_reads)
 
-        # A snapshot that is being received: what comes next and the checksum so far.
+        # A snapshot that is being received: the next offset and the checksum so far.
         self.incoming: SnapshotMeta | None = None
         self.incoming_offset = 0
         self.incoming_checksum = 0
@@ -99,34 +84,35 @@ class Core:
 
     @property
     def is_voter(self) -> bool:
-        """Whether this node votes, as far as it knows."""
+        """Whether this node is a voter in the membership in force."""
         return self.node_id in self.voters
 
     @property
     def may_stand(self) -> bool:
-        """Whether this node stands for election: also while its own removal is not known to be committed, because
-        the others may need its log for that (Raft thesis, 4.2.2)."""
+        """Whether this node may start an election. A node that is being removed may do so until it knows that its
+        removal is committed, because the other nodes may need its log to commit it (Raft thesis, 4.2.2).
+        """
         return self.is_voter or self.node_id in self.membership_at(self.commit_index).voters
 
     @property
     def hard_state_is_durable(self) -> bool:
-        """Whether term and vote as they are now are on disk."""
+        """Whether the present term and vote are on disk."""
         durable = self.durability.durable_hard_state
         return durable.term == self.term and durable.vote == self.vote
 
-    def folders_to(self, node_id: int) -> Folders:
-        """The address of a question to a member: also to one that is leaving."""
-        member = self.membership.find(node_id) or self.membership_at(self.commit_index).find(
-            node_id
-        )
-        return Folders(self.config.folder, member.folder if member is not None else b"")
+    def directory_ids_to(self, node_id: int) -> DirectoryIds:
+        """Return the folder ids for a request to a member, or to one that is being removed."""
+        member = self.membership.find(node_id) or self.membership_at(self.commit_index).find(node_id)
+        return DirectoryIds(self.config.directory_id, member.directory_id if member is not None else b"")
 
-    def folders_back(self, question: Message) -> Folders:
-        """The address of an answer: whoever asked, whatever the members' list says of that node."""
-        return Folders(self.config.folder, question.folders.source)
+    def directory_ids_back(self, question: RaftMessage) -> DirectoryIds:
+        """Return the folder ids for a response. Its target is the folder that the request came from, even if the
+        membership has another one.
+        """
+        return DirectoryIds(self.config.directory_id, question.directory_ids.source)
 
     def set_term(self, term: int) -> None:
-        """Enter a newer term, in which no vote is given yet."""
+        """Enter a newer term, in which this node has not voted yet."""
         assert term > self.term, f"term {self.term} cannot become {term}"
         self.term = term
         self.vote = None
@@ -139,12 +125,10 @@ class Core:
         self.vote = candidate
 
     def commit_to(self, index: int) -> None:
-        """Everything up to `index` is committed, for ever."""
+        """Mark everything up to `index` as committed. This is final."""
         if index <= self.commit_index:
             return
-        assert index <= self.log.last_index, (
-            f"commit index {index} beyond the log's end {self.log.last_index}"
-        )
+        assert index <= self.log.last_index, f"commit index {index} beyond the log's end {self.log.last_index}"
         self.facts.extend(
             MembershipFact(since, membership, committed=True)
             for since, membership in self.memberships
@@ -153,7 +137,7 @@ class Core:
         self.commit_index = index
 
     def applied_to(self, index: int) -> None:
-        """The state machine has taken everything up to `index`."""
+        """Note that the state machine has applied everything up to `index`."""
         assert self.applied_index <= index <= self.handed_index, (
             f"applied {index}, but {self.applied_index} was before and {self.handed_index} handed over"
         )
@@ -162,9 +146,9 @@ class Core:
             del self.memberships[0]
 
     def truncate_log(self, index: int) -> None:
-        """Cut away `index` and all after it, which another leader's entries replace."""
+        """Remove `index` and all later entries; another leader's entries replace them."""
         assert index > self.commit_index, (
-            f"node {self.node_id}: entry {index} is committed (up to {self.commit_index}) and cannot be cut"
+            f"node {self.node_id}: entry {index} is committed (up to {self.commit_index}) and cannot be truncated"
         )
         self.log.truncate_from(index)
         self.durability.truncated(index)
@@ -173,14 +157,14 @@ class Core:
             self._members_are(*self.memberships[-1])
 
     def append(self, entry: Entry) -> None:
-        """Add one entry to the log; members named in it count from now on (Raft paper, 6)."""
+        """Append one entry to the log. A new membership takes effect at once (Raft paper, 6)."""
         self.log.append(entry)
         if entry.kind is EntryKind.MEMBERSHIP:
             self.membership_appended(entry)
             self.facts.append(MembershipFact(entry.index, self.membership, committed=False))
 
     def membership_appended(self, entry: Entry) -> None:
-        """The members are those of this entry."""
+        """Put the membership of this entry into force."""
         self.memberships.append((entry.index, Membership.decode(entry.data)))
         self.membership = self.memberships[-1][1]
         self.voters = self.membership.voters
@@ -191,7 +175,7 @@ class Core:
         self.facts.append(MembershipFact(index, membership, committed=index <= self.commit_index))
 
     def reset_log(self, snapshot: SnapshotMeta) -> None:
-        """A snapshot takes the place of the whole log."""
+        """Replace the whole log with a snapshot."""
         assert snapshot.index > self.commit_index, "a snapshot must bring something new"
         self.durability.installed(snapshot, self.commit_index)
         self.log.reset(snapshot.index, snapshot.term)
@@ -200,24 +184,24 @@ class Core:
         self._members_are(*self.memberships[0])
 
     def membership_at(self, index: int) -> Membership:
-        """Who was a member as of the entry `index`, which is not older than the last applied."""
+        """Return the membership as of the entry `index`, which must not be before the last applied one."""
         return next(members for since, members in reversed(self.memberships) if since <= index)
 
     @property
     def membership_is_committed(self) -> bool:
-        """Whether no change of the members is under way."""
+        """Whether no membership change is in progress."""
         return self.memberships[-1][0] <= self.commit_index
 
     def _first_election_ms(self, now_ms: int) -> int:
-        """Soon after the start: a leader that is there has a lease and a pre-vote costs nothing."""
+        """Return the first election deadline. It comes sooner than later ones, because the pre-vote does not disturb a
+        present leader.
+        """
         if self.voters == {self.node_id}:
             return now_ms
-        return now_ms + self.rng.randrange(
-            self.config.heartbeat_interval_ms, self.config.election_timeout_ms
-        )
+        return now_ms + self.rng.randrange(self.config.heartbeat_interval_ms, self.config.election_timeout_ms)
 
     def leadership_changed(self, now_ms: int, cause: str) -> None:
-        """Tell the shell who this node is and whom it follows."""
+        """Report this node's role and the leader that it follows to the I/O layer."""
         self.facts.append(LeadershipFact(now_ms, self.term, self.role, self.leader_id, cause))
 
 

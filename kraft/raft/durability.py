@@ -1,4 +1,4 @@
-"""What of the log and the hard state was handed to the shell, and what the shell has reported durable."""
+"""Tracks which entries and hard states were handed to the I/O layer, and which ones it has reported durable."""
 
 from collections import deque
 
@@ -13,12 +13,13 @@ class _Outstanding(msgspec.Struct):
     sequence: int
     hard_state: HardState | None
     snapshot: SnapshotMeta | None
-    # Entries up to here will be durable with it; lowered when they are cut away meanwhile.
+    # Entries up to this index are durable once this write completes; lowered when entries are truncated in the
+    # meantime.
     last_index: int
 
 
 class Durability:
-    """The way of entries and hard states to the disk. Several Persists may be on their way, answered in order."""
+    """Tracks writes of entries and hard states. Several Persists may be outstanding; they complete in order."""
 
     def __init__(self, hard_state: HardState, last_index: int) -> None:
         self.durable_hard_state = hard_state
@@ -31,14 +32,16 @@ class Durability:
         self._sequence = 0
 
     def truncated(self, index: int) -> None:
-        """The log was cut at `index`: what was handed over from there on is no longer ours."""
+        """Note that the log was truncated at `index`: later entries that were handed over are no longer in it."""
         if index < self._next_index:
             self._truncate_from = min(index, self._truncate_from or index)
             self._next_index = index
         self._lower(index - 1)
 
     def installed(self, snapshot: SnapshotMeta, commit_index: int) -> None:
-        """A snapshot has replaced the log; until it is durable only the committed part of the old one counts."""
+        """Note that a snapshot has replaced the log. Until it is durable, only the committed part of the old
+        log counts.
+        """
         self._snapshot = snapshot
         self._truncate_from = None
         self._next_index = snapshot.index + 1
@@ -50,7 +53,7 @@ class Durability:
             outstanding.last_index = min(outstanding.last_index, last_index)
 
     def take(self, term: int, vote: int | None, log: RaftLog) -> Persist | None:
-        """What has changed since the last call, or None."""
+        """Return what has changed since the last call, or None."""
         handed = self._handed_hard_state
         changed = None if (handed.term, handed.vote) == (term, vote) else HardState(term, vote)
         entries = log.slice(self._next_index, log.last_index, 1 << 62)
@@ -58,9 +61,7 @@ class Durability:
             return None
         self._sequence += 1
         persist = Persist(self._sequence, changed, self._snapshot, self._truncate_from, entries)
-        self._outstanding.append(
-            _Outstanding(self._sequence, changed, self._snapshot, log.last_index)
-        )
+        self._outstanding.append(_Outstanding(self._sequence, changed, self._snapshot, log.last_index))
         self._handed_hard_state = changed or handed
         self._next_index = log.last_index + 1
         self._truncate_from = None
@@ -68,7 +69,7 @@ class Durability:
         return persist
 
     def persisted(self, sequence: int) -> SnapshotMeta | None:
-        """All up to `sequence` is durable. Returns the last snapshot among it."""
+        """Note that everything up to `sequence` is durable. Returns the last snapshot among these writes, or None."""
         assert sequence <= self._sequence, f"persist {sequence} was never handed out"
         snapshot = None
         while self._outstanding and self._outstanding[0].sequence <= sequence:

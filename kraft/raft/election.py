@@ -1,9 +1,10 @@
-"""Leader election: pre-vote, vote, and the leases that keep a healthy leader in office.
+"""Leader election: pre-vote, vote, and the leases that protect a healthy leader.
 
-Raft paper, 5.2 and 5.4.1; thesis, 9.6 (pre-vote) and 4.2.3 (nobody votes against a leader heard of lately).
+Raft paper, 5.2 and 5.4.1; thesis, 9.6 (pre-vote) and 4.2.3 (a server that has heard from a leader recently gives no
+vote).
 """
 
-from ottla.kraft.raft import patience, roles
+from ottla.kraft.raft import election_timeout, roles
 from ottla.kraft.raft.core import Core
 from ottla.kraft.raft.membership import Member, Membership
 from ottla.kraft.raft.messages import (
@@ -19,22 +20,24 @@ from ottla.kraft.raft.quorum import Tally, tally
 from ottla.kraft.raft.ready import Role
 
 
-def found(core: Core, address: str, now_ms: int) -> None:
-    """The first entry names the only voter, who can then elect itself; so it knows itself after a crash, too."""
-    assert not core.log.last_index, "a cluster is founded on an empty log"
+def create_cluster(core: Core, address: str, now_ms: int) -> None:
+    """Bootstrap a cluster. The first entry makes this node the only voter, so that it can elect itself, even after a
+    crash.
+    """
+    assert not core.log.last_index, "a cluster can only be bootstrapped on an empty log"
     assert not core.membership.members, f"there are members already: {core.membership}"
     core.set_term(core.term + 1)
-    founder = Membership.of(Member(core.node_id, address, folder=core.config.folder))
+    founder = Membership.of(Member(core.node_id, address, directory_id=core.config.directory_id))
     core.append(Entry(1, core.term, EntryKind.MEMBERSHIP, founder.encode()))
     core.election_deadline_ms = now_ms
 
 
 def tick(core: Core, now_ms: int) -> None:
-    """Patience with the leader, or with the voters, may have come to an end."""
+    """Start an election if the election timeout has passed, or another one if there were not enough votes in time."""
     if core.role is Role.LEADER or now_ms < core.election_deadline_ms:
         return
     if _may_have_missed_it(core, now_ms):
-        core.election_deadline_ms = now_ms + patience.GRACE_MS
+        core.election_deadline_ms = now_ms + election_timeout.GRACE_MS
         return
     cause = _cause(core)
     if not core.may_stand:
@@ -44,12 +47,12 @@ def tick(core: Core, now_ms: int) -> None:
 
 
 def _may_have_missed_it(core: Core, now_ms: int) -> bool:
-    """This node was held up while the leader may have spoken."""
+    """Return whether this process was held up and may have missed the leader's heartbeats."""
     return (
         core.role is Role.FOLLOWER
         and core.leader_id is not None
         and not core.leader_reported_dead
-        and patience.begins_anew(core, core.election_deadline_ms, now_ms)
+        and election_timeout.was_held_up(core, core.election_deadline_ms, now_ms)
     )
 
 
@@ -62,7 +65,7 @@ def _cause(core: Core) -> str:
 
 
 def start_pre_vote(core: Core, now_ms: int, cause: str) -> None:
-    """Ask whether an election would be won before disturbing anybody with one."""
+    """Ask the voters whether an election would succeed, before starting one that disturbs the cluster."""
     roles.become_pre_candidate(core, now_ms, cause)
     if tally(core.voters, core.votes) is Tally.WON:
         start_election(core, now_ms, cause, transfer=False)
@@ -74,14 +77,14 @@ def start_pre_vote(core: Core, now_ms: int, cause: str) -> None:
             core.term + 1,
             core.log.last_index,
             core.log.last_term,
-            folders=core.folders_to(voter),
+            directory_ids=core.directory_ids_to(voter),
         )
         for voter in sorted(core.voters - {core.node_id})
     )
 
 
 def start_election(core: Core, now_ms: int, cause: str, *, transfer: bool) -> None:
-    """Stand for election in the next term."""
+    """Start an election in the next term."""
     roles.become_candidate(core, now_ms, cause, transfer=transfer)
     core.late.extend(
         RequestVote(
@@ -91,46 +94,46 @@ def start_election(core: Core, now_ms: int, cause: str, *, transfer: bool) -> No
             core.log.last_index,
             core.log.last_term,
             transfer,
-            folders=core.folders_to(voter),
+            directory_ids=core.directory_ids_to(voter),
         )
         for voter in sorted(core.voters - {core.node_id})
     )
 
 
 def own_vote_durable(core: Core, now_ms: int) -> None:
-    """Something became durable: if it was a candidate's own vote, it counts now."""
-    if (
-        core.role is Role.CANDIDATE
-        and core.hard_state_is_durable
-        and not core.votes.get(core.node_id)
-    ):
+    """Count a candidate's own vote once it is durable."""
+    if core.role is Role.CANDIDATE and core.hard_state_is_durable and not core.votes.get(core.node_id):
         core.votes[core.node_id] = True
         _count_votes(core, now_ms)
 
 
 def has_lease(core: Core, now_ms: int) -> bool:
-    """Whether a leader is in office as far as this node can tell, so that nobody else gets its vote."""
+    """Whether this node knows a leader with a valid lease, so that other candidates do not get its vote."""
     if core.role is Role.LEADER:
         return True
     return (
         core.leader_id is not None
         and not core.leader_reported_dead
-        and now_ms < core.leader_contact_ms + patience.patience_ms(core)
+        and now_ms < core.leader_contact_ms + election_timeout.min_election_timeout_ms(core)
     )
 
 
 def may_vote(core: Core) -> bool:
-    """A node that knows no members is new, or has lost its folder and with it what it voted and acknowledged."""
+    """Whether this node may vote. A node without a membership may not: it is new, or has lost its data folder with its
+    votes and acknowledged entries.
+    """
     return bool(core.membership.members)
 
 
 def _lease_forbids(core: Core, candidate: int, now_ms: int) -> bool:
-    """A leader that asks for votes itself is no leader any more: its own lease cannot stand in its way (bug R8)."""
+    """Whether a leader's lease denies the candidate the vote. A leader that requests votes has lost leadership, so its
+    own lease does not count against it (bug R8).
+    """
     return candidate != core.leader_id and has_lease(core, now_ms)
 
 
 def on_pre_vote(core: Core, message: PreVote, now_ms: int) -> None:
-    """Say whether we would vote so. Nothing here changes: no term, no vote, no timer (bug R8)."""
+    """Answer whether we would grant the vote. This changes neither term nor vote nor timer (bug R8)."""
     granted = (
         may_vote(core)
         and message.term > core.term
@@ -139,14 +142,12 @@ def on_pre_vote(core: Core, message: PreVote, now_ms: int) -> None:
     )
     term = message.term if granted else core.term
     core.late.append(
-        PreVoteResponse(
-            core.node_id, message.source, term, granted, folders=core.folders_back(message)
-        )
+        PreVoteResponse(core.node_id, message.source, term, granted, directory_ids=core.directory_ids_back(message))
     )
 
 
 def on_pre_vote_response(core: Core, message: PreVoteResponse, now_ms: int) -> None:
-    """Stand for election when a majority would vote for us."""
+    """Start an election when a majority would vote for us."""
     if core.role is not Role.PRE_CANDIDATE:
         return
     if message.granted and message.term != core.term + 1:
@@ -157,12 +158,14 @@ def on_pre_vote_response(core: Core, message: PreVoteResponse, now_ms: int) -> N
 
 
 def ignores_vote_request(core: Core, message: RequestVote, now_ms: int) -> bool:
-    """A candidate that disturbs a leader in office is not even allowed to raise the term (Raft paper, 6)."""
+    """Whether to ignore a candidate that would disturb a healthy leader. An ignored request does not raise the term
+    (Raft paper, 6).
+    """
     return not message.transfer and _lease_forbids(core, message.source, now_ms)
 
 
 def on_request_vote(core: Core, message: RequestVote, now_ms: int) -> None:
-    """Vote, once in a term, for a candidate whose log is at least as up to date (Raft paper, 5.2, 5.4.1)."""
+    """Vote, once per term, for a candidate whose log is at least as up-to-date as ours (Raft paper, 5.2, 5.4.1)."""
     granted = (
         may_vote(core)
         and message.term == core.term
@@ -175,13 +178,13 @@ def on_request_vote(core: Core, message: RequestVote, now_ms: int) -> None:
         core.election_deadline_ms = now_ms + roles.retry_timeout(core, now_ms, pre_vote=False)
     core.late.append(
         RequestVoteResponse(
-            core.node_id, message.source, core.term, granted, folders=core.folders_back(message)
+            core.node_id, message.source, core.term, granted, directory_ids=core.directory_ids_back(message)
         )
     )
 
 
 def on_request_vote_response(core: Core, message: RequestVoteResponse, now_ms: int) -> None:
-    """Count a vote of our term."""
+    """Count a vote of the present term."""
     if core.role is not Role.CANDIDATE or message.term != core.term:
         return
     core.votes[message.source] = message.granted
@@ -195,19 +198,21 @@ def _count_votes(core: Core, now_ms: int) -> None:
 
 
 def on_timeout_now(core: Core, message: TimeoutNow, now_ms: int) -> None:
-    """The leader hands over to us: stand at once, without asking first (Raft thesis, 3.10)."""
+    """Start an election without a pre-vote, because the leader transfers leadership to this node (Raft
+    thesis, 3.10).
+    """
     if core.role is Role.FOLLOWER and core.leader_id == message.source and core.may_stand:
-        start_election(core, now_ms, f"node {message.source} hands leadership over", transfer=True)
+        start_election(core, now_ms, f"node {message.source} transfers leadership", transfer=True)
 
 
 def peer_unreachable(core: Core, node_id: int, now_ms: int) -> None:
-    """The leader's process is said to be gone: ask for an election soon. Safe when it is not true."""
+    """Start an election soon, because the leader's process was reported gone. This is safe even if the
+    report is wrong.
+    """
     if core.role is not Role.FOLLOWER or core.leader_id != node_id:
         return
     if not core.may_stand:
-        roles.become_follower(
-            core, core.term, None, now_ms, f"node {node_id}, the leader, is reported dead"
-        )
+        roles.become_follower(core, core.term, None, now_ms, f"node {node_id}, the leader, is reported dead")
         return
     config = core.config
     jitter = core.rng.randint(config.death_hint_jitter_min_ms, config.death_hint_jitter_max_ms)

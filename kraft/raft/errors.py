@@ -1,10 +1,10 @@
-"""What the consensus core refuses, and why."""
+"""Errors of the consensus core."""
 
 from ottla.errors import ErrorCode, OttlaError
 
 
 class NotLeaderError(OttlaError):
-    """Only the leader can do this; `leader_id` is the leader this node knows of, None when it knows of none."""
+    """Only the leader can do this. `leader_id` is the leader that this node knows, or None."""
 
     code = ErrorCode.NOT_CONTROLLER
     retriable = True
@@ -16,26 +16,26 @@ class NotLeaderError(OttlaError):
 
 
 class ProposalRefusedError(OttlaError):
-    """The leader takes nothing new just now: it hands leadership over, or too much waits to be committed."""
+    """The leader accepts no proposals at the moment: it transfers leadership, or too much is uncommitted."""
 
     code = ErrorCode.REQUEST_TIMED_OUT
     retriable = True
 
 
 class ProposalTooLargeError(OttlaError):
-    """A command, or commands proposed together, above the limit of the log."""
+    """A command, or commands proposed together, exceeds the size limit."""
 
     code = ErrorCode.RECORD_LIST_TOO_LARGE
 
 
 class MembershipChangeError(OttlaError):
-    """A change of the members that makes no sense: unknown member, duplicate, the last voter."""
+    """An invalid membership change: an unknown member, a duplicate, or the removal of the last voter."""
 
     code = ErrorCode.INVALID_REQUEST
 
 
 class MembershipBusyError(OttlaError):
-    """A change of the members that must wait: another is under way, or the learner has not caught up."""
+    """A membership change that must wait: another one is in progress, or the learner has not caught up."""
 
     code = ErrorCode.REASSIGNMENT_IN_PROGRESS
     retriable = True

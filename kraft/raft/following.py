@@ -1,26 +1,24 @@
 """The follower's side of replication (Raft paper, 5.3)."""
 
-from ottla.kraft.raft import patience, roles
+from ottla.kraft.raft import election_timeout, roles
 from ottla.kraft.raft.core import Core
 from ottla.kraft.raft.messages import AppendEntries, AppendEntriesResponse, InstallSnapshot
 
 
 def heard_from_leader(core: Core, message: AppendEntries | InstallSnapshot, now_ms: int) -> None:
-    """The sender leads our term: follow it."""
+    """Follow the sender, which is the leader of its term."""
     assert message.term > core.term or core.leader_id in (None, message.source), (
         f"nodes {core.leader_id} and {message.source} both lead term {core.term}"
     )
     if core.leader_id == message.source:
-        patience.leader_heard(core, now_ms)
+        election_timeout.leader_heard(core, now_ms)
     core.leader_contact_ms = now_ms
     core.hurry_until_ms = now_ms
-    roles.become_follower(
-        core, message.term, message.source, now_ms, f"node {message.source} leads"
-    )
+    roles.become_follower(core, message.term, message.source, now_ms, f"node {message.source} leads")
 
 
 def on_append_entries(core: Core, message: AppendEntries, now_ms: int) -> None:
-    """Take over what the leader has, if it fits to what is here."""
+    """Append the leader's entries if they fit the local log."""
     heard_from_leader(core, message, now_ms)
     if not _fits(core, message.previous_index, message.previous_term):
         _refuse(core, message)
@@ -31,7 +29,7 @@ def on_append_entries(core: Core, message: AppendEntries, now_ms: int) -> None:
     if message.entries:
         core.late.append(_success(core, message, matched))
         return
-    # A heartbeat is answered at once, so that a slow disk does not make the leader doubt its majority: it
+    # A heartbeat is answered at once, so that a slow disk does not cost the leader its majority. The response
     # acknowledges only what is durable already.
     durable = min(matched, core.durability.persisted_index)
     outbox = core.early if core.hard_state_is_durable else core.late
@@ -39,7 +37,7 @@ def on_append_entries(core: Core, message: AppendEntries, now_ms: int) -> None:
 
 
 def _fits(core: Core, previous_index: int, previous_term: int) -> bool:
-    # Every later leader's log has what is committed here (leader completeness, Raft paper, 5.4.3).
+    # Every later leader's log has all entries committed here (leader completeness, Raft paper, 5.4.3).
     return previous_index <= core.commit_index or core.log.matches(previous_index, previous_term)
 
 
@@ -65,8 +63,8 @@ def _success(core: Core, message: AppendEntries, index: int) -> AppendEntriesRes
         index=index,
         round=message.round,
         last_index=core.log.last_index,
-        patience_ms=patience.patience_ms(core),
-        folders=core.folders_back(message),
+        min_election_timeout_ms=election_timeout.min_election_timeout_ms(core),
+        directory_ids=core.directory_ids_back(message),
     )
 
 
@@ -83,13 +81,13 @@ def _refuse(core: Core, message: AppendEntries) -> None:
             hint_index=hint,
             hint_term=core.log.term_at(hint),
             last_index=core.log.last_index,
-            folders=core.folders_back(message),
+            directory_ids=core.directory_ids_back(message),
         )
     )
 
 
 def refuse_old_leader(core: Core, message: AppendEntries | InstallSnapshot) -> None:
-    """Tell a leader of an older term which term it is now; it resigns."""
+    """Tell a leader of an older term the present term, so that it steps down."""
     core.late.append(
         AppendEntriesResponse(
             core.node_id,
@@ -98,6 +96,6 @@ def refuse_old_leader(core: Core, message: AppendEntries | InstallSnapshot) -> N
             success=False,
             index=0,
             round=0,
-            folders=core.folders_back(message),
+            directory_ids=core.directory_ids_back(message),
         )
     )

@@ -1,7 +1,7 @@
-"""What nodes say to each other, and what the log is made of.
+"""The messages between nodes, and the entries of the log.
 
-Every message carries who says it, to whom, and in which term (a PreVote: in which term its sender would stand). They
-are msgspec Structs, so that `encode` and `decode` are one call each and the simulator and the wire use the same bytes.
+Every message has its sender, its target and a term (in a PreVote: the term of the proposed election). Messages are
+msgspec Structs, so that `encode` and `decode` are one call each and the simulator and the network use the same bytes.
 """
 
 from enum import IntEnum
@@ -11,15 +11,18 @@ from msgspec import Struct
 
 from ottla.kraft.raft.membership import Membership
 
-# What an entry costs beside its data, for limits in bytes.
+# The size of an entry in addition to its data, for limits in bytes.
 ENTRY_OVERHEAD_BYTES = 24
+
+TERM_ID_BYTES = 8
 
 
 class EntryKind(IntEnum):
-    """What an entry is for. The numbers stand in logs on disk: never change them."""
+    """The purpose of an entry. The numbers are stored in logs on disk: never change them."""
 
     COMMAND = 0
-    # Appended by every new leader, so that it can commit what earlier terms left (Raft paper, 8).
+    # Appended by every new leader, so that it can commit the entries of earlier terms (Raft paper, 8). Its data is a
+    # random id of the term: after a loss of entries a term number may be used again, but not the id.
     NOOP = 1
     MEMBERSHIP = 2
 
@@ -34,19 +37,21 @@ class Entry(Struct, frozen=True, array_like=True):
 
     @property
     def size_bytes(self) -> int:
-        """What it counts for in limits."""
+        """The size that counts towards limits."""
         return len(self.data) + ENTRY_OVERHEAD_BYTES
 
 
 class HardState(Struct, frozen=True, array_like=True):
-    """What must be durable before any answer: one atomic record (bugs R1, R2)."""
+    """The state that must be durable before any response: one atomic record (bugs R1, R2)."""
 
     term: int = 0
     vote: int | None = None
 
 
 class SnapshotMeta(Struct, frozen=True, array_like=True):
-    """A snapshot's identity: the last entry it covers, the members as of then, its bytes' number and zlib.crc32."""
+    """The identity of a snapshot: the last entry it covers, the membership at that entry, its size and its
+    zlib.crc32.
+    """
 
     index: int
     term: int
@@ -55,58 +60,63 @@ class SnapshotMeta(Struct, frozen=True, array_like=True):
     checksum: int = 0
 
 
-class Folders(Struct, frozen=True, array_like=True):
-    """The data folders of sender and addressee (KIP-853); empty where unknown, which fits to any."""
+class DirectoryIds(Struct, frozen=True, array_like=True):
+    """The data folders of sender and target (KIP-853). An empty id is unknown and matches any folder."""
 
     source: bytes = b""
     target: bytes = b""
 
 
 class _Addressed(Struct, frozen=True, array_like=True, kw_only=True):
-    """Keyword-only fields come last on the wire, where releases without them overlook them."""
+    """Fields that every message has. Keyword-only fields come last in the encoding, where older releases
+    ignore them.
+    """
 
-    folders: Folders = Folders()
+    directory_ids: DirectoryIds = DirectoryIds()
 
 
-class Message(_Addressed, frozen=True, array_like=True):
-    """The head of every message."""
+class RaftMessage(_Addressed, frozen=True, array_like=True):
+    """The common fields of all messages."""
 
     source: int
     target: int
     term: int
 
 
-class PreVote(Message, frozen=True, array_like=True, tag=1):
-    """Would you vote for me in `term`? Changes nothing at anybody (Raft thesis, 9.6)."""
+class PreVote(RaftMessage, frozen=True, array_like=True, tag=1):
+    """Asks whether the target would vote for the sender in `term`. This changes no state (Raft thesis, 9.6)."""
 
     last_index: int
     last_term: int
 
 
-class PreVoteResponse(Message, frozen=True, array_like=True, tag=2):
-    """`term` is the asked one when granted, the answerer's own when not."""
+class PreVoteResponse(RaftMessage, frozen=True, array_like=True, tag=2):
+    """The response to a PreVote. `term` is the requested one if granted, else the responder's own."""
 
     granted: bool
 
 
-class RequestVote(Message, frozen=True, array_like=True, tag=3):
-    """Vote for me. `transfer`: the leader itself asked for it, so its lease does not stand in the way."""
+class RequestVote(RaftMessage, frozen=True, array_like=True, tag=3):
+    """Requests a vote. `transfer`: the leader itself has initiated the election, so its lease does not
+    prevent the vote.
+    """
 
     last_index: int
     last_term: int
     transfer: bool = False
 
 
-class RequestVoteResponse(Message, frozen=True, array_like=True, tag=4):
-    """The vote of `term`, given or not."""
+class RequestVoteResponse(RaftMessage, frozen=True, array_like=True, tag=4):
+    """The response to a RequestVote, granted or not."""
 
     granted: bool
 
 
-class AppendEntries(Message, frozen=True, array_like=True, tag=5):
-    """Entries to follow (previous_index, previous_term), or none of them: a heartbeat.
+class AppendEntries(RaftMessage, frozen=True, array_like=True, tag=5):
+    """Entries that follow (previous_index, previous_term); without entries, a heartbeat.
 
-    `round` grows with every heartbeat that reads wait for; its echo proves that the sender still led after it was sent.
+    `round` grows with every heartbeat that reads wait for. Responses of a majority with the same round prove that the
+    sender was still the leader when it sent the heartbeat.
     """
 
     previous_index: int
@@ -116,13 +126,13 @@ class AppendEntries(Message, frozen=True, array_like=True, tag=5):
     entries: tuple[Entry, ...] = ()
 
 
-class AppendEntriesResponse(Message, frozen=True, array_like=True, tag=6):
-    """A follower's answer to entries or a heartbeat.
+class AppendEntriesResponse(RaftMessage, frozen=True, array_like=True, tag=6):
+    """A follower's response to entries or a heartbeat.
 
-    `index` is the last durable entry known to match when `success`, else the previous_index that did not match.
-
-    The hint, on a refusal, is the follower's last entry that may match (index and term, Raft paper 5.3's back-up by
-    terms); `last_index` is the end of its log. `patience_ms`: so long it will not stand for election.
+    `index` is the last durable entry known to match if `success`, else the previous_index that did not match. In a
+    refusal, the hint is the follower's last entry that may match (index and term; it lets the leader skip whole
+    terms, Raft paper, 5.3). `last_index` is the end of the follower's log. `min_election_timeout_ms`: the follower
+    starts no election for this long.
     """
 
     success: bool
@@ -131,31 +141,31 @@ class AppendEntriesResponse(Message, frozen=True, array_like=True, tag=6):
     hint_index: int = 0
     hint_term: int = 0
     last_index: int = 0
-    patience_ms: int = 0
+    min_election_timeout_ms: int = 0
 
 
-class InstallSnapshot(Message, frozen=True, array_like=True, tag=7):
-    """Bytes of a snapshot from `offset`; the last chunk ends at `snapshot.size_bytes`."""
+class InstallSnapshot(RaftMessage, frozen=True, array_like=True, tag=7):
+    """Data of a snapshot from `offset`; the last chunk ends at `snapshot.size_bytes`."""
 
     snapshot: SnapshotMeta
     offset: int
     data: bytes
 
 
-class InstallSnapshotResponse(Message, frozen=True, array_like=True, tag=8):
-    """Which byte to send next; `installed` when the follower's log covers the snapshot durably."""
+class InstallSnapshotResponse(RaftMessage, frozen=True, array_like=True, tag=8):
+    """The offset to send next; `installed` if the follower's log covers the snapshot durably."""
 
     snapshot_index: int
     next_offset: int
     installed: bool
 
 
-class TimeoutNow(Message, frozen=True, array_like=True, tag=9):
-    """Stand for election at once: leadership is handed to you (Raft thesis, 3.10)."""
+class TimeoutNow(RaftMessage, frozen=True, array_like=True, tag=9):
+    """Tells the target to start an election at once: leadership is transferred to it (Raft thesis, 3.10)."""
 
 
 Answer = PreVoteResponse | RequestVoteResponse | AppendEntriesResponse | InstallSnapshotResponse
-"""What counts towards a majority or a follower's progress."""
+"""Messages that count towards a majority or a follower's progress."""
 
 AnyMessage = (
     PreVote
@@ -174,10 +184,10 @@ _decoder: msgspec.msgpack.Decoder[AnyMessage] = msgspec.msgpack.Decoder(AnyMessa
 
 
 def encode(message: AnyMessage) -> bytes:
-    """One message as bytes."""
+    """Encode a message."""
     return _encoder.encode(message)
 
 
 def decode(data: bytes) -> AnyMessage:
-    """The reverse of `encode`. Raises msgspec.DecodeError for what is not a message."""
+    """Decode a message. Raises msgspec.DecodeError."""
     return _decoder.decode(data)

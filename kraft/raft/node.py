@@ -1,21 +1,14 @@
-"""`RaftNode`: the face of the consensus core.
+"""`RaftNode`: the public interface of the consensus core.
 
-Pure: messages and the time go in, `ready()` says what to do, `next_deadline()` says when to come back at the latest.
+It is pure: callers pass in messages and the time, `ready()` returns what to do, and `next_deadline()` returns when to
+call `tick` at the latest.
 """
 
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any
 
-from ottla.kraft.raft import (
-    election,
-    following,
-    reconfiguration,
-    replication,
-    roles,
-    snapshots,
-    transfer,
-)
+from ottla.kraft.raft import election, following, reconfiguration, replication, roles, snapshots, transfer
 from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.raft.core import Core
 from ottla.kraft.raft.membership import Membership, MembershipChange
@@ -54,25 +47,21 @@ _HANDLERS: dict[type, _Handler] = {
 
 
 class RaftNode:
-    """One node of the group. All times are milliseconds of one monotonic clock and must never go back."""
+    """One node of the cluster. All times are milliseconds of one monotonic clock and must never go back."""
 
     def __init__(
-        self,
-        config: RaftConfig,
-        restored: Restored,
-        initial_membership: Membership,
-        *,
-        now_ms: int,
-        rng: Random,
+        self, config: RaftConfig, restored: Restored, initial_membership: Membership, *, now_ms: int, rng: Random
     ) -> None:
-        """`initial_membership` counts while neither log nor snapshot name members: the same list on every node."""
+        """`initial_membership` applies while neither log nor snapshot contain a membership: it must be the same on
+        every node.
+        """
         self._core = Core(config, restored, initial_membership, now_ms, rng)
 
-    # What is.
+    # State.
 
     @property
     def role(self) -> Role:
-        """What this node is."""
+        """The node's present role."""
         return self._core.role
 
     @property
@@ -82,37 +71,37 @@ class RaftNode:
 
     @property
     def leader_id(self) -> int | None:
-        """The leader of this term as far as known."""
+        """The leader of this term, if known."""
         return self._core.leader_id
 
     @property
     def commit_index(self) -> int:
-        """The last entry known to be committed."""
+        """The index of the last entry known to be committed."""
         return self._core.commit_index
 
     @property
     def last_index(self) -> int:
-        """The last entry, durable or not."""
+        """The index of the last entry, durable or not."""
         return self._core.log.last_index
 
     @property
     def first_index(self) -> int:
-        """The first entry that the log must go on holding; what is before it may be deleted."""
+        """The index of the first entry that the log must keep; earlier entries may be deleted."""
         return self._core.log.base_index + 1
 
     @property
     def applied_index(self) -> int:
-        """The last entry reported as applied."""
+        """The index of the last entry reported as applied."""
         return self._core.applied_index
 
     @property
     def membership(self) -> Membership:
-        """The members in force."""
+        """The membership in force."""
         return self._core.membership
 
     @property
     def reached(self) -> Membership:
-        """The members in force, and those who are leaving but must still hear of it."""
+        """The membership in force, plus the members that are being removed and must still learn of it."""
         core = self._core
         leaving = [
             member
@@ -123,20 +112,22 @@ class RaftNode:
 
     @property
     def snapshot(self) -> SnapshotMeta | None:
-        """The latest own snapshot."""
+        """This node's latest snapshot."""
         return self._core.snapshot
 
     def contact_ms(self, node_id: int) -> int:
-        """When a member last answered this leader; -1 where this node does not lead, or that one is no member."""
+        """Return when a member last answered this leader; -1 if this node is not the leader or the other node is not a
+        member.
+        """
         progress = self._core.progress.get(node_id)
         return -1 if self.role is not Role.LEADER or progress is None else progress.last_contact_ms
 
     def status(self) -> RaftStatus:
-        """Everything an operator wants to see."""
+        """Return the state for operators."""
         return status_of(self._core)
 
     def next_deadline(self) -> int:
-        """When `tick` must be called at the latest, in milliseconds."""
+        """Return when `tick` must be called at the latest, in milliseconds."""
         core = self._core
         if core.role is not Role.LEADER:
             return core.election_deadline_ms
@@ -145,13 +136,13 @@ class RaftNode:
             deadline = min(deadline, core.transfer_deadline_ms)
         return deadline
 
-    # What happens.
+    # Events.
 
     def step(self, message: AnyMessage, now_ms: int) -> None:
-        """Take a message in. Messages for another node, or for another folder of this node, are dropped."""
+        """Process a message. Messages for another node, or for another folder of this node, are dropped."""
         core = self._core
         self._time_is(now_ms)
-        if message.target != core.node_id or not _is_between_us(core, message):
+        if message.target != core.node_id or not _folders_match(core, message):
             return
         if message.term > core.term and not _enter_term_of(core, message, now_ms):
             return
@@ -160,7 +151,7 @@ class RaftNode:
         _HANDLERS[type(message)](core, message, now_ms)
 
     def tick(self, now_ms: int) -> None:
-        """Time has passed."""
+        """Advance the time."""
         core = self._core
         self._time_is(now_ms)
         if core.role is Role.LEADER:
@@ -170,34 +161,37 @@ class RaftNode:
             election.tick(core, now_ms)
 
     def peer_unreachable(self, node_id: int, now_ms: int) -> None:
-        """A hint that a peer's process is gone (its connections are refused). Nothing breaks when it is wrong."""
+        """Note that a peer's process may be gone (its connections are refused). This is a hint: a wrong one does no
+        harm.
+        """
         self._time_is(now_ms)
         progress = self._core.progress.get(node_id)
         if progress is not None:
             progress.lost_connection()
         election.peer_unreachable(self._core, node_id, now_ms)
 
-    # What is asked for.
+    # Requests.
 
-    def found(self, address: str, now_ms: int) -> None:
-        """Begin a cluster whose only voter is this node, reached at `address`; others join it as members do.
+    def create_cluster(self, address: str, now_ms: int) -> None:
+        """Bootstrap a cluster whose only voter is this node, reached at `address`; others are added as members later.
 
-        Only for a node whose log is empty and that knows no members, and only for one of those that might.
+        Call this only on a node with an empty log and no membership, and on only one node of a new cluster.
         """
         self._time_is(now_ms)
-        election.found(self._core, address, now_ms)
+        election.create_cluster(self._core, address, now_ms)
 
     def propose(self, commands: Sequence[bytes], now_ms: int) -> tuple[int, int]:
-        """Append commands, next to each other. Returns (term, index of the last of them).
+        """Append commands as consecutive entries. Returns (term, index of the last one).
 
         They are committed when an entry with this index *and* this term is applied.
+
         Raises NotLeaderError, ProposalRefusedError (try again), ProposalTooLargeError.
         """
         self._time_is(now_ms)
         return replication.propose(self._core, EntryKind.COMMAND, list(commands))
 
     def propose_membership(self, change: MembershipChange, now_ms: int) -> tuple[int, int]:
-        """Change the members by one step. Returns (term, index).
+        """Change the membership by one step. Returns (term, index).
 
         Raises NotLeaderError, ProposalRefusedError, MembershipBusyError (try again), MembershipChangeError.
         """
@@ -205,7 +199,7 @@ class RaftNode:
         return reconfiguration.propose_membership(self._core, change, now_ms)
 
     def transfer_leadership(self, target: int, now_ms: int) -> None:
-        """Hand leadership to a voter; given up after an election timeout, and proposals are refused meanwhile.
+        """Transfer leadership to a voter. Aborted after an election timeout; proposals are refused in the meantime.
 
         Raises NotLeaderError, MembershipChangeError (not a voter), ProposalRefusedError (another transfer).
         """
@@ -213,7 +207,7 @@ class RaftNode:
         transfer.transfer_leadership(self._core, target, now_ms)
 
     def request_read(self, now_ms: int) -> int:
-        """Begin a linearizable read; its result comes in a later Ready under the id returned.
+        """Begin a linearizable read. Its result comes in a later Ready under the returned id.
 
         Raises NotLeaderError, ProposalRefusedError.
         """
@@ -221,10 +215,10 @@ class RaftNode:
         replication.require_leader(self._core)
         return self._core.reads.request()
 
-    # What to do, and what was done.
+    # Outputs, and reports of their completion.
 
     def ready(self) -> Ready:
-        """Everything that is new since the last call."""
+        """Return everything that is new since the last call."""
         core = self._core
         if core.role is Role.LEADER:
             replication.pump(core, core.now_ms)
@@ -244,20 +238,14 @@ class RaftNode:
             facts=tuple(core.facts),
             more=more,
         )
-        for outbox in (
-            core.early,
-            core.late,
-            core.chunks_to_send,
-            core.chunks_received,
-            core.facts,
-        ):
+        for outbox in (core.early, core.late, core.chunks_to_send, core.chunks_received, core.facts):
             outbox.clear()
         return ready
 
     def _take_committed(self) -> tuple[tuple[Entry, ...], bool]:
         core = self._core
         last = min(core.commit_index, core.durability.persisted_index)
-        # Below the base only while a received snapshot is not durable yet.
+        # `handed_index` is below the base only while a received snapshot is not durable yet.
         if not core.log.base_index <= core.handed_index < last:
             return (), False
         entries = core.log.slice(core.handed_index + 1, last, core.config.max_apply_bytes)
@@ -265,11 +253,11 @@ class RaftNode:
         return entries, core.handed_index < last
 
     def persisted(self, sequence: int, now_ms: int) -> None:
-        """All Persists up to this one are durable."""
+        """Note that all Persists up to this one are durable."""
         core = self._core
         self._time_is(now_ms)
         snapshot = core.durability.persisted(sequence)
-        # Of two snapshots in a row only the last is still there to be restored.
+        # After two snapshots in a row, only the last one still exists and can be restored.
         if snapshot is not None and snapshot.index == core.log.base_index:
             core.snapshot = snapshot
             core.restore = snapshot
@@ -278,17 +266,17 @@ class RaftNode:
             replication.advance_commit(core, now_ms)
 
     def applied(self, index: int) -> None:
-        """The state machine has taken everything up to `index`."""
+        """Note that the state machine has applied everything up to `index`."""
         self._core.applied_to(index)
 
     def snapshot_position(self) -> tuple[int, int, Membership]:
-        """(index, term, members) of a snapshot of the state as applied now."""
+        """Return (index, term, membership) for a snapshot of the applied state."""
         core = self._core
         index = core.applied_index
         return index, core.log.term_at(index), core.membership_at(index)
 
     def compact(self, snapshot: SnapshotMeta) -> None:
-        """An own snapshot is durable: the log behind it, but for the trailing entries, may go."""
+        """Compact the log after a snapshot of this node is durable, except for the trailing entries."""
         snapshots.compact(self._core, snapshot)
 
     def _time_is(self, now_ms: int) -> None:
@@ -296,36 +284,36 @@ class RaftNode:
         self._core.now_ms = now_ms
 
 
-def _is_between_us(core: Core, message: AnyMessage) -> bool:
-    """Whether it was meant for this folder, and, when it counts for something, came from the one on record."""
-    if message.folders.target and core.config.folder not in (b"", message.folders.target):
+def _folders_match(core: Core, message: AnyMessage) -> bool:
+    """Return whether the message is for this folder. A response, which counts towards majorities, must also come from
+    the folder that is recorded for its sender.
+    """
+    if message.directory_ids.target and core.config.directory_id not in (b"", message.directory_ids.target):
         return False
     if not isinstance(message, Answer):
         return True
     member = core.membership.find(message.source)
     return (
         member is None
-        or not (member.folder and message.folders.source)
-        or member.folder == message.folders.source
+        or not (member.directory_id and message.directory_ids.source)
+        or member.directory_id == message.directory_ids.source
     )
 
 
 def _enter_term_of(core: Core, message: AnyMessage, now_ms: int) -> bool:
-    """Follow a newer term (Raft paper, Figure 2, all servers). Returns whether the message counts."""
+    """Enter the newer term of a message (Raft paper, Figure 2, all servers). Returns whether to process the message."""
     if isinstance(message, PreVote) or (isinstance(message, PreVoteResponse) and message.granted):
         return True
     if isinstance(message, AppendEntries | InstallSnapshot):
         return True
     if isinstance(message, RequestVote) and election.ignores_vote_request(core, message, now_ms):
         return False
-    roles.become_follower(
-        core, message.term, None, now_ms, f"node {message.source} is in term {message.term}"
-    )
+    roles.become_follower(core, message.term, None, now_ms, f"node {message.source} is in term {message.term}")
     return True
 
 
 def _answers_old_term(core: Core, message: AnyMessage) -> bool:
-    """A message of an older term is refused, or dropped. Returns whether its handler does it."""
+    """Refuse or drop a message of an older term. Returns whether its handler must answer it."""
     if isinstance(message, AppendEntries | InstallSnapshot):
         following.refuse_old_leader(core, message)
         return False

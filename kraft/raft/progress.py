@@ -1,4 +1,4 @@
-"""What a leader knows of one follower, and what it may send to it."""
+"""The leader's knowledge of a follower, which determines what may be sent to it."""
 
 from collections import deque
 from enum import Enum
@@ -9,18 +9,18 @@ from ottla.kraft.raft.messages import SnapshotMeta
 
 
 class ReplicationState(Enum):
-    """How entries go to a follower."""
+    """How entries are sent to a follower."""
 
-    # Where the logs agree is not known: one message, then wait for the answer.
+    # The point where the logs agree is unknown: send one message, then wait for the response.
     PROBE = "probe"
-    # Known: many messages in flight.
+    # The point is known: many messages may be in flight.
     REPLICATE = "replicate"
-    # The entries that it needs next are compacted away: a snapshot goes in chunks.
+    # The next entries for it are compacted: a snapshot is sent in chunks.
     SNAPSHOT = "snapshot"
 
 
 class Progress(msgspec.Struct):
-    """One follower as its leader sees it. Invariant: 0 <= match_index < next_index."""
+    """The leader's state for one follower. Invariant: 0 <= match_index < next_index."""
 
     node_id: int
     next_index: int
@@ -29,11 +29,11 @@ class Progress(msgspec.Struct):
     state: ReplicationState = ReplicationState.PROBE
     probe_sent: bool = False
     heartbeat_due: bool = False
-    # As it told; 0: it has not.
-    patience_ms: int = 0
+    # As reported by the follower; 0 if it has not reported it.
+    min_election_timeout_ms: int = 0
     told_commit_index: int = 0
     acked_round: int = 0
-    # The last index of each AppendEntries with entries that has not been answered.
+    # The last index of each unanswered AppendEntries with entries.
     inflight: deque[int] = msgspec.field(default_factory=deque)
     snapshot: SnapshotMeta | None = None
     snapshot_offset: int = 0
@@ -41,7 +41,7 @@ class Progress(msgspec.Struct):
 
     @property
     def needs_snapshot(self) -> bool:
-        """Whether a snapshot goes to it."""
+        """Whether a snapshot is being sent to the follower."""
         return self.state is ReplicationState.SNAPSHOT
 
     def can_send_entries(self, max_inflight: int) -> bool:
@@ -51,7 +51,7 @@ class Progress(msgspec.Struct):
         return self.state is ReplicationState.PROBE and not self.probe_sent
 
     def sent_entries(self, last_index: int) -> None:
-        """Entries up to `last_index` are on their way."""
+        """Note that entries up to `last_index` were sent."""
         if self.state is ReplicationState.REPLICATE:
             self.inflight.append(last_index)
             self.next_index = last_index + 1
@@ -59,7 +59,7 @@ class Progress(msgspec.Struct):
             self.probe_sent = True
 
     def matched(self, index: int) -> bool:
-        """The follower has everything up to `index`. Returns whether that is news."""
+        """Note that the follower has everything up to `index`. Returns whether this is progress."""
         while self.inflight and self.inflight[0] <= index:
             self.inflight.popleft()
         news = index > self.match_index
@@ -68,7 +68,7 @@ class Progress(msgspec.Struct):
         return news
 
     def probe(self, next_index: int) -> None:
-        """Find out anew where the logs agree, beginning at `next_index`."""
+        """Begin to search for the point where the logs agree, starting at `next_index`."""
         self.state = ReplicationState.PROBE
         self.next_index = max(next_index, self.match_index + 1)
         self.probe_sent = False
@@ -76,19 +76,19 @@ class Progress(msgspec.Struct):
         self._forget_snapshot()
 
     def lost_connection(self) -> None:
-        """Messages that were in flight may never arrive."""
+        """Probe again after a lost connection, since messages in flight may never arrive."""
         if self.state is ReplicationState.REPLICATE:
             self.probe(self.match_index + 1)
 
     def replicate(self) -> None:
-        """The logs agree up to match_index: send freely from there."""
+        """Send entries after `match_index` without waiting for responses: the logs agree up to there."""
         self.state = ReplicationState.REPLICATE
         self.next_index = self.match_index + 1
         self.inflight.clear()
         self._forget_snapshot()
 
     def send_snapshot(self, snapshot: SnapshotMeta) -> None:
-        """Begin, or begin anew, with the first chunk."""
+        """Begin to send a snapshot, from the first chunk."""
         self.state = ReplicationState.SNAPSHOT
         self.inflight.clear()
         self.snapshot = snapshot

@@ -1,22 +1,24 @@
-"""Majorities: of indexes, of times, of votes."""
+"""Majorities of indexes, times and votes."""
 
 from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
 
 
 def majority_size(count: int) -> int:
-    """How many of `count` voters are a majority."""
+    """Return how many of `count` voters are a majority."""
     return count // 2 + 1
 
 
 def majority_value(values: Iterable[int]) -> int:
-    """The highest value that a majority has reached: the match index to commit, the time a quorum was last heard."""
+    """Return the highest value that a majority has reached: the index to commit, or when a majority was last
+    heard from.
+    """
     ordered = sorted(values, reverse=True)
     return ordered[majority_size(len(ordered)) - 1]
 
 
 class Tally(Enum):
-    """How an election stands."""
+    """The state of an election."""
 
     WON = "won"
     LOST = "lost"
@@ -24,7 +26,7 @@ class Tally(Enum):
 
 
 def tally(voters: Collection[int], votes: Mapping[int, bool]) -> Tally:
-    """Count the votes of those who may vote; others' do not count."""
+    """Count the votes of the voters; other votes are ignored."""
     needed = majority_size(len(voters))
     granted = sum(1 for voter in voters if votes.get(voter, False))
     refused = sum(1 for voter in voters if not votes.get(voter, True))

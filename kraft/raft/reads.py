@@ -1,9 +1,9 @@
 """Linearizable reads without a log entry: ReadIndex (Raft thesis, 6.4).
 
-A read is good once a majority has answered a heartbeat that was sent after the read came in; before the leader has
-committed an entry of its own term it does not know the commit index (bugs R3, R5), and reads wait for that first.
-Round numbers grow within a term and an answer counts only in the term that it names, so no late or repeated
-answer can confirm a later read.
+A read is confirmed once a majority has answered a heartbeat that was sent after the request. Before the leader has
+committed an entry of its own term it does not know the commit index (bugs R3, R5), so reads wait for that first.
+Round numbers grow within a term, and a response counts only in its own term, so that no late or repeated response can
+confirm a later read.
 """
 
 from collections import deque
@@ -23,7 +23,7 @@ class _WaitingRead(msgspec.Struct):
 
 
 class Reads:
-    """Reads between their request and their confirmation."""
+    """Holds reads from their request until their confirmation."""
 
     def __init__(self, max_pending: int) -> None:
         self.round = 0
@@ -34,7 +34,7 @@ class Reads:
         self._waiting: deque[_WaitingRead] = deque()
 
     def request(self) -> int:
-        """A new read. Raises ProposalRefusedError when too many wait."""
+        """Add a read. Raises ProposalRefusedError when too many wait."""
         if len(self._unsent) + len(self._waiting) >= self._max_pending:
             raise ProposalRefusedError(f"{self._max_pending} reads wait already; try again")
         self._last_id += 1
@@ -42,18 +42,16 @@ class Reads:
         return self._last_id
 
     def begin_round(self, commit_index: int) -> bool:
-        """Let new reads wait for a new round of heartbeats. Returns whether one must be sent."""
+        """Assign new reads to a new round of heartbeats. Returns whether heartbeats must be sent."""
         if not self._unsent:
             return False
         self.round += 1
-        self._waiting.extend(
-            _WaitingRead(read_id, commit_index, self.round) for read_id in self._unsent
-        )
+        self._waiting.extend(_WaitingRead(read_id, commit_index, self.round) for read_id in self._unsent)
         self._unsent.clear()
         return True
 
     def confirm(self, rounds: Iterable[int]) -> None:
-        """Complete the reads whose round a majority of the voters (their last rounds are given) has answered."""
+        """Complete the reads whose round was answered by a majority. rounds: the last round of each voter."""
         if not self._waiting:
             return
         confirmed = majority_value(rounds)
@@ -62,19 +60,19 @@ class Reads:
             self._results.append(ReadResult(read.read_id, read.index))
 
     def leadership_lost(self) -> None:
-        """Nothing that waits can be confirmed any more."""
+        """Fail all waiting reads: they can no longer be confirmed."""
         lost = [read.read_id for read in self._waiting] + self._unsent
         self._results.extend(ReadResult(read_id, None) for read_id in lost)
         self._waiting.clear()
         self._unsent.clear()
 
     def leadership_won(self) -> None:
-        """Rounds begin anew with a term."""
+        """Reset the round number for the new term."""
         assert not self._waiting, "reads of an earlier term"
         self.round = 0
 
     def take_results(self) -> tuple[ReadResult, ...]:
-        """What was decided since the last call."""
+        """Return the reads that were confirmed or failed since the last call."""
         results = tuple(self._results)
         self._results.clear()
         return results

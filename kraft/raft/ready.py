@@ -1,12 +1,12 @@
-"""What the core wants done, with the safety order in the type.
+"""The output of the core. Its types express the order that safety requires.
 
-The shell, for each Ready and in the order of the Readys:
-1. sends `send` and reads and sends `chunks_to_send`, whenever it likes;
+For each Ready, in the order of the Readys, the I/O layer
+1. sends `send`, and reads and sends `chunks_to_send`, at any time;
 2. writes `chunks_received`, then makes `persist` durable, then reports `RaftNode.persisted(persist.sequence)`;
-3. only when this and every earlier Persist is durable sends `send_after_persist`;
-4. lets the state machine take `restore`, then `apply`, and reports `RaftNode.applied`; answers `reads` once applied
-   so far.
-It may step the node and take further Readys while a Persist is still on its way: one fsync then serves many steps.
+3. sends `send_after_persist` once this and every earlier Persist is durable;
+4. has the state machine apply `restore`, then `apply`, and reports `RaftNode.applied`; answers `reads` once their
+   index is applied.
+It may step the node and take further Readys while a Persist is outstanding: one fsync then serves many steps.
 """
 
 from collections.abc import Sequence
@@ -15,18 +15,11 @@ from enum import Enum
 import msgspec
 
 from ottla.kraft.raft.membership import Membership
-from ottla.kraft.raft.messages import (
-    AnyMessage,
-    Entry,
-    Folders,
-    HardState,
-    InstallSnapshot,
-    SnapshotMeta,
-)
+from ottla.kraft.raft.messages import AnyMessage, DirectoryIds, Entry, HardState, InstallSnapshot, SnapshotMeta
 
 
 class Role(Enum):
-    """What a node is at the moment; a learner is a FOLLOWER without a vote."""
+    """The present role of a node; a learner is a FOLLOWER without a vote."""
 
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
@@ -35,10 +28,10 @@ class Role(Enum):
 
 
 class Restored(msgspec.Struct, frozen=True, kw_only=True):
-    """What a node finds at its start: all of it durable.
+    """The state that a node finds at its start, all of it durable.
 
-    `entries` are a run that reaches the log's end; they begin at 1, or at or before `snapshot.index + 1`.
-    `commit_index` is a hint (0: unknown): what is known to be committed beyond the snapshot.
+    `entries` are contiguous and reach the end of the log. They begin at 1 or, if there is a snapshot, at
+    `snapshot.index + 1` or earlier. `commit_index` is a hint (0: unknown): entries up to it are known to be committed.
     """
 
     hard_state: HardState = msgspec.field(default_factory=HardState)
@@ -48,20 +41,20 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Persist(msgspec.Struct, frozen=True):
-    """To be made durable, in the order of the fields."""
+    """Changes to make durable, in the order of the fields."""
 
     sequence: int
-    # Term and vote, one atomic record.
+    # The term and vote, one atomic record.
     hard_state: HardState | None
-    # A snapshot received whole takes the place of the entire log, which goes on at snapshot.index + 1.
+    # A completely received snapshot that replaces the entire log, which continues at snapshot.index + 1.
     snapshot: SnapshotMeta | None
-    # Remove this entry and all after it.
+    # Remove this entry and all later ones.
     truncate_from: int | None
     entries: tuple[Entry, ...]
 
 
 class ChunkToSend(msgspec.Struct, frozen=True):
-    """A piece of our own snapshot that a follower needs: the shell reads it and sends `message(data)`."""
+    """A chunk of this node's snapshot for a follower: the I/O layer reads it and sends `message(data)`."""
 
     source: int
     target: int
@@ -69,24 +62,18 @@ class ChunkToSend(msgspec.Struct, frozen=True):
     snapshot: SnapshotMeta
     offset: int
     length: int
-    folders: Folders
+    directory_ids: DirectoryIds
 
     def message(self, data: bytes) -> InstallSnapshot:
-        """The message around the bytes read."""
+        """Return the message with the data."""
         assert len(data) == self.length, f"chunk of {len(data)} bytes, {self.length} wanted"
         return InstallSnapshot(
-            self.source,
-            self.target,
-            self.term,
-            self.snapshot,
-            self.offset,
-            data,
-            folders=self.folders,
+            self.source, self.target, self.term, self.snapshot, self.offset, data, directory_ids=self.directory_ids
         )
 
 
 class ChunkReceived(msgspec.Struct, frozen=True):
-    """A piece of the leader's snapshot: written at `offset` of a temporary file; offset 0 begins it anew."""
+    """A chunk of the leader's snapshot, to write at `offset` of a temporary file; offset 0 starts a new file."""
 
     snapshot: SnapshotMeta
     offset: int
@@ -94,14 +81,16 @@ class ChunkReceived(msgspec.Struct, frozen=True):
 
 
 class ReadResult(msgspec.Struct, frozen=True):
-    """The read may be answered once `index` is applied; None: leadership was lost before it was confirmed."""
+    """The result of a read: it may be answered once `index` is applied. None: leadership was lost before the
+    confirmation.
+    """
 
     read_id: int
     index: int | None
 
 
 class LeadershipFact(msgspec.Struct, frozen=True):
-    """For the shell's log and callbacks: this node's role, or the leader that it knows, is another."""
+    """This node's role, or the leader that it knows, has changed. For the I/O layer's log and callbacks."""
 
     now_ms: int
     term: int
@@ -111,7 +100,7 @@ class LeadershipFact(msgspec.Struct, frozen=True):
 
 
 class MembershipFact(msgspec.Struct, frozen=True):
-    """The members are others from the entry `index` on; not `committed` yet when only appended."""
+    """The membership has changed from the entry `index` on; `committed` is false when the entry was only appended."""
 
     index: int
     membership: Membership
@@ -119,7 +108,7 @@ class MembershipFact(msgspec.Struct, frozen=True):
 
 
 class FollowerLostDataFact(msgspec.Struct, frozen=True):
-    """A follower's log ends before what it had acknowledged as durable: its disk has lost data."""
+    """A follower's log ends before an entry that it had acknowledged as durable: its disk has lost data."""
 
     node_id: int
     acknowledged_index: int
@@ -130,7 +119,7 @@ Fact = LeadershipFact | MembershipFact | FollowerLostDataFact
 
 
 class Ready(msgspec.Struct, frozen=True):
-    """Everything new since the Ready before."""
+    """Everything that is new since the previous Ready."""
 
     persist: Persist | None
     send: tuple[AnyMessage, ...]
@@ -141,5 +130,5 @@ class Ready(msgspec.Struct, frozen=True):
     apply: tuple[Entry, ...]
     reads: tuple[ReadResult, ...]
     facts: tuple[Fact, ...]
-    # There is more to apply than `max_apply_bytes`: call again.
+    # Whether there is more to apply than `max_apply_bytes`: call `ready` again.
     more: bool

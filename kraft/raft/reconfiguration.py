@@ -1,4 +1,4 @@
-"""Changing the members one step at a time (Raft thesis, 4; bug R9)."""
+"""Membership changes, one step at a time (Raft thesis, 4; bug R9)."""
 
 from ottla.kraft.raft import roles
 from ottla.kraft.raft.core import Core
@@ -9,7 +9,7 @@ from ottla.kraft.raft.replication import propose, require_leader
 
 
 def propose_membership(core: Core, change: MembershipChange, now_ms: int) -> tuple[int, int]:
-    """Append the next membership; it counts from now on. Raises as RaftNode.propose_membership says."""
+    """Append the next membership, which takes effect at once. Raises the errors of RaftNode.propose_membership."""
     require_leader(core)
     if core.commit_index < core.term_start_index:
         raise MembershipBusyError(
@@ -17,7 +17,7 @@ def propose_membership(core: Core, change: MembershipChange, now_ms: int) -> tup
         )
     if not core.membership_is_committed:
         raise MembershipBusyError(
-            f"the members' change at index {core.memberships[-1][0]} is not committed yet; try again"
+            f"the membership change at index {core.memberships[-1][0]} is not committed yet; try again"
         )
     membership = change.applied_to(core.membership)
     if change.kind is ChangeKind.PROMOTE:
@@ -28,7 +28,7 @@ def propose_membership(core: Core, change: MembershipChange, now_ms: int) -> tup
 
 
 def _require_caught_up(core: Core, node_id: int, now_ms: int) -> None:
-    """A voter that lags or is silent would put the majority at risk."""
+    """Raise an error if a learner lags or is silent: as a voter it would put the majority at risk."""
     progress = core.progress.get(node_id)
     if progress is None:
         raise MembershipChangeError(f"node {node_id} does not follow this leader")
@@ -40,8 +40,6 @@ def _require_caught_up(core: Core, node_id: int, now_ms: int) -> None:
         )
     silent_ms = now_ms - progress.last_contact_ms
     if silent_ms >= core.config.election_timeout_ms:
-        raise MembershipBusyError(
-            f"learner {node_id} was not heard of for {silent_ms} ms; start it and try again"
-        )
+        raise MembershipBusyError(f"learner {node_id} was not heard from for {silent_ms} ms; start it and try again")
     if not progress.match_index:
         raise MembershipBusyError(f"learner {node_id} has not answered yet; wait and try again")

@@ -1,42 +1,34 @@
 """The leader's side of replication (Raft paper, 5.3, 5.4.2), pipelined with flow control (thesis, 10.2)."""
 
-from ottla.kraft.raft import patience, roles
+from ottla.kraft.raft import election_timeout, roles
 from ottla.kraft.raft.core import Core
 from ottla.kraft.raft.errors import NotLeaderError, ProposalRefusedError, ProposalTooLargeError
-from ottla.kraft.raft.messages import (
-    AppendEntries,
-    AppendEntriesResponse,
-    Entry,
-    EntryKind,
-    TimeoutNow,
-)
+from ottla.kraft.raft.messages import AppendEntries, AppendEntriesResponse, Entry, EntryKind, TimeoutNow
 from ottla.kraft.raft.progress import Progress, ReplicationState
 from ottla.kraft.raft.quorum import majority_value
 from ottla.kraft.raft.ready import ChunkToSend, FollowerLostDataFact, Role
 
 
 def require_leader(core: Core) -> None:
-    """Raises NotLeaderError with the leader this node knows of."""
+    """Raise NotLeaderError, with the leader that this node knows, unless this node is the leader."""
     if core.role is not Role.LEADER:
         known = "no leader is known" if core.leader_id is None else f"node {core.leader_id} is"
         raise NotLeaderError(
-            f"node {core.node_id} is not the leader of term {core.term}; {known}",
-            core.leader_id,
-            core.term,
+            f"node {core.node_id} is not the leader of term {core.term}; {known}", core.leader_id, core.term
         )
 
 
 def propose(core: Core, kind: EntryKind, data: list[bytes]) -> tuple[int, int]:
-    """Append entries of our term. Returns (term, index of the last). Raises as RaftNode.propose says."""
+    """Append entries in the present term. Returns (term, index of the last). Raises the errors of RaftNode.propose."""
     require_leader(core)
     if core.transfer_target is not None:
         raise ProposalRefusedError(
-            f"node {core.node_id} is handing leadership over to node {core.transfer_target}; try again"
+            f"node {core.node_id} is transferring leadership to node {core.transfer_target}; try again"
         )
     for each in data:
         if len(each) > core.config.max_entry_bytes:
             raise ProposalTooLargeError(
-                f"a command of {len(each)} bytes is above the limit of {core.config.max_entry_bytes}"
+                f"a command of {len(each)} bytes exceeds the limit of {core.config.max_entry_bytes}"
             )
     first = core.log.last_index + 1
     entries = [Entry(first + place, core.term, kind, each) for place, each in enumerate(data)]
@@ -53,7 +45,7 @@ def propose(core: Core, kind: EntryKind, data: list[bytes]) -> tuple[int, int]:
 
 
 def tick(core: Core, now_ms: int) -> None:
-    """Heartbeats, and the leader's doubt about its own majority."""
+    """Schedule heartbeats, and check that a majority still answers."""
     if now_ms >= core.heartbeat_deadline_ms:
         core.heartbeat_deadline_ms = now_ms + core.config.heartbeat_interval_ms
         for progress in core.progress.values():
@@ -63,20 +55,16 @@ def tick(core: Core, now_ms: int) -> None:
 
 
 def _check_quorum(core: Core, now_ms: int) -> None:
-    """A leader that no majority of the voters has answered for an election timeout resigns (bug R6)."""
-    heard = majority_value(
-        now_ms if voter == core.node_id else _contact(core, voter) for voter in core.voters
-    )
+    """Step down if no majority of the voters has answered for an election timeout (bug R6)."""
+    heard = majority_value(now_ms if voter == core.node_id else _contact(core, voter) for voter in core.voters)
     due_ms = core.quorum_deadline_ms
-    core.quorum_deadline_ms = heard + patience.shortest_patience_ms(core)
+    core.quorum_deadline_ms = heard + election_timeout.shortest_election_timeout_ms(core)
     if now_ms < core.quorum_deadline_ms:
         core.grace_given = False
-    elif patience.begins_anew(core, due_ms, now_ms):
-        core.quorum_deadline_ms = now_ms + patience.GRACE_MS
+    elif election_timeout.was_held_up(core, due_ms, now_ms):
+        core.quorum_deadline_ms = now_ms + election_timeout.GRACE_MS
     else:
-        roles.become_follower(
-            core, core.term, None, now_ms, "no majority of the voters was heard of"
-        )
+        roles.become_follower(core, core.term, None, now_ms, "no majority of the voters has answered")
 
 
 def _contact(core: Core, voter: int) -> int:
@@ -84,7 +72,7 @@ def _contact(core: Core, voter: int) -> int:
 
 
 def pump(core: Core, now_ms: int) -> None:
-    """Send to every follower what it may get now."""
+    """Send to every follower what it may receive now."""
     if core.commit_index >= core.term_start_index and core.reads.begin_round(core.commit_index):
         for progress in core.progress.values():
             progress.heartbeat_due = True
@@ -97,28 +85,18 @@ def _send_to(core: Core, progress: Progress, now_ms: int) -> None:
     if progress.next_index <= core.log.base_index and not progress.needs_snapshot:
         assert core.snapshot is not None, "the log was compacted without a snapshot"
         progress.send_snapshot(core.snapshot)
-    while (
-        progress.can_send_entries(core.config.max_inflight_appends)
-        and progress.next_index <= core.log.last_index
-    ):
-        entries = core.log.slice(
-            progress.next_index, core.log.last_index, core.config.max_append_bytes
-        )
+    while progress.can_send_entries(core.config.max_inflight_appends) and progress.next_index <= core.log.last_index:
+        entries = core.log.slice(progress.next_index, core.log.last_index, core.config.max_append_bytes)
         _send_append(core, progress, progress.next_index - 1, entries)
         progress.sent_entries(entries[-1].index)
     if progress.needs_snapshot:
         _send_chunk(core, progress, now_ms)
-    news = (
-        progress.state is ReplicationState.REPLICATE
-        and progress.told_commit_index < core.commit_index
-    )
+    news = progress.state is ReplicationState.REPLICATE and progress.told_commit_index < core.commit_index
     if progress.heartbeat_due or news:
         _send_heartbeat(core, progress)
 
 
-def _send_append(
-    core: Core, progress: Progress, previous_index: int, entries: tuple[Entry, ...]
-) -> None:
+def _send_append(core: Core, progress: Progress, previous_index: int, entries: tuple[Entry, ...]) -> None:
     progress.told_commit_index = core.commit_index
     core.early.append(
         AppendEntries(
@@ -130,13 +108,13 @@ def _send_append(
             core.commit_index,
             core.reads.round,
             entries,
-            folders=core.folders_to(progress.node_id),
+            directory_ids=core.directory_ids_to(progress.node_id),
         )
     )
 
 
 def _send_heartbeat(core: Core, progress: Progress) -> None:
-    """Empty, and after the last entry sent: a refusal tells that something was lost on the way."""
+    """Send an empty AppendEntries that follows the last entry sent. If the follower refuses it, a message was lost."""
     progress.heartbeat_due = False
     if not progress.needs_snapshot:
         _send_append(core, progress, progress.next_index - 1, ())
@@ -150,13 +128,15 @@ def _send_heartbeat(core: Core, progress: Progress) -> None:
             0,
             0,
             core.reads.round,
-            folders=core.folders_to(progress.node_id),
+            directory_ids=core.directory_ids_to(progress.node_id),
         )
     )
 
 
 def _send_chunk(core: Core, progress: Progress, now_ms: int) -> None:
-    """One chunk at a time; again when it was not answered for an election timeout."""
+    """Send the next chunk. One chunk is in flight at a time; it is repeated after an election timeout without a
+    response.
+    """
     sent = progress.chunk_sent_ms
     if sent is not None and now_ms < sent + core.config.election_timeout_ms:
         return
@@ -174,18 +154,18 @@ def _send_chunk(core: Core, progress: Progress, now_ms: int) -> None:
             core.snapshot,
             offset,
             length,
-            core.folders_to(progress.node_id),
+            core.directory_ids_to(progress.node_id),
         )
     )
 
 
 def on_append_response(core: Core, message: AppendEntriesResponse, now_ms: int) -> None:
-    """A follower has taken entries over, or refused to."""
+    """Process a follower's response to entries or a heartbeat."""
     progress = core.progress.get(message.source)
     if core.role is not Role.LEADER or progress is None:
         return
     progress.last_contact_ms = now_ms
-    progress.patience_ms = message.patience_ms
+    progress.min_election_timeout_ms = message.min_election_timeout_ms
     if message.round > progress.acked_round:
         progress.acked_round = message.round
         _confirm_reads(core)
@@ -210,26 +190,24 @@ def _refused(core: Core, progress: Progress, message: AppendEntriesResponse) -> 
     if progress.needs_snapshot:
         return
     if message.last_index < progress.match_index:
-        core.facts.append(
-            FollowerLostDataFact(progress.node_id, progress.match_index, message.last_index)
-        )
+        core.facts.append(FollowerLostDataFact(progress.node_id, progress.match_index, message.last_index))
         progress.match_index = 0
     elif _is_stale(progress, message.index):
         return
     agreed = core.log.last_not_above(message.hint_index, message.hint_term)
-    # Always at least one step back, also when only the base is left to compare: then a snapshot follows.
+    # Go back by at least one entry. If only the base is left to compare, a snapshot follows.
     progress.probe(min(agreed, message.hint_index, max(message.index - 1, 0)) + 1)
 
 
 def _is_stale(progress: Progress, previous_index: int) -> bool:
-    """A refusal that later answers have overtaken."""
+    """Return whether later responses have overtaken this refusal."""
     if progress.state is ReplicationState.PROBE:
         return previous_index != progress.next_index - 1
     return previous_index <= progress.match_index
 
 
 def snapshot_installed(core: Core, progress: Progress, index: int, now_ms: int) -> None:
-    """The follower's log covers a snapshot up to `index`."""
+    """Continue with log entries after a follower has installed a snapshot up to `index`."""
     progress.matched(index)
     progress.probe(progress.match_index + 1)
     progress.heartbeat_due = True
@@ -237,26 +215,24 @@ def snapshot_installed(core: Core, progress: Progress, index: int, now_ms: int) 
 
 
 def advance_commit(core: Core, now_ms: int) -> None:
-    """Commit what a majority has, but count only entries of our own term (Raft paper, 5.4.2; bug R3)."""
+    """Commit the entries that a majority has, but only if the last one is of the present term (Raft paper, 5.4.2; bug
+    R3).
+    """
     index = majority_value(
-        core.durability.persisted_index
-        if voter == core.node_id
-        else core.progress[voter].match_index
+        core.durability.persisted_index if voter == core.node_id else core.progress[voter].match_index
         for voter in core.voters
     )
     if index <= core.commit_index or core.log.term_at(index) != core.term:
         return
     committed = core.log.slice(core.commit_index + 1, index, 1 << 62)
-    core.uncommitted_bytes = max(
-        core.uncommitted_bytes - sum(entry.size_bytes for entry in committed), 0
-    )
+    core.uncommitted_bytes = max(core.uncommitted_bytes - sum(entry.size_bytes for entry in committed), 0)
     core.commit_to(index)
     if any(entry.kind is EntryKind.MEMBERSHIP for entry in committed):
         _membership_committed(core, now_ms)
 
 
 def _membership_committed(core: Core, now_ms: int) -> None:
-    """Members that left hear of it once more; a leader that removed itself resigns (Raft paper, 6)."""
+    """Notify removed members one last time. A leader that has removed itself steps down (Raft paper, 6)."""
     for progress in core.progress.values():
         if progress.state is ReplicationState.REPLICATE and (
             not core.is_voter or core.membership.find(progress.node_id) is None
@@ -269,23 +245,20 @@ def _membership_committed(core: Core, now_ms: int) -> None:
 
 
 def _name_successor(core: Core) -> None:
-    """A leader that leaves lets the voter with the longest log stand at once (Raft thesis, 4.2.2)."""
+    """Have the voter with the longest log start an election at once when a leader leaves (Raft thesis, 4.2.2)."""
     best = max(core.voters, key=lambda voter: (core.progress[voter].match_index, -voter))
-    core.early.append(TimeoutNow(core.node_id, best, core.term, folders=core.folders_to(best)))
+    core.early.append(TimeoutNow(core.node_id, best, core.term, directory_ids=core.directory_ids_to(best)))
 
 
 def _confirm_reads(core: Core) -> None:
     core.reads.confirm(
-        core.reads.round if voter == core.node_id else core.progress[voter].acked_round
-        for voter in core.voters
+        core.reads.round if voter == core.node_id else core.progress[voter].acked_round for voter in core.voters
     )
 
 
 def hand_over_when_ready(core: Core, progress: Progress) -> None:
-    """Leadership is being handed to this follower: let it stand as soon as it has everything (thesis, 3.10)."""
+    """Let the target of a leadership transfer start an election as soon as it has all entries (thesis, 3.10)."""
     if core.transfer_target == progress.node_id and progress.match_index == core.log.last_index:
         core.early.append(
-            TimeoutNow(
-                core.node_id, progress.node_id, core.term, folders=core.folders_to(progress.node_id)
-            )
+            TimeoutNow(core.node_id, progress.node_id, core.term, directory_ids=core.directory_ids_to(progress.node_id))
         )

@@ -1,8 +1,8 @@
-"""Becoming follower, candidate, leader (Raft paper, Figure 4, with the pre-candidate of the thesis, 9.6)."""
+"""Transitions to follower, candidate and leader (Raft paper, Figure 4, with the pre-candidate of the thesis, 9.6)."""
 
-from ottla.kraft.raft import patience
+from ottla.kraft.raft import election_timeout
 from ottla.kraft.raft.core import Core
-from ottla.kraft.raft.messages import Entry, EntryKind
+from ottla.kraft.raft.messages import TERM_ID_BYTES, Entry, EntryKind
 from ottla.kraft.raft.progress import Progress
 from ottla.kraft.raft.ready import Role
 
@@ -21,13 +21,13 @@ def become_follower(core: Core, term: int, leader_id: int | None, now_ms: int, c
     core.campaign_is_transfer = False
     core.votes.clear()
     core.grace_given = False
-    core.election_deadline_ms = now_ms + patience.election_timeout_ms(core)
+    core.election_deadline_ms = now_ms + election_timeout.election_timeout_ms(core)
     if changed:
         core.leadership_changed(now_ms, cause)
 
 
 def become_pre_candidate(core: Core, now_ms: int, cause: str) -> None:
-    """Ask who would vote; neither term nor vote change (bug R8)."""
+    """Begin a pre-vote; term and vote do not change (bug R8)."""
     assert core.role is not Role.LEADER
     changed = core.role is not Role.PRE_CANDIDATE or core.leader_id is not None
     core.role = Role.PRE_CANDIDATE
@@ -40,7 +40,7 @@ def become_pre_candidate(core: Core, now_ms: int, cause: str) -> None:
 
 
 def become_candidate(core: Core, now_ms: int, cause: str, *, transfer: bool) -> None:
-    """Stand in the next term. Our own vote counts when it is durable (bug R1), as everybody's."""
+    """Start an election in the next term. As on every voter, our own vote counts only when it is durable (bug R1)."""
     assert core.role is not Role.LEADER
     core.role = Role.CANDIDATE
     core.leader_id = None
@@ -55,20 +55,22 @@ def become_candidate(core: Core, now_ms: int, cause: str, *, transfer: bool) -> 
 
 
 def retry_timeout(core: Core, now_ms: int, *, pre_vote: bool) -> int:
-    """How long to wait for votes. Short while the leader is known to be dead: nobody can be disturbed by it."""
+    """Return how long to wait for votes. This is short while the leader is known to be dead, because there is no leader
+    to disturb.
+    """
     if now_ms < core.hurry_until_ms:
         longest = core.config.death_hint_jitter_max_ms
         return core.rng.randrange(longest, 3 * longest + 1) + 1
     if pre_vote:
         half = max(core.config.election_timeout_ms // 2, 1)
         return half + core.rng.randrange(half)
-    return patience.election_timeout_ms(core)
+    return election_timeout.election_timeout_ms(core)
 
 
 def become_leader(core: Core, now_ms: int, cause: str) -> None:
-    """Lead this term, and begin it with an entry of its own (Raft paper, 8; bug R3)."""
+    """Become leader of this term, and begin it with a no-op entry (Raft paper, 8; bug R3)."""
     assert core.role is Role.CANDIDATE
-    assert core.hard_state_is_durable, "leading before the own vote is durable"
+    assert core.hard_state_is_durable, "became leader before its own vote was durable"
     core.role = Role.LEADER
     core.leader_id = core.node_id
     core.votes.clear()
@@ -77,10 +79,10 @@ def become_leader(core: Core, now_ms: int, cause: str) -> None:
     core.progress = {}
     follow_membership(core, now_ms)
     core.term_start_index = core.log.last_index + 1
-    core.append(Entry(core.term_start_index, core.term, EntryKind.NOOP))
+    term_id = core.rng.randbytes(TERM_ID_BYTES)
+    core.append(Entry(core.term_start_index, core.term, EntryKind.NOOP, term_id))
     core.uncommitted_bytes = sum(
-        entry.size_bytes
-        for entry in core.log.slice(core.commit_index + 1, core.log.last_index, 1 << 62)
+        entry.size_bytes for entry in core.log.slice(core.commit_index + 1, core.log.last_index, 1 << 62)
     )
     core.heartbeat_deadline_ms = now_ms + core.config.heartbeat_interval_ms
     core.quorum_deadline_ms = now_ms + core.config.election_timeout_ms
@@ -88,11 +90,9 @@ def become_leader(core: Core, now_ms: int, cause: str) -> None:
 
 
 def follow_membership(core: Core, now_ms: int) -> None:
-    """Replicate to every member; one that is being removed is still told so until the removal is committed."""
+    """Replicate to every member. One that is being removed still receives entries until the removal is committed."""
     last_committed = core.membership_at(core.commit_index)
-    members = {member.node_id for member in last_committed.members + core.membership.members} - {
-        core.node_id
-    }
+    members = {member.node_id for member in last_committed.members + core.membership.members} - {core.node_id}
     for node_id in sorted(members - core.progress.keys()):
         core.progress[node_id] = Progress(
             node_id, next_index=core.log.last_index + 1, last_contact_ms=now_ms, heartbeat_due=True

@@ -1,4 +1,4 @@
-"""Snapshots: sent in chunks to followers that need what is compacted away (Raft paper, 7)."""
+"""Snapshots, which are sent in chunks to followers whose next entries are compacted (Raft paper, 7)."""
 
 from zlib import crc32
 
@@ -11,7 +11,7 @@ from ottla.kraft.raft.ready import ChunkReceived, Role
 
 
 def compact(core: Core, snapshot: SnapshotMeta) -> None:
-    """The state machine's snapshot is durable: forget what is well behind it."""
+    """Compact the log after the state machine's snapshot is durable, except for the trailing entries."""
     assert snapshot.index <= core.applied_index, (
         f"a snapshot at {snapshot.index} of a state applied to {core.applied_index}"
     )
@@ -22,7 +22,7 @@ def compact(core: Core, snapshot: SnapshotMeta) -> None:
 
 
 def on_install_snapshot(core: Core, message: InstallSnapshot, now_ms: int) -> None:
-    """Take a chunk; with the last one the snapshot replaces the log (Raft paper, Figure 13)."""
+    """Accept a chunk; after the last one the snapshot replaces the log (Raft paper, Figure 13)."""
     heard_from_leader(core, message, now_ms)
     snapshot = message.snapshot
     if snapshot.index <= core.commit_index or core.log.matches(snapshot.index, snapshot.term):
@@ -62,13 +62,13 @@ def _answer(core: Core, message: InstallSnapshot, next_offset: int, *, installed
             message.snapshot.index,
             next_offset,
             installed=installed,
-            folders=core.folders_back(message),
+            directory_ids=core.directory_ids_back(message),
         )
     )
 
 
 def on_install_snapshot_response(core: Core, message: InstallSnapshotResponse, now_ms: int) -> None:
-    """Send the next chunk, or go on with the log."""
+    """Send the next chunk, or continue with log entries."""
     progress = core.progress.get(message.source)
     if core.role is not Role.LEADER or progress is None:
         return
@@ -79,11 +79,10 @@ def on_install_snapshot_response(core: Core, message: InstallSnapshotResponse, n
         replication.snapshot_installed(core, progress, message.snapshot_index, now_ms)
         return
     snapshot = progress.snapshot
-    if message.snapshot_index != snapshot.index or message.next_offset >= max(
-        snapshot.size_bytes, 1
-    ):
+    if message.snapshot_index != snapshot.index or message.next_offset >= max(snapshot.size_bytes, 1):
         return
-    # The same offset again is an answer that came twice, or damage on the way: that waits for its time.
+    # The same offset again is a duplicate response, or the data was damaged: the chunk is then sent again after its
+    # timeout.
     if message.next_offset != progress.snapshot_offset:
         progress.snapshot_offset = message.next_offset
         progress.chunk_sent_ms = None

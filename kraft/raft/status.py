@@ -1,4 +1,4 @@
-"""What an operator sees of the quorum."""
+"""The state of the quorum, for operators."""
 
 import msgspec
 
@@ -9,7 +9,7 @@ from ottla.kraft.raft.ready import Role
 
 
 class FollowerStatus(msgspec.Struct, frozen=True):
-    """A follower as the leader sees it."""
+    """The leader's state for a follower."""
 
     node_id: int
     match_index: int
@@ -18,7 +18,7 @@ class FollowerStatus(msgspec.Struct, frozen=True):
 
 
 class RaftStatus(msgspec.Struct, frozen=True):
-    """One node; `followers` only at the leader. Times are of the node's own monotonic clock."""
+    """The state of one node; only the leader has `followers`. Times are those of the node's own monotonic clock."""
 
     node_id: int
     role: Role
@@ -37,7 +37,7 @@ class RaftStatus(msgspec.Struct, frozen=True):
 
 
 def status_of(core: Core) -> RaftStatus:
-    """A picture of the node as it is now."""
+    """Return the present state of the node."""
     return RaftStatus(
         node_id=core.node_id,
         role=core.role,

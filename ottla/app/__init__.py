@@ -1,1 +1,1 @@
-"""Handlers: functions that are called with records, in the order of their keys."""
+"""Handlers: functions that are called with records, in order for each key."""

@@ -1,23 +1,29 @@
-"""When the group keeps how far it has come."""
+"""Configures when offsets are committed."""
 
-from typing import NamedTuple
+from dataclasses import dataclass
 
-from ottla.parking.retry import milliseconds
+from ottla.durations import Duration, seconds
 
 
-class Ack(NamedTuple):
-    """Says when finished records are committed. Whatever it is, what is finished is committed when a partition is given
-    back, and a crash repeats no more than what has finished since the last commit.
+@dataclass(frozen=True)
+class Ack:
+    """Configures when the offsets of processed records are committed.
 
-    Ack() commits twice a second; Ack(records=1) as soon as a record is finished; Ack(records=100) or Ack(every="5s")
-    in between. With Ack(manual=True) a record is finished when the handler's Acknowledgment says so.
+    Ack() commits twice a second, Ack(records=1) after each record, Ack(records=100) after a hundred, Ack(every="5s") at
+    that interval. With Ack(manual=True) a record is processed when the handler settles its Acknowledgment. Offsets are
+    always committed when a partition is revoked. After a crash, records that were processed since the last commit are
+    processed again. Raises DurationError.
     """
 
     records: int = 0
-    every: str = "500ms"
+    every: Duration = "500ms"
     manual: bool = False
+
+    def __post_init__(self) -> None:
+        """Check the duration where it is written."""
+        seconds(self.every, "Ack(every)")
 
     @property
     def every_s(self) -> float:
-        """Seconds between commits. Raises RetryError for what is no duration."""
-        return milliseconds(self.every) / 1000
+        """Return the seconds between commits."""
+        return seconds(self.every, "Ack(every)")

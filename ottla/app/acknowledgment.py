@@ -1,31 +1,47 @@
-"""How a handler says later that a record is finished."""
+"""Manual acknowledgement of records."""
 
 import asyncio
+import threading
 
 from ottla.app.errors import RetryLater
+from ottla.durations import Duration
 
 
 class Acknowledgment:
-    """Ends a record that its handler has returned from: `ack`, or `nack` to have it again. The first call counts.
+    """Settles a record, also after its handler has returned: `ack` completes it, `nack` requests a retry. Only the
+    first call counts. Both may be called in any thread.
 
-    Its key waits until then.
+    Later records with the same key wait until the record is settled.
     """
 
     def __init__(self) -> None:
-        self._outcome: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
+        self._loop = asyncio.get_running_loop()
+        self._thread = threading.get_ident()
+        self._outcome: asyncio.Future[Exception | None] = self._loop.create_future()
 
     def ack(self) -> None:
-        """It is finished."""
+        """Complete the record."""
         self._settle(None)
 
-    def nack(self, after: float | str | None = None) -> None:
-        """It failed: as if the handler had raised RetryLater(after)."""
+    def nack(self, after: Duration | None = None) -> None:
+        """Retry the record, as if the handler had raised RetryLater(after). Raises DurationError."""
         self._settle(RetryLater(after))
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether `ack` or `nack` was called."""
+        return self._outcome.done()
+
     async def settled(self) -> Exception | None:
-        """None after `ack`."""
+        """Wait for `ack` or `nack`. Return None after `ack`, the error after `nack`."""
         return await self._outcome
 
     def _settle(self, outcome: Exception | None) -> None:
+        if threading.get_ident() == self._thread:
+            self._set(outcome)
+        else:
+            self._loop.call_soon_threadsafe(self._set, outcome)
+
+    def _set(self, outcome: Exception | None) -> None:
         if not self._outcome.done():
             self._outcome.set_result(outcome)

@@ -1,10 +1,11 @@
-"""`ottla.App`: a program that is made of handlers."""
+"""`ottla.App`, a consumer application made of handlers."""
 
 import asyncio
 import re
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
+from datetime import datetime
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
 
@@ -13,21 +14,40 @@ from ottla.app.batch_handler import BatchHandler
 from ottla.app.errors import AppError
 from ottla.app.function import Function
 from ottla.app.handler import Handler
-from ottla.app.listening import Filter, Listening, Terms, checked, takers_of, with_retry_topics
+from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S, BlockedLoop
+from ottla.app.lifecycle.health import Health
+from ottla.app.lifecycle.interrupted_program import InterruptedProgram
+from ottla.app.lifecycle.process_end import OwnProcess
 from ottla.app.message import Message
-from ottla.app.ports import Cluster
+from ottla.app.monitoring.metrics import AppReport
+from ottla.app.monitoring.metrics_text import metrics_text
+from ottla.app.ports import ClusterPort
+from ottla.app.record_memory import fetch_bytes
 from ottla.app.route import Middleware
+from ottla.app.schedules.schedule import Cron, Interval, Schedule
+from ottla.app.schedules.scheduled_function import scheduled
 from ottla.app.sdk import SdkCluster
-from ottla.app.serving import Beside, Lifespan, Plan, Serving
-from ottla.parking.retry import Retry
-from ottla.parking.retry_topics import RetryTopics
+from ottla.app.serving import AppDefinition, AppRunner, BackgroundWork, Lifespan
+from ottla.app.subscriptions import (
+    Filter,
+    HandlerSettings,
+    HandlerSubscription,
+    check_subscriptions,
+    subscriptions_of,
+    with_retry_topics,
+)
+from ottla.client.delayed.due import DeliveryTime
+from ottla.client.tracing.context import tracing
+from ottla.durations import Duration, seconds
 from ottla.payloads.decoding import Decoder
 from ottla.payloads.encoding import Encoder
 from ottla.payloads.schemas import Schemas
 from ottla.records.record import Header
+from ottla.retries.core.policy import Retry
+from ottla.retries.core.retry_topics import RetryTopics
 
 if TYPE_CHECKING:
-    # Who has no database need not have SQLAlchemy.
+    # SQLAlchemy is optional.
     from ottla.database import Database
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
@@ -35,7 +55,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class App:
-    """Calls handlers with the records of topics. A record whose handler fails holds up its key, and nobody else.
+    """Calls handlers with the records of topics. When a handler fails, only later records with the same key wait.
 
     app = ottla.App("billing")
 
@@ -51,18 +71,25 @@ class App:
         *,
         bootstrap: str | None = None,
         auto_offset_reset: Literal["earliest", "latest"] = "earliest",
+        drain_timeout: Duration = "5m",
         middleware: Sequence[Middleware] = (),
         lifespan: Lifespan | None = None,
         dead_letters: "Database | None" = None,
         schemas: Schemas | None = None,
         encoders: Mapping[str, Encoder] | None = None,
+        max_buffer_bytes: int = 64 << 20,
     ) -> None:
-        """group: the consumer group of all its handlers. auto_offset_reset: where it begins when it is new.
+        """group: the consumer group of all handlers. auto_offset_reset: where a new group starts.
 
-        middleware: each is called with a message and the next one to call, around every handler of single records.
-        lifespan: a function that gives an async context manager, which is open while the app serves. dead_letters: an
-        `ottla.database.Database` that gets a copy of them, to ask. schemas: a registry, for values that refer to one.
-        encoders: of what is sent, by topic, where that is not JSON.
+        drain_timeout: how long running handlers may take to finish when the app stops or their partition moves to
+        another worker. Then they are cancelled.
+
+        middleware: functions that wrap each call of a handler; they get the message, or the list of messages of a
+        batch, and the next function. lifespan: returns an async context manager that is open while the app serves.
+        dead_letters: an `ottla.database.Database` that keeps a searchable copy of the dead letters. schemas: a schema
+        registry for decoding values. encoders: encoders by topic, for values that are not sent as JSON.
+        max_buffer_bytes: the memory for records that wait for their handlers, in all partitions together; each may
+        always hold one record.
         """
         self.group = group
         self._middleware = middleware
@@ -70,49 +97,98 @@ class App:
         self._schemas = schemas
         self._encoders = encoders or {}
         self._dead_letters = dead_letters
-        self._listenings: list[Listening] = []
+        self._max_buffer_bytes = max_buffer_bytes
+        self._subscriptions: list[HandlerSubscription] = []
         self._bootstrap = bootstrap
         self._reset: Literal["earliest", "latest"] = auto_offset_reset
-        self._serving: Serving | None = None
+        self._drain_s = seconds(drain_timeout, "App(drain_timeout)")
+        self._serving: AppRunner | None = None
+        self._blocked_loop: BlockedLoop | None = None
+        self._program: InterruptedProgram | None = None
 
     def listen(
         self,
         *topics: str | re.Pattern[str],
         retry: Retry | RetryTopics | None = None,
-        keys_at_once: int = 16,
+        concurrency: int = 16,
         batch: int = 0,
         ack: Ack | None = None,
         wanted: Filter | None = None,
         to: str = "",
+        timeout: Duration | None = None,
     ) -> Callable[[F], F]:
-        """Have a function called with each record. It stays what it is, and can be called without a broker.
+        """Register a function as the handler of topics. The function itself is not changed, so tests can call it
+        directly.
 
-        topics: names, or compiled patterns of whole names. keys_at_once: records of a partition that are handled at a
-        time, each of another key. batch: up to so many records are handled by one call, which gets lists. wanted: says
-        of a message whether this handler takes it; of several handlers of a topic the first that does gets it. to: a
-        topic for what the function returns. Raises AppError for a function that cannot be served.
+        topics: names, or compiled patterns that match whole names. concurrency: how many records of a partition are
+        processed at a time, each with a different key. batch: the maximum number of records per call; the handler then
+        gets lists. wanted: a filter; if several handlers listen to a topic, the first one whose filter accepts the
+        message gets it. to: a topic for the return value. timeout: how long a call may take, as "30s"; then an async
+        function is cancelled, which counts as a failed attempt, and a plain function, which cannot be cancelled, is
+        reported in the log. Raises AppError if the function cannot be used as a handler.
         """
         if not topics:
             raise AppError("listen() needs a topic: @app.listen('orders')")
         own = retry if isinstance(retry, Retry) else Retry()
-        terms = Terms(own, keys_at_once, ack or Ack(), batch)
+        limit_s = None if timeout is None else seconds(timeout, "listen(timeout)")
+        settings = HandlerSettings(own, concurrency, ack or Ack(), batch)
 
         def add(function: F) -> F:
-            called = Function(function, () if batch else [Message])
+            called = Function(function, () if batch else [Message], limit_s)
             handler: Handler | BatchHandler = (
                 BatchHandler(called, self._schemas)
                 if batch
-                else Handler(called, self._schemas, manual=terms.ack.manual)
+                else Handler(called, self._schemas, manual=settings.ack.manual)
             )
-            listening = checked(Listening(topics, handler, terms, wanted, to))
-            new = (
-                with_retry_topics(listening, retry)
-                if isinstance(retry, RetryTopics)
-                else [listening]
-            )
+            listening = check_subscriptions(HandlerSubscription(topics, handler, settings, wanted, to))
+            new = with_retry_topics(listening, retry) if isinstance(retry, RetryTopics) else [listening]
             for topic in (each for one in new for each in one.topics if isinstance(each, str)):
-                takers_of(topic, [*self._listenings, *new])
-            self._listenings += new
+                subscriptions_of(topic, [*self._subscriptions, *new])
+            self._subscriptions += new
+            return function
+
+        return add
+
+    def every(
+        self, interval: Duration, *, name: str = "", retry: Retry | None = None, timeout: Duration | None = None
+    ) -> Callable[[F], F]:
+        """Run a function regularly: `@app.every("5m")`. It runs once for the whole group, however many workers there
+        are, and for the first time when the interval has passed once.
+
+        The function may have parameters for the due time (`datetime`) and `ottla.Message`, and `Depends` parameters.
+        name: by which the group recognises the function after a deployment, by default its own. retry: what happens
+        when it fails; the next run takes place in any case. timeout: as for `listen`. Raises AppError, DurationError.
+        """
+        return self._schedule(Interval.of(interval), name, retry, timeout)
+
+    def cron(
+        self,
+        expression: str,
+        timezone: str = "UTC",
+        *,
+        name: str = "",
+        retry: Retry | None = None,
+        timeout: Duration | None = None,
+    ) -> Callable[[F], F]:
+        """Run a function at certain times: `@app.cron("0 6 * * MON-FRI", "Europe/Berlin")`. Everything else is as for
+        `every`.
+
+        expression: minute, hour, day of month, month and day of week. When the clocks change, each time of day still
+        occurs once a day.
+        """
+        return self._schedule(Cron.of(expression, timezone), name, retry, timeout)
+
+    def _schedule(
+        self, times: Interval | Cron, name: str, retry: Retry | None, timeout: Duration | None
+    ) -> Callable[[F], F]:
+        limit_s = None if timeout is None else seconds(timeout, "timeout")
+
+        def add(function: F) -> F:
+            schedule = Schedule(name or getattr(function, "__name__", repr(function)), times)
+            new = scheduled(self.group, function, schedule, retry or Retry(), limit_s)
+            if any(each.topics == new.topics for each in self._subscriptions):
+                raise AppError(f"two scheduled functions have the name {schedule.name}: give one of them another name=")
+            self._subscriptions.append(new)
             return function
 
         return add
@@ -124,40 +200,43 @@ class App:
         *,
         key: bytes | str | None = None,
         headers: Sequence[Header] = (),
+        delay: Duration | None = None,
+        deliver_at: datetime | None = None,
     ) -> None:
-        """Send a record, and return when all in-sync replicas have it; while the app serves.
+        """Send a record, and wait until all in-sync replicas have it. The app must be running.
 
-        value: bytes, text, None, or an object that is written as JSON, or as `encoders` say.
+        value: bytes, text, None, or an object that is encoded as JSON or by the topic's encoder. delay, as "5m", or
+        deliver_at, a time with a time zone: no consumer gets the record before then. The cluster keeps it, so neither
+        the app nor its workers need to run until then.
         """
-        await self._at_work().answers.publish(topic, value, key, headers)
+        due = DeliveryTime.of(deliver_at, delay)
+        await self._running().answers.publish(topic, value, key, headers, due=due)
 
     async def request(
-        self,
-        topic: str,
-        value: Any,
-        answer: Any = bytes,
-        *,
-        key: bytes | str | None = None,
-        timeout: float = 10.0,
+        self, topic: str, value: Any, answer: Any = bytes, *, key: bytes | str | None = None, timeout: Duration = 10.0
     ) -> Any:
-        """Send a record and return what its handler answers, in whatever program that is; while the app serves.
+        """Send a record and return the reply of its handler, which may be in another program. The app must be running.
 
-        answer: what it is read as, like a handler's parameter. timeout: seconds. Raises NoAnswerError.
+        answer: the type of the reply, like that of a handler's parameter. Raises NoAnswerError after `timeout`.
         """
         decoder = Decoder(answer, self._schemas)
-        return await self._at_work().questions.ask(topic, value, key, decoder, timeout)
+        return await self._running().questions.ask(topic, value, key, decoder, seconds(timeout, "request(timeout)"))
 
     def run(self) -> None:
-        """Serve until SIGTERM or Ctrl-C; running handlers come to their end first."""
+        """Serve until SIGTERM or Ctrl-C, then let running handlers finish.
+
+        If one does not finish within `drain_timeout`, or blocks the event loop for more than five minutes, this ends
+        the process with exit code 1.
+        """
         asyncio.run(self._run())
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
         stopped = asyncio.Event()
-        beginning = loop.create_task(self.__aenter__())
+        beginning = loop.create_task(self._start(OwnProcess()))
 
         def stop() -> None:
-            # The next signal ends the process, whatever a handler does.
+            # The next signal ends the process, even if a handler hangs.
             for number in SIGNALS:
                 loop.remove_signal_handler(number)
             beginning.cancel()
@@ -168,54 +247,93 @@ class App:
         await asyncio.wait([beginning])
         if beginning.cancelled():
             return
-        beginning.result()
+        serving = beginning.result()
         try:
-            await self._at_work().until(stopped)
+            await serving.until(stopped)
         finally:
             await self.stop()
 
-    async def __aenter__(self) -> Self:
-        """Begin to serve; handlers are called from now on, as soon as there are records."""
-        beside: list[Beside] = []
+    async def _start(self, process: OwnProcess | None) -> AppRunner:
+        beside: list[BackgroundWork] = []
         if self._dead_letters is not None:
             from ottla.database.copier import Copier
 
             beside.append(Copier(self._dead_letters, self.group, self._bootstrap))
-        await self.serve(SdkCluster(self._bootstrap, self._reset), beside)
+        members = len({each.suffix for each in self._subscriptions})
+        fetched = fetch_bytes(self._max_buffer_bytes) // max(1, members)
+        cluster = SdkCluster(self._bootstrap, self._reset, self._drain_s, fetched)
+        serving = await self.serve(cluster, beside, process)
+        self._blocked_loop = BlockedLoop(self.group, process)
+        self._blocked_loop.start()
+        return serving
+
+    async def __aenter__(self) -> Self:
+        """Start the app. If the cluster is unavailable, wait for it."""
+        serving = await self._start(None)
+        self._program = InterruptedProgram(serving)
         return self
 
     async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Let running handlers come to their end, and commit. Raises what the app has died of."""
+        """Let running handlers finish, and commit. If an error has stopped the app, the program was cancelled, and this
+        raises the error.
+        """
+        program, self._program = self._program, None
+        if program is not None:
+            await program.resume()
         await self.stop()
 
-    async def serve(self, cluster: Cluster, beside: Sequence[Beside] = ()) -> Serving:
-        """Begin to serve what is in a cluster; `ottla.testing` has one in memory. beside: what runs along."""
+    async def serve(
+        self, cluster: ClusterPort, beside: Sequence[BackgroundWork] = (), process: OwnProcess | None = None
+    ) -> AppRunner:
+        """Start the app on a given cluster, for example the in-memory one of `ottla.testing`.
+
+        beside: background work. process: ends if handlers cannot be stopped; None if it must live on.
+        """
         if self._serving is not None:
-            raise AppError(f"app {self.group} serves already")
-        plan = Plan(
-            self.group, self._listenings, self._middleware, self._lifespan, self._encoders, beside
+            raise AppError(f"app {self.group} is already running")
+        plan = AppDefinition(
+            *(self.group, self._subscriptions, self._middleware, self._lifespan, self._encoders, beside),
+            *(self._drain_s, self._max_buffer_bytes),
         )
-        serving = Serving(plan, cluster)
-        await serving.start()
-        self._serving = serving
-        return serving
+        tracing.start()
+        self._serving = AppRunner(plan, cluster, process)
+        try:
+            await self._serving.start()
+        except BaseException:
+            self._serving = None
+            raise
+        return self._serving
 
     async def stop(self) -> None:
-        """Let running handlers come to their end, and commit. Raises what the app has died of."""
-        serving = self._at_work()
+        """Let running handlers finish, and commit. Raises the error that stopped the app, if any."""
+        serving = self._running()
         try:
             await serving.stop()
         finally:
             self._serving = None
+            if self._blocked_loop is not None:
+                self._blocked_loop.stop()
 
-    def _at_work(self) -> Serving:
+    def health(self) -> Health:
+        """Return whether the app works, for a health check. Other threads may call it."""
+        if self._blocked_loop is not None and self._blocked_loop.blocked_s > BLOCKED_MAX_S:
+            return Health(live=False, ready=False, reason="a handler blocks the event loop")
         if self._serving is None:
-            raise AppError(
-                f"app {self.group} does not serve: that begins with app.run(), or with `async with app:`"
-            )
+            return Health(live=True, ready=False, reason="it is not running")
+        return self._serving.health
+
+    def report(self) -> AppReport:
+        """Return health and metrics as data. Other threads may call it."""
+        health, serving = self.health(), self._serving
+        return AppReport(health) if serving is None else AppReport(health, serving.counts, serving.lags)
+
+    def metrics(self) -> str:
+        """Return the metrics of this process in Prometheus' text format. Other threads may call it."""
+        return metrics_text(self.report())
+
+    def _running(self) -> AppRunner:
+        if self._serving is None:
+            raise AppError(f"app {self.group} is not running: start it with app.run() or `async with app:`")
         return self._serving

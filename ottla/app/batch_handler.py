@@ -1,27 +1,29 @@
-"""A user's function that takes many records at once."""
+"""Wraps a function that processes batches of records."""
 
 import typing
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from ottla.app.errors import AppError, PartialFailure
 from ottla.app.function import Function
 from ottla.app.handler import decoder
 from ottla.app.message import Message
+from ottla.app.outcome import drops, is_shutdown
 from ottla.payloads.decoding import Decoder
-from ottla.payloads.errors import PayloadError, SchemaRegistryError
 from ottla.payloads.schemas import Schemas
 
+Inner = Callable[[Any], Awaitable[Any]]
 
-class Untried(Exception):  # noqa: N818 - nothing is wrong with it
-    """A record of a batch that the handler has not come to."""
+
+class Untried(Exception):  # noqa: N818 - it is not an error
+    """The handler did not get to this record of the batch."""
 
 
 class BatchHandler:
-    """Calls a function with lists: `orders: list[Order]`, `messages: list[Message]`, or one of them."""
+    """Calls a function with lists: `orders: list[Order]`, `messages: list[Message]`, or both."""
 
     def __init__(self, function: Function, schemas: Schemas | None) -> None:
-        """Raises AppError that names a parameter which cannot be served."""
+        """Raises AppError, with the name of the parameter, for an unsupported signature."""
         self._function = function
         self.name = function.name
         self._messages = self._payloads = ""
@@ -42,42 +44,58 @@ class BatchHandler:
             else:
                 self._payloads, self._decoder = name, decoder(self.name, name, inner[0], schemas)
 
-    async def call(self, messages: Sequence[Message]) -> Sequence[Exception | None]:
-        """What has come of each. Those whose value cannot be read are left out of the call."""
-        found: list[Exception | None] = [None] * len(messages)
-        places, payloads = [], []
+    async def call(self, messages: Sequence[Message], wrap: Callable[[Inner], Inner]) -> Sequence[BaseException | None]:
+        """Call the function and return the result of each record. Records that cannot be decoded are excluded from the
+        call. wrap: adds the middleware.
+        """
+        undecodable: dict[int, BaseException] = {}
+
+        async def inner(passed: Sequence[Message]) -> None:
+            if len(passed) != len(messages):
+                raise ValueError(
+                    f"{self.name} has a batch of {len(messages)} messages, and a middleware has passed on {len(passed)}"
+                )
+            undecodable.clear()
+            await self._call(passed, undecodable)
+
+        errors: Sequence[BaseException | None] = ()
+        try:
+            await wrap(inner)(list(messages))
+        except BaseException as error:
+            if is_shutdown(error):
+                raise
+            errors = spread(error, len(messages) - len(undecodable))
+        others = iter(errors)
+        return [undecodable[place] if place in undecodable else next(others, None) for place in range(len(messages))]
+
+    async def _call(self, messages: Sequence[Message], undecodable: dict[int, BaseException]) -> None:
+        """Call the function with all messages that can be decoded. undecodable: collects the errors of the others."""
+        payloads = []
         for place, message in enumerate(messages):
             try:
-                payloads.append(
-                    None if self._decoder is None else await self._decoder.decode(message.value)
-                )
-            except (PayloadError, SchemaRegistryError) as error:
-                found[place] = error
-            else:
-                places.append(place)
+                payloads.append(None if self._decoder is None else await self._decoder.decode(message.value))
+            except BaseException as error:
+                if is_shutdown(error):
+                    raise
+                undecodable[place] = error
         given: dict[str, Any] = {}
         if self._payloads:
             given[self._payloads] = payloads
         if self._messages:
-            given[self._messages] = [messages[place] for place in places]
-        if places:
-            errors: Sequence[Exception | None] = [None] * len(places)
-            try:
-                await self._function.call(given, {})
-            except Exception as error:  # noqa: BLE001 - the user's own, whatever it is
-                errors = spread(error, len(places))
-            for place, each in zip(places, errors, strict=True):
-                found[place] = each
-        return found
+            given[self._messages] = [each for place, each in enumerate(messages) if place not in undecodable]
+        if payloads:
+            await self._function.call(given, {})
 
 
-def spread(error: Exception, count: int) -> Sequence[Exception | None]:
-    """What a batch's exception means for each of its records."""
+def spread(error: BaseException, count: int) -> Sequence[BaseException | None]:
+    """Return the error of each record for an exception of the batch."""
+    if drops(error):
+        return [None] * count
     failed = error.failed if isinstance(error, PartialFailure) else range(count)
     places = [failed] if isinstance(failed, int) else failed
     if not all(0 <= place < count for place in places):
         return [error] * count
-    found: list[Exception | None] = [None] * count
+    found: list[BaseException | None] = [None] * count
     for place in places:
         found[place] = error
     if isinstance(failed, int):

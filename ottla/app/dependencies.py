@@ -1,6 +1,5 @@
-"""What handlers need beside the record: parameters that functions of the program make."""
+"""Dependency injection for handlers."""
 
-import asyncio
 import inspect
 import typing
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
@@ -9,11 +8,12 @@ from enum import Enum
 from typing import Any, NamedTuple
 
 from ottla.app.errors import AppError
+from ottla.app.handler_threads import run_in_handler_thread
 from ottla.app.parameters import parameters
 
 
 class Depends(NamedTuple):
-    """Has a parameter made by a function, as in FastAPI, whose own `Depends` is taken, too.
+    """Injects a parameter whose value a function creates. FastAPI's `Depends` works, too.
 
     async def connection() -> AsyncIterator[Connection]:
         async with pool.acquire() as found:
@@ -21,21 +21,22 @@ class Depends(NamedTuple):
 
     async def charge(order: Order, db: Annotated[Connection, Depends(connection)]) -> None: ...
 
-    dependency: a plain or async function or generator. What stands behind a `yield` is done after the handler, and a
-    handler's exception is raised there first. Plain ones run in threads. It may have such parameters itself.
+    dependency: a plain or async function or generator, which may have such parameters itself. The code after a `yield`
+    runs after the handler; if the handler fails, its exception is raised at the `yield` first. Plain functions run in
+    threads.
     """
 
     dependency: Callable[..., Any]
 
 
 class _Kind(Enum):
-    """Of functions."""
+    """The kind of a factory function."""
 
     ASYNC_GENERATOR, GENERATOR, ASYNC, PLAIN = range(4)
 
     @classmethod
     def of(cls, function: Callable[..., Any]) -> "_Kind":
-        """Asked once: it takes longer than many a call."""
+        """Determine the kind of a function. This is slow, so the result is stored."""
         if inspect.isasyncgenfunction(function):
             return cls.ASYNC_GENERATOR
         if inspect.isgeneratorfunction(function):
@@ -44,44 +45,43 @@ class _Kind(Enum):
 
 
 class _Step(NamedTuple):
-    """One call of a factory. arguments: names, and whose values they get."""
+    """A call of a factory. arguments: the names of its parameters, and the keys of their values."""
 
     factory: Callable[..., Any]
     kind: _Kind
     arguments: Sequence[tuple[str, Any]]
 
     async def make(self, values: Mapping[Any, Any], ends: AsyncExitStack) -> Any:
-        """ends: is told what to do after the handler."""
+        """Create the value. ends: collects the cleanup that runs after the handler."""
         arguments = {name: values[key] for name, key in self.arguments}
         match self.kind:
             case _Kind.ASYNC:
                 return await self.factory(**arguments)
             case _Kind.PLAIN:
-                return await asyncio.to_thread(self.factory, **arguments)
+                return await run_in_handler_thread(self.factory, **arguments)
             case _Kind.ASYNC_GENERATOR:
-                return await ends.enter_async_context(
-                    asynccontextmanager(self.factory)(**arguments)
-                )
+                return await ends.enter_async_context(asynccontextmanager(self.factory)(**arguments))
         manager = contextmanager(self.factory)(**arguments)
 
         async def leave(*error: Any) -> bool | None:
-            return await asyncio.to_thread(manager.__exit__, *error)
+            handled: bool | None = await run_in_handler_thread(manager.__exit__, *error)
+            return handled
 
-        value = await asyncio.to_thread(manager.__enter__)
+        value = await run_in_handler_thread(manager.__enter__)
         ends.push_async_exit(leave)
         return value
 
 
 class Dependencies:
-    """Makes those of a function's parameters that have `Depends`, anew for each call.
+    """Creates the values of a function's `Depends` parameters for each call.
 
-    Each factory is called once a call, whoever needs it. In which order is decided here, once.
+    Each factory runs once per call, even if several parameters need it. The order is determined in the constructor.
     """
 
     def __init__(self, wanted: Sequence[tuple[str, Any, bool]], provided: Collection[type]) -> None:
-        """wanted: as `parameters` gives them. provided: types that the caller has values of, for factories.
+        """wanted: the result of `parameters`. provided: types whose values the caller supplies to factories.
 
-        Raises AppError that names a parameter of a factory which nothing provides.
+        Raises AppError with the name of a factory's parameter that nothing provides.
         """
         self._provided = provided
         self._steps: dict[Any, _Step] = {}
@@ -91,11 +91,11 @@ class Dependencies:
             if (factory := _factory(annotation)) is not None
         }
         self.names = frozenset(self._wanted)
-        """The parameters that are made here. Without any there is no need to call `made`."""
+        """The names of the injected parameters. If there are none, `made` need not be called."""
 
     @asynccontextmanager
     async def made(self, provided: Mapping[type, Any]) -> AsyncIterator[Mapping[str, Any]]:
-        """The parameters by their names, for as long as the function runs. Raises what factories raise."""
+        """Provide the injected parameters by name while the function runs. Raises the exceptions of factories."""
         values: dict[Any, Any] = {**provided}
         failure: BaseException | None = None
         async with AsyncExitStack() as ends:
@@ -107,11 +107,11 @@ class Dependencies:
                 failure = error
                 raise
         if failure is not None:
-            # A factory has caught it; the record has failed all the same.
+            # A factory has caught the exception, but the record has failed.
             raise failure
 
     def _plan(self, factory: Callable[..., Any], within: tuple[Any, ...]) -> Any:
-        """Put a factory behind all that it needs. within: those that need it."""
+        """Schedule a factory after its dependencies. within: the factories that depend on it."""
         name = getattr(factory, "__qualname__", repr(factory))
         if factory in within:
             raise AppError(f"{name} depends on itself")
@@ -134,7 +134,7 @@ class Dependencies:
 
 
 def _factory(annotation: Any) -> Callable[..., Any] | None:
-    """What `Annotated[T, Depends(factory)]` names."""
+    """Return the factory of `Annotated[T, Depends(factory)]`, if any."""
     if typing.get_origin(annotation) is not typing.Annotated:
         return None
     found = (getattr(each, "dependency", None) for each in annotation.__metadata__)

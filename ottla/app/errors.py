@@ -1,54 +1,49 @@
-"""What handlers say by raising it, and what is wrong with an app."""
+"""Exceptions that handlers raise, and errors of an app."""
 
 from collections.abc import Sequence
+from operator import index
 
+from ottla.durations import Duration, milliseconds
 from ottla.errors import ErrorCode, OttlaError
-from ottla.parking.retry import milliseconds
 
 
 class AppError(OttlaError):
-    """An app cannot be served as it is written."""
+    """The app is not defined correctly."""
 
     code = ErrorCode.INVALID_REQUEST
 
 
-class CancelledInsideError(OttlaError):
-    """A handler has ended with a CancelledError though nobody has cancelled it."""
-
-    code = ErrorCode.UNKNOWN_SERVER_ERROR
-
-
 class NoAnswerError(OttlaError, TimeoutError):
-    """Nobody has answered in time."""
+    """No reply arrived in time."""
 
     code = ErrorCode.REQUEST_TIMED_OUT
 
 
-class RetryLater(Exception):  # noqa: N818 - it is a wish, and not wrong
-    """A handler wants the record again: `raise RetryLater("30s")`. Without a time its Retry says when."""
+class RetryLater(Exception):  # noqa: N818 - it is a request, not an error
+    """Retries the record later: `raise RetryLater("30s")`. Without a time, the backoff of the handler's Retry
+    applies.
+    """
 
-    def __init__(self, after: float | str | None = None) -> None:
-        """after: seconds, or "200ms", "30s", "5m", "1h"."""
+    def __init__(self, after: Duration | None = None) -> None:
+        """after: seconds, a timedelta, or "200ms", "30s", "5m", "1h". Raises DurationError."""
         super().__init__("" if after is None else f"after {after}")
-        self.after_ms = milliseconds(after) if isinstance(after, str) else None
-        if isinstance(after, int | float):
-            self.after_ms = int(after * 1000)
+        self.after_ms = None if after is None else milliseconds(after, "RetryLater(after)")
 
 
 class Drop(Exception):  # noqa: N818 - as above
-    """A handler does not want the record: it is over, without a dead letter."""
+    """Discards the record, without a dead letter."""
 
 
 class DeadLetter(Exception):  # noqa: N818 - as above
-    """A handler gives the record up: trying again is of no use."""
+    """Makes the record a dead letter, without further retries."""
 
 
 class PartialFailure(Exception):  # noqa: N818 - as above
-    """Of a batch some records have failed: `raise PartialFailure(3)` for the fourth, when none after it was handled;
-    `raise PartialFailure([1, 4])` for these alone. Others that were handled are finished.
+    """Reports that some records of a batch have failed. `raise PartialFailure(3)`: the fourth has failed, and those
+    after it were not processed. `raise PartialFailure([1, 4])`: only these have failed. All others are processed.
     """
 
     def __init__(self, failed: int | Sequence[int], reason: str = "") -> None:
-        """failed: places in the batch, from 0. reason: for the log and the dead letters."""
+        """failed: indexes in the batch, from 0. reason: for the log and the dead letters. Raises TypeError."""
         super().__init__(reason or f"{failed} of the batch")
-        self.failed = failed
+        self.failed = failed if isinstance(failed, int) else tuple(map(index, failed))

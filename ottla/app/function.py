@@ -1,21 +1,26 @@
-"""A user's function, called with what it needs."""
+"""Calls user functions with their arguments."""
 
-import asyncio
 import inspect
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Any
 
 from ottla.app.dependencies import Dependencies
-from ottla.app.errors import CancelledInsideError, Drop
+from ottla.app.errors import Drop
+from ottla.app.handler_threads import run_in_handler_thread
+from ottla.app.lifecycle.time_limit import limited
 from ottla.app.parameters import parameters
-from ottla.together import cancelled_by_us
 
 
 class Function:
-    """Calls a function, plain or async, and makes the parameters that have `Depends`."""
+    """Calls a plain or async function and creates its `Depends` parameters."""
 
-    def __init__(self, function: Callable[..., Any], provided: Collection[type]) -> None:
-        """provided: types that `call` has values of, for what it depends on. Raises AppError that names a parameter."""
+    def __init__(
+        self, function: Callable[..., Any], provided: Collection[type], timeout_s: float | None = None
+    ) -> None:
+        """provided: types whose values `call` gets, for dependencies. timeout_s: the limit for a call. Raises AppError
+        with the name of an invalid parameter.
+        """
+        self._timeout_s = timeout_s
         self._function = function
         self._is_async = inspect.iscoroutinefunction(function)
         self.name = getattr(function, "__qualname__", repr(function))
@@ -26,12 +31,16 @@ class Function:
             for name, annotation, has_default in wanted
             if not has_default and name not in self._dependencies.names
         ]
-        """Names and annotations of those that the caller gives."""
+        """The names and annotations of the parameters that the caller supplies."""
 
-    async def call(self, given: Mapping[str, Any], provided: Mapping[type, Any]) -> Any:
-        """What it returns, None for Drop. A plain function runs in a thread. Raises what it raises."""
-        if not self._dependencies.names:
-            return await self._result(given)
+    def call(self, given: Mapping[str, Any], provided: Mapping[type, Any]) -> Awaitable[Any]:
+        """Call the function and return its result, or None if it raises Drop. A plain function runs in a thread."""
+        work = self._call(given, provided) if self._dependencies.names else self._result(given)
+        if self._timeout_s is None:
+            return work
+        return limited(self.name, work, self._timeout_s, in_thread=not self._is_async)
+
+    async def _call(self, given: Mapping[str, Any], provided: Mapping[type, Any]) -> Any:
         async with self._dependencies.made(provided) as made:
             return await self._result({**given, **made})
 
@@ -39,12 +48,6 @@ class Function:
         try:
             if self._is_async:
                 return await self._function(**given)
-            return await asyncio.to_thread(self._function, **given)
+            return await run_in_handler_thread(self._function, **given)
         except Drop:
             return None
-        except asyncio.CancelledError as error:
-            if cancelled_by_us():
-                raise
-            raise CancelledInsideError(
-                "something that the handler waited for was cancelled"
-            ) from error

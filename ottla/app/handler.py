@@ -1,10 +1,12 @@
-"""A function that is called with single records."""
+"""Wraps a function that processes single records."""
 
+from collections.abc import Callable
 from typing import Any
 
 from ottla.app.acknowledgment import Acknowledgment
 from ottla.app.errors import AppError
 from ottla.app.function import Function
+from ottla.app.lifecycle.lease import current_lease
 from ottla.app.message import Message
 from ottla.payloads.decoding import Decoder
 from ottla.payloads.errors import AnnotationError
@@ -12,10 +14,12 @@ from ottla.payloads.schemas import Schemas
 
 
 class Handler:
-    """Gives a function what its parameters are annotated with: a Message, an Acknowledgment, and the payload."""
+    """Calls a function with the arguments that its annotations request: a Message, an Acknowledgment and the
+    payload.
+    """
 
     def __init__(self, function: Function, schemas: Schemas | None, *, manual: bool) -> None:
-        """manual: an Acknowledgment ends the record. Raises AppError that names a parameter which cannot be served."""
+        """manual: the handler settles an Acknowledgment. Raises AppError with the name of an unsupported parameter."""
         self._function = function
         self.name = function.name
         self._manual = manual
@@ -36,11 +40,15 @@ class Handler:
         if manual != bool(self._acknowledgment):
             raise AppError(
                 f"{self.name} {'needs' if manual else 'has'} a parameter annotated with ottla.Acknowledgment"
-                f"{'' if manual else '; that goes with listen(..., ack=Ack(manual=True))'}"
+                f"{'' if manual else '; use listen(..., ack=Ack(manual=True))'}"
             )
 
-    async def call(self, message: Message) -> Any:
-        """What the function returns, None for Drop. Raises what it raises, and PayloadError before it is called."""
+    async def call(self, message: Message, when_unsettled: Callable[[Message], None]) -> Any:
+        """Return the function's result, or None if it raises Drop. Raises PayloadError if the value cannot be
+        decoded.
+
+        when_unsettled: called if the function has returned without settling its Acknowledgment.
+        """
         given: dict[str, Any] = {}
         if self._decoder is not None:
             given[self._payload] = await self._decoder.decode(message.value)
@@ -50,14 +58,17 @@ class Handler:
             return await self._function.call(given, {Message: message})
         acknowledgment = given[self._acknowledgment] = Acknowledgment()
         result = await self._function.call(given, {Message: message})
-        error = await acknowledgment.settled()
+        if not acknowledgment.is_settled:
+            when_unsettled(message)
+        with current_lease().waiting_for_acknowledgment():
+            error = await acknowledgment.settled()
         if error is not None:
             raise error
         return result
 
 
 def decoder(function: str, parameter: str, annotation: Any, schemas: Schemas | None) -> Decoder:
-    """For a function's payload. Raises AppError that names the parameter."""
+    """Return the decoder of a payload parameter. Raises AppError with the parameter's name."""
     try:
         return Decoder(annotation, schemas)
     except AnnotationError as error:

@@ -1,12 +1,17 @@
-"""A record as a handler sees it."""
+"""The record that handlers get."""
 
 from typing import NamedTuple
 
 from ottla.records.record import Header
+from ottla.retries.core.dead_letter_records import RecordOrigin
+from ottla.retries.core.message_id import message_id
 
 
 class Message(NamedTuple):
-    """What stands beside the payload. value: as it came. attempt: how often the handler has been called with it."""
+    """A record with its metadata. value: the undecoded value. attempt: the number of this call of the handler.
+
+    topic_id: changes when the topic is recreated.
+    """
 
     topic: str
     partition: int
@@ -16,7 +21,16 @@ class Message(NamedTuple):
     headers: tuple[Header, ...]
     timestamp_ms: int
     attempt: int
+    topic_id: str = ""
+
+    @property
+    def id(self) -> str:
+        """Identifies the message for good: its copies in retry topics and dead letters have the same id, and so have
+        two records if an outbox has sent the message twice. Pass it to services that accept an idempotency key.
+        """
+        position = RecordOrigin(self.topic, self.partition, self.offset, self.timestamp_ms, "", self.topic_id)
+        return message_id(position, self.headers)
 
     def header(self, name: str) -> bytes | None:
-        """The last header of a name; None without one."""
+        """Return the last header with this name, or None."""
         return next((value for each, value in reversed(self.headers) if each == name), None)

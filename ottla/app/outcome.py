@@ -1,24 +1,95 @@
-"""What an exception of a handler means for its record."""
+"""Interprets the exceptions of user code: handlers, dependencies, middleware, filters, encoders and decoders."""
 
-from ottla.app.errors import DeadLetter, RetryLater
+import asyncio
+from collections.abc import Iterator
+
+from ottla.app.errors import DeadLetter, Drop, RetryLater
 from ottla.app.user_trace import user_trace
-from ottla.parking.letters import MESSAGE_MAX, TRACE_MAX, Reason
-from ottla.parking.retry import Failure, Retry
+from ottla.concurrency import cancelled_by_us
 from ottla.payloads.errors import PayloadError
+from ottla.retries.core.dead_letter_records import MESSAGE_MAX, TRACE_MAX, FailureReason
+from ottla.retries.core.policy import Failure, Retry
 
 
-def failure(error: Exception, retry: Retry) -> Failure:
-    """Whether and when it is tried again."""
-    if isinstance(error, RetryLater):
-        return Failure(after_ms=error.after_ms)
-    return Failure(isinstance(error, (DeadLetter, PayloadError, *retry.fatal)))
+def is_shutdown(error: BaseException) -> bool:
+    """Return whether the exception ends this task or the program. All others are failed attempts, also SystemExit.
+
+    Call it in the task in which the exception was caught.
+    """
+    match error:
+        case KeyboardInterrupt():
+            return True
+        case asyncio.CancelledError():
+            return cancelled_by_us()
+        case GeneratorExit():
+            return _is_closed()
+    return False
 
 
-def reason(error: Exception, *, fatal: bool) -> Reason:
-    """For the log and the dead letter."""
+def drops(error: BaseException) -> bool:
+    """Return whether the exception discards the record."""
+    return all(isinstance(each, Drop) for each in _leaves(error))
+
+
+def failure(error: BaseException, retry: Retry) -> Failure:
+    """Return whether and when the record is retried. `asyncio.TaskGroup` wraps exceptions in a group: if one of them is
+    not retryable, the record is not, and the longest requested delay counts.
+    """
+    found = list(_leaves(error))
+    if any(isinstance(each, (DeadLetter, *retry.non_retryable)) for each in found):
+        return Failure(non_retryable=True)
+    if any(isinstance(each, PayloadError) for each in found):
+        return Failure(undecodable=True)
+    delays_ms = [each.after_ms for each in found if isinstance(each, RetryLater) and each.after_ms is not None]
+    return Failure(after_ms=max(delays_ms, default=None))
+
+
+def reason(error: BaseException, *, non_retryable: bool) -> FailureReason:
+    """Describe any exception for the log and the dead letter, with limited length and only text that can be encoded."""
+    found = list(_leaves(error))
+    if len(found) == 1:
+        name, message = _name(found[0]), _message(found[0])
+    else:
+        parts = (f"{_name(each)}: {_message(each)}"[:MESSAGE_MAX] for each in found[:10])
+        name, message = _name(error), f"{len(found)} exceptions: {'; '.join(parts)}"
+    trace = _printable(user_trace(error))[-TRACE_MAX:]
+    return FailureReason(name[:MESSAGE_MAX], message[:MESSAGE_MAX], trace, non_retryable=non_retryable)
+
+
+def _leaves(error: BaseException) -> Iterator[BaseException]:
+    """Return the exceptions of a group, and of groups in it, in their order; or the exception itself."""
+    pending = [error]
+    while pending:
+        each = pending.pop()
+        if isinstance(each, BaseExceptionGroup):
+            pending.extend(reversed(each.exceptions))
+        else:
+            yield each
+
+
+def _name(error: BaseException) -> str:
     kind = type(error)
-    name = kind.__qualname__
-    if kind.__module__ != "builtins":
-        name = f"{kind.__module__}.{name}"
-    trace = user_trace(error)[-TRACE_MAX:]
-    return Reason(name, str(error)[:MESSAGE_MAX], trace, fatal=fatal)
+    return _printable(kind.__qualname__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__qualname__}")
+
+
+def _message(error: BaseException) -> str:
+    try:
+        text = str(error)
+    except BaseException as failed:  # noqa: BLE001 - `__str__` is user code
+        return f"its __str__ raised {type(failed).__name__}"
+    if not text and isinstance(error, asyncio.CancelledError):
+        return "something that the handler waited for was cancelled"
+    return _printable(text)
+
+
+def _printable(text: str) -> str:
+    """Escape what UTF-8 or a database cannot store: half of a surrogate pair, and the NUL character."""
+    return text.encode(errors="backslashreplace").decode().replace("\0", "\\x00")
+
+
+def _is_closed() -> bool:
+    """Return whether this coroutine is being closed because its event loop is closed, and not run by a task."""
+    try:
+        return asyncio.current_task() is None
+    except RuntimeError:
+        return True

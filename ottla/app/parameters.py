@@ -1,4 +1,4 @@
-"""What a function wants to be called with."""
+"""Inspects the parameters of functions."""
 
 import inspect
 import typing
@@ -9,7 +9,9 @@ from ottla.app.errors import AppError
 
 
 def parameters(function: Callable[..., Any], name: str) -> Sequence[tuple[str, Any, bool]]:
-    """Names, annotations (bytes without one), and whether there is a default. Raises AppError."""
+    """Return the name and annotation (default: bytes) of each parameter, and whether it has a default. Raises
+    AppError.
+    """
     try:
         hints = typing.get_type_hints(function, include_extras=True)
     except NameError as error:

@@ -1,25 +1,31 @@
-"""What an app needs of a cluster: a share of a group's partitions, and topics. Tests give it one in memory."""
+"""Interfaces between an app and a cluster: group membership and topics. Tests use an in-memory implementation."""
 
+import asyncio
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from re import Pattern
 from typing import Protocol
 
-from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
-from ottla.dispatch.ports import Clock, Logs, NewRecord
+from ottla.client.delayed.due import DeliveryTime
+from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.records.record import Record
+from ottla.retries.ports import DueClock, Logs, NewRecord
 
 
-class Member(Protocol):
-    """A member of a consumer group: of `ottla.Consumer`, which see, what an app uses."""
+class ConsumerPort(Protocol):
+    """A member of a consumer group: the methods of `ottla.Consumer` that an app uses."""
 
     @property
     def member_id(self) -> str:
-        """What the coordinator calls it."""
+        """The member id that the coordinator has assigned."""
         ...
 
-    async def subscribe(
-        self, topics: Sequence[str] | Pattern[str], *, listener: object | None = None
-    ) -> None:
-        """Ask for a share of these topics."""
+    @property
+    def is_connected(self) -> bool:
+        """Whether the coordinator has confirmed the membership within the session timeout."""
+        ...
+
+    async def subscribe(self, topics: Sequence[str] | Pattern[str], *, listener: object | None = None) -> None:
+        """Subscribe to topics."""
         ...
 
     async def unsubscribe(self) -> None:
@@ -27,82 +33,98 @@ class Member(Protocol):
         ...
 
     async def stop(self, *, commit: bool) -> None:
-        """It is needed no more."""
+        """Close the consumer."""
         ...
 
-    async def poll(self, timeout_s: float, max_records: int) -> Sequence[ConsumerRecord]:
-        """The next records."""
+    async def poll_partitions(
+        self, timeout_s: float, max_records: int
+    ) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
+        """Return the next records of some partitions. A partition may occur several times."""
         ...
 
     async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
-        """Keep positions for the group."""
+        """Commit offsets."""
         ...
 
     async def committed(
         self, partitions: Iterable[tuple[str, int]]
     ) -> Mapping[TopicPartition, OffsetAndMetadata | None]:
-        """What the group has kept."""
+        """Return the committed offsets."""
         ...
 
     def seek(self, where: tuple[str, int], offset: int) -> None:
-        """Go on elsewhere."""
+        """Continue at another offset."""
         ...
 
     def pause(self, where: tuple[str, int]) -> None:
-        """Hand out nothing of a partition until `resume`."""
+        """Return no records of a partition until `resume`."""
         ...
 
     def resume(self, where: tuple[str, int]) -> None:
-        """Go on."""
+        """Return records of the partition again."""
         ...
 
 
-class Cluster(Protocol):
-    """Topics, groups, and the time. `open` comes first, `close` last."""
+class AppClock(DueClock, Protocol):
+    """The clock of an app."""
+
+    async def wait_for_run(self, event: asyncio.Event, until_ms: int) -> None:
+        """Do the same as `wait`, for the next run of a scheduled function. `TestApp.settle` does not wait for it,
+        because there is always a next one.
+        """
+        ...
+
+
+class ClusterPort(Protocol):
+    """Topics, groups and a clock. Call `open` first and `close` last."""
 
     @property
     def logs(self) -> Logs:
-        """Partitions to append to and to read."""
+        """The partitions, for appending and reading."""
         ...
 
     @property
-    def clock(self) -> Clock:
-        """Time by which retries are due."""
+    def clock(self) -> AppClock:
+        """The clock for retries and schedules."""
         ...
 
     async def open(self) -> None:
-        """Raises what makes it impossible to reach it."""
+        """Connect. Raises an error if the cluster cannot be reached; it may then be called again."""
         ...
 
     async def close(self) -> None:
-        """Deliver what was sent, and close."""
+        """Deliver pending records, and disconnect."""
         ...
 
-    async def join(self, group: str, topics: Sequence[str] | Pattern[str]) -> Member:
-        """A new member of a group, which has asked for nothing yet. topics: what it will ask for.
+    async def join(self, group: str, topics: Sequence[str] | Pattern[str]) -> ConsumerPort:
+        """Create a member of a group, which has not subscribed yet. topics: the topics that it will subscribe to.
 
-        Raises AppError when the group belongs to somebody else.
+        Raises AppError if another program uses the group for other topics.
         """
         ...
 
     async def publish(
-        self, topic: str, record: NewRecord, partition: int | None = None
+        self, topic: str, record: NewRecord, partition: int | None = None, due: DeliveryTime | None = None
     ) -> Awaitable[object]:
-        """Begin to send a record, to the partition of its key if none is given. The result is done when all in-sync
-        replicas have it.
+        """Queue a record, for the partition of its key unless one is given. The result completes when all in-sync
+        replicas have the record. due: when consumers get it, None for at once.
         """
         ...
 
     async def make_topic(self, name: str, like: str | None) -> None:
-        """Unless it is there: one that keeps what is in it. like: a topic whose partitions and largest records it has;
-        None: one partition. Raises AppError when it cannot be as it must be.
+        """Create a topic without retention limits unless it exists. like: a topic whose partition count and maximum
+        record size it copies; None: one partition. Raises AppError if an existing topic is unsuitable.
         """
         ...
 
     async def topic_id(self, topic: str) -> str:
-        """Another one when the topic was deleted and made anew."""
+        """Return the topic's id, which changes when the topic is recreated."""
         ...
 
-    async def begins_at(self, where: TopicPartition) -> int:
-        """Where a group begins that has no position yet."""
+    async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
+        """Return the offsets after the last records."""
+        ...
+
+    async def start_position(self, where: TopicPartition) -> int:
+        """Return the start position for a group without a committed offset."""
         ...

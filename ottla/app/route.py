@@ -1,95 +1,143 @@
-"""The way of a record to its handler, and of what the handler returns."""
+"""Routes records to handlers, and results to topics."""
 
-import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from time import perf_counter_ns
 from typing import Any
 
-from ottla.app.answers import Answers
 from ottla.app.batch_handler import BatchHandler
-from ottla.app.commits import Commits
+from ottla.app.commit_schedule import CommitSchedule
 from ottla.app.handler import Handler
-from ottla.app.listening import Listening, Terms
+from ottla.app.lifecycle.lease import PartitionLease, UnacknowledgedError
 from ottla.app.message import Message
-from ottla.app.outcome import failure, reason
-from ottla.dispatch.dispatcher import Dispatcher
-from ottla.dispatch.ports import RecordGoneError
-from ottla.parking.acts import Run
+from ottla.app.monitoring.handler_state import HandlerState
+from ottla.app.outcome import drops, failure, is_shutdown, reason
+from ottla.app.subscriptions import HandlerSubscription
+from ottla.app.value_publisher import ValuePublisher
+from ottla.client.tracing.context import tracing
 from ottla.records.record import Record
+from ottla.retries.core.actions import HandlerCall
+from ottla.retries.dispatcher import Dispatcher
+from ottla.retries.ports import RecordGoneError
 
 log = logging.getLogger("ottla")
 
-Next = Callable[[Message], Awaitable[Any]]
-Middleware = Callable[[Message, Next], Awaitable[Any]]
+Next = Callable[[Any], Awaitable[Any]]
+Middleware = Callable[[Any, Next], Awaitable[Any]]
+"""Gets the message and the next function; for a batch handler, the list of messages."""
 
 
 class Route:
-    """Calls the handler of a topic that wants a record, through the middleware, and tells the dispatcher of the end."""
+    """Calls the first handler of a topic that accepts a record, through the middleware, and reports the result to the
+    dispatcher.
+    """
 
     def __init__(
         self,
         topic: str,
-        listenings: Sequence[Listening],
+        subscriptions: Sequence[HandlerSubscription],
         middleware: Sequence[Middleware],
-        answers: Answers,
-        commits: Commits,
+        answers: ValuePublisher,
+        commits: CommitSchedule,
+        lease: PartitionLease,
+        state: HandlerState,
     ) -> None:
-        """listenings: of this topic, at least one."""
+        """subscriptions: those of this topic, at least one."""
         self.topic = topic
-        self._listenings = listenings
+        self.lease = lease
+        self.counts = state.counts
+        self._state = state
+        self._subscriptions = subscriptions
+        self.settings = subscriptions[0].settings
+        """The settings, which all handlers of the topic share."""
         self._answers = answers
         self._commits = commits
-        self._call: Next = self._handle
-        for each in reversed(middleware):
-            self._call = _Around(each, self._call)
+        self._dispatcher: Dispatcher | None = None
+        self._middleware = middleware
+        self._call = self.wrap(self._handle)
 
-    @property
-    def terms(self) -> Terms:
-        """Of all its handlers."""
-        return self._listenings[0].terms
+    def wrap(self, call: Next) -> Next:
+        """Return the function with the middleware around it."""
+        for each in reversed(self._middleware):
+            call = _Around(each, call)
+        return call
 
     @property
     def batch_handler(self) -> BatchHandler | None:
-        """The one that takes many records at once, if it is such a topic."""
-        handler = self._listenings[0].handler
+        """The topic's batch handler, if it has one."""
+        handler = self._subscriptions[0].handler
         return handler if isinstance(handler, BatchHandler) else None
 
-    async def call(self, dispatcher: Dispatcher, run: Run) -> None:
-        """See Caller."""
-        record = await read(dispatcher, run)
+    async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> None:
+        """Process a record and report the result."""
+        record = dispatcher.here(run.offset) or await read(dispatcher, run)
         if record is None:
             return
-        message = as_message(record, self.topic, dispatcher.source.partition, run.attempt)
-        if self.terms.step is not None:
-            message = message._replace(attempt=self.terms.step.number + 1)
+        self._dispatcher = dispatcher
+        message = as_message(record, dispatcher, run.attempt)
+        step = self.settings.step
+        if step is not None:
+            message = message._replace(attempt=step.number + 1)
+        running, counts = self.lease.running, self.counts
+        running[run.offset] = message
+        if run.attempt > 1:
+            counts.retried += 1
+        began_ns = perf_counter_ns()
         try:
-            await self._call(message)
-        except asyncio.CancelledError:
+            if record.headers or tracing.spans is not None:
+                with tracing.processing(dispatcher.source.group, [message]):
+                    await self._call(message)
+            else:
+                await self._call(message)
+        except UnacknowledgedError:
             dispatcher.returned(run.offset)
-            raise
-        except Exception as error:  # noqa: BLE001 - the user's own, whatever it is
+        except BaseException as error:
+            if is_shutdown(error):
+                self.cancelled(dispatcher, [message])
+                raise
             self.failed(dispatcher, message, error)
         else:
             self.succeeded(dispatcher, run.offset)
+        finally:
+            del running[run.offset]
+            counts.called(perf_counter_ns() - began_ns)
+
+    def cancelled(self, dispatcher: Dispatcher, messages: Sequence[Message]) -> None:
+        """Report records whose handler was cancelled."""
+        for each in messages:
+            self.lease.cancelled[each.offset] = each
+            dispatcher.returned(each.offset)
 
     def succeeded(self, dispatcher: Dispatcher, offset: int) -> None:
-        """A handler has finished a record."""
+        """Report a processed record."""
+        if self.lease.has_ended:
+            return
         dispatcher.succeeded(offset)
+        self.counts.processed += 1
         self._commits.finished()
 
-    def failed(self, dispatcher: Dispatcher, message: Message, error: Exception) -> None:
-        """Tell of an exception, the first time in the log, too."""
-        meaning = failure(error, self.terms.retry)
-        why = reason(error, fatal=meaning.fatal)
-        level = logging.WARNING if message.attempt == 1 else logging.DEBUG
-        dispatcher.lines.write(level, "the record at %d failed: %s", message.offset, why)
-        dispatcher.failed(message.offset, why, meaning)
+    def failed(self, dispatcher: Dispatcher, message: Message, error: BaseException) -> None:
+        """Report an exception, and log it."""
+        if self.lease.has_ended:
+            return
+        if drops(error):
+            self.succeeded(dispatcher, message.offset)
+            return
+        self.counts.failed += 1
+        meaning = failure(error, self.settings.retry)
+        why = reason(error, non_retryable=meaning.non_retryable or meaning.undecodable)
+        next_ms = dispatcher.failed(message.offset, why, meaning)
+        self._state.failures.failed(message, error, why, next_ms, is_outage=self._state.health.is_outage)
+
+    def _await_acknowledgment(self, message: Message) -> None:
+        assert self._dispatcher is not None, "called by `call`"
+        self._dispatcher.await_acknowledgment(message.offset)
 
     async def _handle(self, message: Message) -> Any:
-        for each in self._listenings:
+        for each in self._subscriptions:
             if each.wanted is None or each.wanted(message):
                 assert isinstance(each.handler, Handler)
-                result = await each.handler.call(message)
+                result = await each.handler.call(message, self._await_acknowledgment)
                 if result is not None:
                     await self._answers.send(message, result, each.answers_to)
                 return result
@@ -97,32 +145,34 @@ class Route:
 
 
 class _Around:
-    """A middleware and what it is around."""
+    """A middleware with the function that it wraps."""
 
     def __init__(self, middleware: Middleware, inner: Next) -> None:
         self._middleware = middleware
         self._inner = inner
 
-    def __call__(self, message: Message) -> Awaitable[Any]:
+    def __call__(self, message: Any) -> Awaitable[Any]:
         return self._middleware(message, self._inner)
 
 
-async def read(dispatcher: Dispatcher, run: Run) -> Record | None:
-    """The record of a call; None when somebody has deleted it, which then is the end of it."""
+async def read(dispatcher: Dispatcher, run: HandlerCall) -> Record | None:
+    """Read the record of a call. If it was deleted, complete the call and return None."""
     found = dispatcher.here(run.offset)
     if found is not None:
         return found
     try:
         return await dispatcher.fetch(run.offset)
     except RecordGoneError as error:
-        log.error(
-            "%s: the record at %d was parked and is lost: %s", dispatcher.source, run.offset, error
-        )
+        log.error("%s: the record at %d was waiting for a retry and is lost: %s", dispatcher.source, run.offset, error)
         dispatcher.succeeded(run.offset)
         return None
 
 
-def as_message(record: Record, topic: str, partition: int, attempt: int) -> Message:
-    """What a handler gets."""
+def as_message(record: Record, dispatcher: Dispatcher, attempt: int) -> Message:
+    """Convert a record to a message."""
     offset, timestamp_ms, key, value, headers = record
-    return Message(topic, partition, offset, key, value, headers, timestamp_ms, attempt)
+    _, topic, partition = dispatcher.source
+    # This is what Message(...) does, in a third of the time.
+    return tuple.__new__(
+        Message, (topic, partition, offset, key, value, headers, timestamp_ms, attempt, dispatcher.topic_id)
+    )

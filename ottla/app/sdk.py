@@ -1,136 +1,168 @@
-"""A real cluster as an app needs it, through Ottla's own clients."""
+"""Connects an app to a cluster through the SDK's clients."""
 
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from re import Pattern
 from typing import Literal
 
-from ottla.app import strangers
+from ottla.app.lifecycle import group_ownership
+from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S
 from ottla.app.sdk_logs import SdkLogs
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
+from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import BrokerError
-from ottla.client.producer import Producer
+from ottla.client.producer import LIMIT_RAISED_TO
 from ottla.client.records import TopicPartition
-from ottla.dispatch.ports import NewRecord
 from ottla.errors import ErrorCode
-from ottla.parking.turns import NEVER_MS
+from ottla.retries.core.key_scheduler import NEVER_MS
+from ottla.retries.ports import NewRecord
+from ottla.retries.topic_names import takes_copies
 
 log = logging.getLogger("ottla")
 
 CONFIGS = {"retention.ms": "-1", "retention.bytes": "-1", "cleanup.policy": "delete"}
-"""Time does not delete what waits."""
+"""Disables retention, because the topics contain pending records."""
 SESSION_MS = 10_000
-HEADERS_BYTES = 64 * 1024
-"""Room for what is written beside a record that is copied."""
+CLOCK_CHECK_S = 60.0
+HEADERS_BYTES = 64 << 10
+"""The maximum size of the headers that a failed record gets."""
+COMMIT_MS = 60_000
+"""How long a worker may need after its handlers have finished until it releases a partition."""
 
 
-class WallClock:
-    """See Clock."""
+class SdkClock:
+    """The system clock."""
 
     def now_ms(self) -> int:
-        """See Clock."""
+        """Return milliseconds since the epoch."""
         return time.time_ns() // 1_000_000
 
     async def wait(self, event: asyncio.Event, until_ms: int) -> None:
-        """See Clock."""
-        left_s = None if until_ms == NEVER_MS else max(0.0, (until_ms - self.now_ms()) / 1000)
-        try:
-            async with asyncio.timeout(left_s):
-                await event.wait()
-        except TimeoutError:
-            return
+        """Wait for the event, or until that time, also if the clock is changed meanwhile."""
+        while True:
+            left_s = max(0.0, (until_ms - self.now_ms()) / 1000)
+            try:
+                async with asyncio.timeout(None if until_ms == NEVER_MS else min(left_s, CLOCK_CHECK_S)):
+                    await event.wait()
+                return
+            except TimeoutError:
+                if left_s <= CLOCK_CHECK_S:
+                    return
+
+    async def wait_for_run(self, event: asyncio.Event, until_ms: int) -> None:
+        """Do the same as `wait`."""
+        await self.wait(event, until_ms)
 
 
 class SdkCluster:
-    """See Cluster."""
+    """Implements `ClusterPort` with a producer, an admin client and consumers."""
 
-    def __init__(self, bootstrap: str | None, reset: Literal["earliest", "latest"]) -> None:
-        """reset: where a group begins that has no position."""
+    def __init__(
+        self, bootstrap: str | None, reset: Literal["earliest", "latest"], drain_s: float, fetch_bytes: int
+    ) -> None:
+        """reset: where a group without committed offsets starts. drain_s: how long handlers of a revoked partition may
+        take. fetch_bytes: the size of each consumer's buffer.
+        """
         self._bootstrap = bootstrap
         self._reset: Literal["earliest", "latest"] = reset
-        # Who waits for a record to be kept should not wait for company, too.
-        self._producer = Producer(bootstrap, linger_ms=0)
+        self._fetch_bytes = fetch_bytes
+        self._drain_ms = int(drain_s * 1000)
         self._admin = Admin(bootstrap)
-        self.logs = SdkLogs(bootstrap, self._producer, self._admin)
-        self.clock = WallClock()
+        self.logs = SdkLogs(bootstrap, self._admin)
+        self.clock = SdkClock()
 
     async def open(self) -> None:
-        """See Cluster. Raises NoBrokerError."""
-        await self._producer.start()
+        """Connect the clients. Raises NoBrokerError."""
         await self.logs.open()
 
     async def close(self) -> None:
-        """See Cluster."""
+        """Deliver pending records, and close the clients."""
         try:
             await self.logs.close()
-            await self._producer.stop()
         finally:
             await self._admin.close()
 
     async def join(self, group: str, topics: Sequence[str] | Pattern[str]) -> Consumer:
-        """See Cluster."""
+        """Create a consumer, after a check that the group does not belong to another program."""
         try:
-            strangers.check(group, (await self._admin.describe_group(group)).members, topics)
+            group_ownership.check(group, (await self._admin.describe_group(group)).members, topics)
         except BrokerError as error:
             if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
                 raise
+        brokers = len((await self._admin.describe_cluster()).brokers)
         member = Consumer(
             self._bootstrap,
             group_id=group,
             enable_auto_commit=False,
-            assignment_strategy=("cooperative-sticky",),
             auto_offset_reset=self._reset,
-            # A coordinator that has taken over has not heard of who died just before: it waits so long.
+            max_buffer_bytes=max(1, self._fetch_bytes // max(1, brokers)),
+            # A new coordinator waits this long for members that died just before it took over.
             session_timeout_ms=SESSION_MS,
+            # A process that ends because its event loop is blocked does so before its partitions move.
+            max_poll_interval_ms=int(BLOCKED_MAX_S * 1000) + SESSION_MS,
+            rebalance_timeout_ms=self._drain_ms + COMMIT_MS,
         )
         return await member.start()
 
     async def publish(
-        self, topic: str, record: NewRecord, partition: int | None = None
+        self, topic: str, record: NewRecord, partition: int | None = None, due: DeliveryTime | None = None
     ) -> Awaitable[object]:
-        """See Cluster."""
-        return await self._producer.send(
-            topic, record.value, key=record.key, headers=record.headers, partition=partition
+        """Queue a record in the producer."""
+        return await self.logs.producer.send(
+            topic,
+            record.value,
+            key=record.key,
+            headers=record.headers,
+            partition=partition,
+            deliver_at=None if due is None else due.deliver_at,
+            delay=None if due is None else due.delay_s,
         )
 
     async def make_topic(self, name: str, like: str | None) -> None:
-        """See Cluster. Where the other topic has got more partitions, this one gets them, too."""
-        partitions, configs = 1, dict(CONFIGS)
+        """Create the topic if it does not exist. Add partitions to an existing one if `like` has more."""
+        partitions, limit = 1, 0
         if like is not None:
             model = (await self._admin.topics([like]))[0]
             partitions = len(model.partitions)
-            if model.max_message_bytes:
-                configs["max.message.bytes"] = str(model.max_message_bytes + HEADERS_BYTES)
+            # Copies have additional headers.
+            limit = min(model.max_message_bytes + HEADERS_BYTES, max(model.max_message_bytes, LIMIT_RAISED_TO))
+        size = {} if takes_copies(name) or not limit else {"max.message.bytes": str(limit)}
         try:
-            await self._admin.create_topic(name, partitions=partitions, configs=configs)
+            await self._admin.create_topic(name, partitions=partitions, configs={**CONFIGS, **size})
         except BrokerError as error:
             if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
             await self._widen(name, partitions, like)
+            if (await self._admin.topics([name]))[0].max_message_bytes < limit and size:
+                await self._admin.alter_topic_configs(name, set_=size)
 
     async def _widen(self, name: str, partitions: int, like: str | None) -> None:
         found = len((await self._admin.topics([name]))[0].partitions)
         if found >= partitions:
             return
         log.warning(
-            "%s has %d partitions instead of %d now. Keys have moved: newer records may overtake what waits in %s",
+            "%s has %d partitions instead of %d now. Keys have moved: newer records may overtake those that wait in %s",
             *(like, partitions, found, name),
         )
         try:
             await self._admin.create_partitions(name, partitions)
         except BrokerError:
-            # Another worker was first.
+            # Another worker was faster.
             if len((await self._admin.topics([name]))[0].partitions) < partitions:
                 raise
 
     async def topic_id(self, topic: str) -> str:
-        """See Cluster."""
+        """Return the id from the cluster's metadata."""
         return (await self._admin.topics([topic]))[0].topic_id
 
-    async def begins_at(self, where: TopicPartition) -> int:
-        """See Cluster."""
+    async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
+        """Return the high watermarks."""
+        return await self.logs.ends(partitions)
+
+    async def start_position(self, where: TopicPartition) -> int:
+        """Return the first or last offset, according to the reset policy."""
         find = self.logs.start if self._reset == "earliest" else self.logs.end
         return await find(*where)

@@ -1,32 +1,36 @@
-"""Partitions of a real cluster, through Ottla's own clients."""
+"""Reads and writes partitions through the SDK's clients."""
 
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Awaitable, Generator, Sequence
-from typing import Any, Literal
+from collections.abc import Awaitable, Generator, Mapping, Sequence
+from typing import Any
 
 from ottla.client.admin import Admin
 from ottla.client.batches import Delivery
 from ottla.client.cluster_view import ClusterView
 from ottla.client.consumer import Consumer
-from ottla.client.errors import BrokerError, ClientError, UnreadableRecordsError
+from ottla.client.errors import BrokerError, RecordTooLargeError, UnreadableRecordsError
+from ottla.client.fetching.partition_reader import Start
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.offsets import OffsetSpec, find_offsets
-from ottla.client.producer import Producer
+from ottla.client.producer import CompressionName, Producer
 from ottla.client.records import ConsumerRecord, TopicPartition
-from ottla.dispatch.ports import NewRecord, RecordGoneError
 from ottla.errors import ErrorCode
 from ottla.records.record import Record
+from ottla.retries.outage import Outage, is_outage
+from ottla.retries.ports import NewRecord, RecordGoneError
 
 log = logging.getLogger("ottla")
 
 FOLLOW_POLL_S = 1.0
 FOLLOW_BUFFER_BYTES = 1 << 20
+POLL_FAILURES_MAX = 3
+"""After this many failed polls in a row, a new consumer is used."""
 
 
-class _Offset:
-    """Of a record, when it is delivered."""
+class _SentOffset:
+    """Awaits a delivery and returns the record's offset."""
 
     def __init__(self, delivery: Delivery) -> None:
         self._delivery = delivery
@@ -35,74 +39,106 @@ class _Offset:
         return (yield from self._delivery.__await__()).offset
 
 
-class SdkTail:
-    """See Tail."""
+class SdkLogReader:
+    """Follows one partition."""
 
-    def __init__(self, logs: "SdkLogs", where: TopicPartition) -> None:
+    def __init__(self, logs: "SdkLogs", where: TopicPartition, start: Start) -> None:
         self._logs = logs
         self.where = where
+        self.next: Start = start
+        """Where to continue."""
         self._records: deque[Record] = deque()
         self._arrived = asyncio.Event()
+        self._error: BaseException | None = None
 
     def take(self, record: ConsumerRecord) -> None:
-        """One has come."""
-        self._records.append(Record(*record[2:]))
+        """Add a record."""
+        self._records.append(Record(*record[2:7]))
+        self.next = record.offset + 1
+        self._arrived.set()
+
+    def fail(self, error: BaseException) -> None:
+        """Let the next `read` raise an error."""
+        self._error = error
         self._arrived.set()
 
     async def read(self) -> Sequence[Record]:
-        """See Tail."""
+        """Wait for records and return them."""
         while not self._records:
             self._arrived.clear()
+            if self._error is not None:
+                raise self._error
             await self._arrived.wait()
         found, self._records = self._records, deque()
         return found
 
     def close(self) -> None:
-        """See Tail."""
+        """Stop following the partition."""
         self._logs.forget(self)
 
 
 class SdkLogs:
-    """See Logs. One consumer follows all partitions that are followed."""
+    """Reads and writes partitions. One consumer follows all partitions that have a reader."""
 
-    def __init__(self, bootstrap: str | None, producer: Producer, admin: Admin) -> None:
-        self._producer = producer
+    def __init__(self, bootstrap: str | None, admin: Admin) -> None:
+        self._bootstrap = bootstrap
+        self._compressing: Producer | None = None
         self._admin = admin
         self._view = ClusterView(bootstrap)
-        self._consumer = Consumer(bootstrap, max_buffer_bytes=FOLLOW_BUFFER_BYTES)
-        self._tails: dict[TopicPartition, SdkTail] = {}
+        self.producer = self._new_producer()
+        self._consumer = self._new_consumer()
+        self._tails: dict[TopicPartition, SdkLogReader] = {}
         self._some = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
+    def _new_producer(self, compression: CompressionName = "none") -> Producer:
+        # Callers wait for each record, so it should not wait for a larger batch.
+        producer = Producer(self._bootstrap, linger_ms=0, compression=compression)
+        # The retry log and the dead letters keep the trace context of their records.
+        producer.is_traced = False
+        return producer
+
+    def _new_consumer(self) -> Consumer:
+        return Consumer(self._bootstrap, max_buffer_bytes=FOLLOW_BUFFER_BYTES)
+
     async def open(self) -> None:
-        """Begin; the producer and the admin client are open."""
-        await self._consumer.start()
+        """Connect. May be called again after it has raised an error."""
+        # This fails sooner than a client that starts.
+        await self._view.refresh([])
+        self.producer, self._consumer = self._new_producer(), self._new_consumer()
+        await self.producer.start()
+        try:
+            await self._consumer.start()
+        except BaseException:
+            await self.producer.stop()
+            raise
         self._task = asyncio.get_running_loop().create_task(self._follow())
 
     async def close(self) -> None:
-        """Follow nothing more."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait([self._task])
-        await self._consumer.stop()
-        await self._view.close()
+        """Deliver pending records, and disconnect."""
+        try:
+            if self._task is not None:
+                self._task.cancel()
+                await asyncio.wait([self._task])
+                await self._consumer.stop()
+                await self.producer.stop()
+            if self._compressing is not None:
+                await self._compressing.stop()
+        finally:
+            await self._view.close()
 
     async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
-        """See Logs."""
-        delivery = await self._producer.send(
-            topic,
-            record.value,
-            key=record.key,
-            partition=partition,
-            headers=record.headers,
-            timestamp_ms=record.timestamp_ms,
-        )
-        return _Offset(delivery)
+        """Queue a record for a partition; the result is its offset."""
+        try:
+            return await _send(self.producer, topic, partition, record)
+        except RecordTooLargeError:
+            # The source may have it in a compressed batch, which is smaller.
+            if self._compressing is None:
+                self._compressing = await self._new_producer("zstd").start()
+            return await _send(self._compressing, topic, partition, record)
 
-    async def read(
-        self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20
-    ) -> Sequence[Record]:
-        """See Logs."""
+    async def read(self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20) -> Sequence[Record]:
+        """Read records from an offset on."""
         try:
             return await fetch_once(self._view, TopicPartition(topic, partition), offset, max_bytes)
         except BrokerError as error:
@@ -111,35 +147,40 @@ class SdkLogs:
             raise
 
     async def start(self, topic: str, partition: int) -> int:
-        """See Logs."""
+        """Return the first offset."""
         return await self._offset(topic, partition, OffsetSpec.EARLIEST)
 
     async def end(self, topic: str, partition: int) -> int:
-        """See Logs."""
+        """Return the offset after the last record."""
         return await self._offset(topic, partition, OffsetSpec.LATEST)
+
+    async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
+        """Return the offsets after the last records of several partitions."""
+        found = await find_offsets(self._view, dict.fromkeys(partitions, OffsetSpec.LATEST))
+        return {where: found[where].offset for where in partitions}
 
     async def _offset(self, topic: str, partition: int, spec: OffsetSpec) -> int:
         where = TopicPartition(topic, partition)
         return (await find_offsets(self._view, {where: spec}))[where].offset
 
-    def follow(self, topic: str, partition: int, start: int | None = None) -> SdkTail:
-        """See Logs."""
+    def follow(self, topic: str, partition: int, start: int | None = None) -> SdkLogReader:
+        """Return a reader for new records, from an offset on."""
         where = TopicPartition(topic, partition)
-        tail = self._tails[where] = SdkTail(self, where)
-        self._assign("earliest" if start is None else start)
+        tail = self._tails[where] = SdkLogReader(self, where, "earliest" if start is None else start)
+        self._assign(tail.next)
         return tail
 
-    def forget(self, tail: SdkTail) -> None:
-        """Nobody reads it any more."""
+    def forget(self, tail: SdkLogReader) -> None:
+        """Remove a closed reader."""
         if self._tails.get(tail.where) is tail:
             del self._tails[tail.where]
             self._assign()
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:
-        """See Logs."""
+        """Delete the records before an offset."""
         await self._admin.delete_records(topic, partition, offset)
 
-    def _assign(self, start: Literal["earliest"] | int = "earliest") -> None:
+    def _assign(self, start: Start = "earliest") -> None:
         self._consumer.assign(self._tails, start=start)
         if self._tails:
             self._some.set()
@@ -147,18 +188,42 @@ class SdkLogs:
             self._some.clear()
 
     async def _follow(self) -> None:
+        loop, outage, failures = asyncio.get_running_loop(), Outage("the retry logs cannot be read"), 0
         while True:
             await self._some.wait()
             try:
+                if failures == POLL_FAILURES_MAX:
+                    await self._replace_consumer()
                 records = await self._consumer.poll(FOLLOW_POLL_S)
+                failures = 0
             except UnreadableRecordsError as error:
                 log.error("%s", error)
                 self._consumer.seek((error.topic, error.partition), error.next_offset)
-            except ClientError as error:
-                log.warning("the parking logs cannot be read at the moment: %s", error)
-                await asyncio.sleep(FOLLOW_POLL_S)
+            except BaseException as error:
+                if not is_outage(error):
+                    for tail in self._tails.values():
+                        tail.fail(error)
+                    if isinstance(error, asyncio.CancelledError):
+                        raise
+                failures = min(failures + 1, POLL_FAILURES_MAX)
+                await asyncio.sleep(outage.failed(error, loop.time()))
             else:
                 for record in records:
-                    tail = self._tails.get(TopicPartition(record.topic, record.partition))
-                    if tail is not None:
-                        tail.take(record)
+                    found = self._tails.get(TopicPartition(record.topic, record.partition))
+                    if found is not None:
+                        found.take(record)
+
+    async def _replace_consumer(self) -> None:
+        """Continue with a new consumer, because the old one may have stopped working."""
+        await self._consumer.stop()
+        self._consumer = self._new_consumer()
+        for count, tail in enumerate(self._tails.values(), 1):
+            self._consumer.assign(list(self._tails)[:count], start=tail.next)
+        await self._consumer.start()
+
+
+async def _send(producer: Producer, topic: str, partition: int, record: NewRecord) -> _SentOffset:
+    key, value, headers, timestamp_ms = record
+    return _SentOffset(
+        await producer.send(topic, value, key=key, partition=partition, headers=headers, timestamp_ms=timestamp_ms)
+    )

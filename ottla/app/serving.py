@@ -1,76 +1,94 @@
-"""An app at work."""
+"""Runs an app."""
 
 import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from typing import NamedTuple, Protocol
 
-from ottla.app.answers import Answers
 from ottla.app.errors import AppError
-from ottla.app.listening import Listening
-from ottla.app.ports import Cluster
-from ottla.app.questions import Questions
+from ottla.app.lifecycle.health import Health
+from ottla.app.lifecycle.process_end import OwnProcess
+from ottla.app.monitoring.metrics import HandlerCounts, PartitionLag
+from ottla.app.partition_workers import Drain
+from ottla.app.ports import ClusterPort
+from ottla.app.record_memory import BufferMemory, fetch_bytes
+from ottla.app.request_reply import RequestReply
 from ottla.app.route import Middleware
-from ottla.app.worker import Worker
-from ottla.errors import OttlaError
+from ottla.app.subscriptions import HandlerSubscription
+from ottla.app.value_publisher import ValuePublisher
+from ottla.app.worker import GroupWorker
 from ottla.payloads.encoding import Encoder
+from ottla.retries.outage import is_outage, through_outages
 
 Lifespan = Callable[[], AbstractAsyncContextManager[object]]
 
 
 log = logging.getLogger("ottla")
 
+LIFESPAN_MAX_S = 10.0
 
-class Beside(Protocol):
-    """Works while an app serves."""
+
+class BackgroundWork(Protocol):
+    """A task that runs while the app serves."""
 
     async def run(self) -> None:
-        """Until it is cancelled."""
+        """Run until cancelled."""
         ...
 
 
-class Plan(NamedTuple):
-    """What an app is made of."""
+class AppDefinition(NamedTuple):
+    """The parts of an app."""
 
     group: str
-    listenings: Sequence[Listening]
+    subscriptions: Sequence[HandlerSubscription]
     middleware: Sequence[Middleware]
     lifespan: Lifespan
     encoders: Mapping[str, Encoder]
-    beside: Sequence[Beside]
+    beside: Sequence[BackgroundWork]
+    drain_s: float
+    max_buffer_bytes: int
 
 
-class Serving:
-    """Handles what comes from `start` on, until `stop`."""
+class AppRunner:
+    """Runs the app's workers between `start` and `stop`."""
 
-    def __init__(self, plan: Plan, cluster: Cluster) -> None:
-        """Raises AppError for an app without handlers."""
-        if not plan.listenings:
-            raise AppError("this app has no handler: write one below @app.listen('orders')")
+    def __init__(self, plan: AppDefinition, cluster: ClusterPort, process: OwnProcess | None = None) -> None:
+        """process: ends if handlers cannot be stopped; None if it must live on. Raises AppError for an
+        app without handlers.
+        """
+        if not plan.subscriptions:
+            raise AppError("this app has no handler: define one with @app.listen('orders') or @app.every('5m')")
         self._group = plan.group
         self._cluster = cluster
         self._beside = plan.beside
-        self.answers = Answers(cluster, plan.encoders)
-        self.questions = Questions(cluster, plan.group, self.answers)
+        self._process = process
+        self.answers = ValuePublisher(cluster, plan.encoders)
+        self.questions = RequestReply(cluster, plan.group, self.answers)
         self._lifespan = plan.lifespan()
-        suffixes = dict.fromkeys(each.suffix for each in plan.listenings)
+        memory = BufferMemory(plan.max_buffer_bytes - fetch_bytes(plan.max_buffer_bytes))
+        suffixes = dict.fromkeys(each.suffix for each in plan.subscriptions)
         self.workers = [
-            Worker(
+            GroupWorker(
                 plan.group + suffix,
-                [each for each in plan.listenings if each.suffix == suffix],
+                [each for each in plan.subscriptions if each.suffix == suffix],
                 plan.middleware,
                 cluster,
                 self.answers,
+                Drain(plan.drain_s, process is not None),
+                memory,
             )
             for suffix in suffixes
         ]
         self._work: asyncio.Task[None] | None = None
+        self.is_stopping = False
 
     async def start(self) -> None:
-        """Raises what makes it impossible to begin."""
-        await self._cluster.open()
+        """Start the workers, and wait until they have joined their groups, however long the cluster is unavailable.
+        Raises an error if the app cannot work.
+        """
         try:
+            await through_outages(f"group {self._group} cannot start", self._cluster.open)
             await self._lifespan.__aenter__()
         except BaseException:
             await self._cluster.close()
@@ -90,7 +108,10 @@ class Serving:
 
     async def _run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
-            beside = [tasks.create_task(each.run()) for each in self._beside]
+            beside = [
+                tasks.create_task(through_outages("work beside the app is interrupted", each.run))
+                for each in self._beside
+            ]
             await asyncio.wait([tasks.create_task(each.run()) for each in self.workers])
             for task in beside:
                 task.cancel()
@@ -100,12 +121,13 @@ class Serving:
             await each.begun.wait()
 
     def _tell(self, work: "asyncio.Task[None]") -> None:
-        """Whoever serves beside other work may not ask for long."""
-        if not work.cancelled() and work.exception() is not None:
-            log.error("group %s is served no more: %r", self._group, work.exception())
+        """Log the error at once, because an app that runs next to other code may check its state much later."""
+        error = None if work.cancelled() else work.exception()
+        if error is not None:
+            log.error("group %s has stopped because of an error: %r", self._group, _cause(error))
 
     def check(self) -> None:
-        """Raise what it has died of, if it has."""
+        """Raise the error that stopped the app, if any."""
         if self._task.done():
             self._result()
 
@@ -113,29 +135,36 @@ class Serving:
         try:
             self._task.result()
         except BaseExceptionGroup as errors:
-            cause: BaseException = errors
-            while isinstance(cause, BaseExceptionGroup) and len(cause.exceptions) == 1:
-                cause = cause.exceptions[0]
-            if isinstance(cause, OttlaError):
-                # One sentence for the user, and no tree of our tasks.
-                raise cause from None
-            raise
+            raise _cause(errors) from None
 
     @property
     def _task(self) -> "asyncio.Task[None]":
         assert self._work is not None, "it was started"
         return self._work
 
+    def on_end(self, call: Callable[[], None]) -> None:
+        """Call a function when the app ends by itself or after `stop`."""
+        self._task.add_done_callback(lambda _: call())
+
     async def until(self, stopped: asyncio.Event) -> None:
-        """Returns when that happens, or when it cannot go on: `stop` says why."""
+        """Wait until the event is set or the app fails; `stop` then raises the error."""
         waiting = asyncio.get_running_loop().create_task(stopped.wait())
         await asyncio.wait((self._task, waiting), return_when=asyncio.FIRST_COMPLETED)
         waiting.cancel()
 
     async def stop(self) -> None:
-        """Let running handlers come to their end, and commit. Raises what it has died of."""
+        """Let running handlers finish, and commit. Raises the error that stopped the app, if any."""
+        self.is_stopping = True
         for each in self.workers:
             each.stop()
+        drained = asyncio.get_running_loop().create_task(self._drained())
+        await asyncio.wait((self._task, drained), return_when=asyncio.FIRST_COMPLETED)
+        drained.cancel()
+        is_late = any(each.partitions.is_late for each in self.workers)
+        if is_late and self._process is not None:
+            # Other workers get the partitions of late handlers only after this process has ended.
+            await self._leave_lifespan()
+            self._process.end()
         try:
             await asyncio.wait([self._task])
             self._result()
@@ -144,4 +173,51 @@ class Serving:
                 await self._lifespan.__aexit__(None, None, None)
             finally:
                 await self.questions.stop()
-                await self._cluster.close()
+                await self._disconnect()
+
+    @property
+    def counts(self) -> list[HandlerCounts]:
+        """What the handlers have done and are doing. Other threads may call it."""
+        return [counts for each in self.workers for counts in each.partitions.counts]
+
+    @property
+    def lags(self) -> list[PartitionLag]:
+        """The lag of each partition. Other threads may call it."""
+        return [lag for each in self.workers for lag in each.lags]
+
+    async def _disconnect(self) -> None:
+        try:
+            await self._cluster.close()
+        except BaseException as error:
+            if not is_outage(error):
+                raise
+            log.warning("group %s has stopped while the cluster was unavailable: %r", self._group, error)
+
+    async def _drained(self) -> None:
+        for each in self.workers:
+            await each.partitions.drained.wait()
+
+    async def _leave_lifespan(self) -> None:
+        """Clean up as far as possible while handlers are still running."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LIFESPAN_MAX_S):
+                await self._lifespan.__aexit__(None, None, None)
+
+    @property
+    def health(self) -> Health:
+        """Whether the app works."""
+        if self._work is None:
+            return Health(live=True, ready=False, reason="it is starting")
+        if self._work.done() and not self.is_stopping:
+            return Health(live=False, ready=False, reason="it has stopped because of an error")
+        if self.is_stopping:
+            return Health(live=True, ready=False, reason="it is stopping")
+        reasons = [each.trouble for each in self.workers if each.trouble]
+        return Health(live=True, ready=not reasons, reason="; ".join(reasons))
+
+
+def _cause(error: BaseException) -> BaseException:
+    """Return the error itself instead of a task group's exception tree, unless there are several."""
+    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        error = error.exceptions[0]
+    return error

@@ -1,9 +1,11 @@
-"""The part of a traceback that lies in the user's own code."""
+"""Removes internal frames from tracebacks."""
 
 import asyncio
 import importlib
 import traceback
 from pathlib import Path
+
+from ottla.errors import shortened
 
 _OURS = (
     "<frozen ",
@@ -12,12 +14,18 @@ _OURS = (
 )
 
 
-def user_trace(error: Exception) -> str:
-    """From where the user's code begins; all of it where there is none of his."""
+def user_trace(error: BaseException) -> str:
+    """Format the traceback from the first frame of user code on, or all of it if there is none. Long texts of
+    exceptions are shortened.
+    """
     begins = error.__traceback__
     while begins is not None and begins.tb_frame.f_code.co_filename.startswith(_OURS):
         begins = begins.tb_next
-    # The lines that a SyntaxError is about are not among those that ran.
+    # A SyntaxError describes lines that did not run.
     if begins is None and not isinstance(error, SyntaxError):
         begins = error.__traceback__
-    return "".join(traceback.format_exception(type(error), error, begins))
+    try:
+        parts = traceback.format_exception(type(error), error, begins)
+    except Exception as failed:  # noqa: BLE001 - formatting calls methods of the exception
+        parts = [*traceback.format_tb(begins), f"(no text: formatting it raised {type(failed).__name__})\n"]
+    return "".join(map(shortened, parts))

@@ -1,194 +1,223 @@
-"""A member of a group: gets its share of the partitions, and feeds each with what comes."""
+"""Runs a member of a consumer group."""
 
 import asyncio
 import logging
-from collections.abc import Sequence
-from itertools import groupby
+from collections.abc import Mapping, Sequence
 
-from ottla.app.answers import Answers
-from ottla.app.commits import Commits
-from ottla.app.listening import Listening, subscription, takers_of
-from ottla.app.next_topic import NextTopic
-from ottla.app.ports import Cluster, Member
-from ottla.app.route import Middleware, Route
-from ottla.app.tenancy import Tenancy
-from ottla.client.errors import BrokerError
-from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
-from ottla.dispatch import names
-from ottla.dispatch.letter_box import LetterBox, Source
-from ottla.dispatch.share import Share
-from ottla.records.record import Record
+from ottla.app.commit_schedule import CommitSchedule
+from ottla.app.monitoring.long_calls import LongCalls
+from ottla.app.monitoring.metrics import PartitionLag
+from ottla.app.monitoring.missing_topics import report_missing_topics
+from ottla.app.partition_workers import RECORDS_AT_ONCE, Drain, PartitionWorkers
+from ottla.app.ports import ClusterPort, ConsumerPort
+from ottla.app.record_memory import BufferMemory
+from ottla.app.route import Middleware
+from ottla.app.subscriptions import HandlerSubscription, subscribed_topics, subscriptions_of
+from ottla.app.value_publisher import ValuePublisher
+from ottla.client.errors import BrokerError, UnreadableRecordsError
+from ottla.client.records import TopicPartition
+from ottla.concurrency import run_until_first_ends
+from ottla.retries import topic_names
+from ottla.retries.outage import Outage, is_outage, through_outages
 
 log = logging.getLogger("ottla")
 
 POLL_S = 0.1
-RECORDS_AT_ONCE = 1000
 FULL_S = 0.005
-"""So long nothing is asked for while all partitions have enough to do."""
+"""How long to wait before the next poll while all partitions have enough records."""
+MISSING_S = 1.0
+"""After this time topics are reported that do not exist."""
+LONG_CALLS_S = 10.0
+"""How often to look for handlers that run for a long time."""
+LAG_S = 10.0
+"""How often the ends of the partitions are requested, for the metrics."""
+POLL_FAILURES_MAX = 3
+"""After this many failed polls in a row, a new consumer joins the group."""
 
 
-class Worker:
-    """Serves an app's handlers from `run` on, until `stop`."""
+class GroupWorker:
+    """Joins a group and processes its partitions between `run` and `stop`. An outage never ends it."""
 
     def __init__(
         self,
         group: str,
-        listenings: Sequence[Listening],
+        subscriptions: Sequence[HandlerSubscription],
         middleware: Sequence[Middleware],
-        cluster: Cluster,
-        answers: Answers,
+        cluster: ClusterPort,
+        answers: ValuePublisher,
+        drain: Drain,
+        memory: BufferMemory,
     ) -> None:
-        for topic in (each for listening in listenings for each in listening.topics):
+        for topic in (each for listening in subscriptions for each in listening.topics):
             if isinstance(topic, str):
-                takers_of(topic, listenings)
+                subscriptions_of(topic, subscriptions)
         self._group = group
-        self._listenings = listenings
-        self._middleware = middleware
+        self._subscriptions = subscriptions
         self._cluster = cluster
-        self._answers = answers
-        self._letters = LetterBox(cluster.logs, group)
-        self._commits = Commits([each.terms.ack for each in listenings])
-        self._shares: dict[TopicPartition, tuple[Share, asyncio.Task[None]]] = {}
-        self._paused: set[TopicPartition] = set()
-        self._member: Member
-        self._tasks: asyncio.TaskGroup
-        self._stopping = False
+        self._memory = memory
+        self._largest = 64 << 10
+        self._commits = CommitSchedule([each.settings.ack for each in subscriptions])
+        self.partitions = PartitionWorkers(
+            *(group, subscriptions, middleware, cluster, answers), self._commits, drain, memory
+        )
+        self._ends: Mapping[TopicPartition, int] = {}
+        self._member: ConsumerPort
+        self._stopping = asyncio.Event()
         self.begun = asyncio.Event()
-        """Whether it has joined the group."""
-        self.ready = asyncio.Event()
-        """Whether it has been given partitions once, or that it gets none."""
+        """Set when the worker has joined the group."""
 
     async def run(self) -> None:
-        """Raises what makes it impossible to go on."""
-        await self._make_topics()
-        topics = subscription(self._listenings)
-        self._member = await self._cluster.join(self._group, topics)
+        """Work until `stop`. Joins the group again when its consumer fails. Raises errors that no outage causes."""
         try:
-            async with asyncio.TaskGroup() as tasks:
-                self._tasks = tasks
-                committing = tasks.create_task(self._commit_regularly())
-                await self._member.subscribe(topics, listener=self)
-                self.begun.set()
-                while not self._stopping:
-                    await self._feed_some()
-                # Within it the partitions are revoked.
-                await self._member.unsubscribe()
-                committing.cancel()
+            await through_outages(f"group {self._group} cannot work", self._work, self._stopping)
         finally:
-            await self._member.stop(commit=False)
+            self.partitions.drained.set()
+
+    def stop(self) -> None:
+        """Let handlers finish, commit, and leave the group."""
+        self._stopping.set()
+        self.partitions.stop()
+
+    @property
+    def trouble(self) -> str:
+        """Why the worker processes no records, "" if it does."""
+        if not self.partitions.ready.is_set():
+            return f"group {self._group} has not assigned partitions yet"
+        if not self._member.is_connected:
+            return f"group {self._group} does not respond"
+        failing = [each.handler for each in self.partitions.counts if each.is_outage]
+        return f"outage: {', '.join(failing)} fails for most keys" if failing else ""
+
+    @property
+    def lags(self) -> list[PartitionLag]:
+        """The lag of each partition, as of the last LAG_S seconds. Other threads may call it."""
+        found, ends = [], self._ends
+        for where, each in self.partitions.all.items():
+            state = each.worker.state
+            if state is not None and where in ends:
+                found.append(PartitionLag(self._group, *where, max(0, ends[where] - state.offset)))
+        return found
+
+    async def _work(self) -> None:
+        """Join the group and process records until `stop`."""
+        joined: list[ConsumerPort] = []
+        try:
+            await run_until_first_ends(self._join(joined), self._until_stopping())
+            if joined and not self._stopping.is_set():
+                self.begun.set()
+                await run_until_first_ends(
+                    *(self._take_part(), self._commit_regularly(), self._find_ends_regularly()),
+                    *(self._report_waits(), self._raise_failure()),
+                )
+            if not self._stopping.is_set():
+                # gRPC cancels a call when its connection is closed.
+                raise ConnectionAbortedError("a call to the cluster was cancelled")
+        finally:
+            await self.partitions.on_lost(list(self.partitions.all))
+            for member in joined:
+                await member.stop(commit=False)
+
+    async def _join(self, joined: list[ConsumerPort]) -> None:
+        await self._make_topics()
+        topics = subscribed_topics(self._subscriptions)
+        member = self._member = await self._cluster.join(self._group, topics)
+        self.partitions.begin(member)
+        try:
+            await member.subscribe(topics, listener=self.partitions)
+        except BaseException:
+            await member.stop(commit=False)
+            raise
+        joined.append(member)
+
+    async def _until_stopping(self) -> None:
+        await self._stopping.wait()
 
     async def _make_topics(self) -> None:
-        steps = [each.terms.step for each in self._listenings]
+        steps = [each.settings.step for each in self._subscriptions]
         if None in steps:
-            await self._cluster.make_topic(self._letters.topic, None)
+            await self._cluster.make_topic(self.partitions.dead_letters.topic, None)
+        for schedule in (each.settings.schedule for each in self._subscriptions):
+            if schedule is not None:
+                await self._cluster.make_topic(topic_names.schedule(self._group, schedule.name), None)
         for step in steps:
             if step is not None:
                 for suffix in (*step.retry.suffixes[1:], "-dlt"):
                     await self._cluster.make_topic(step.topic + suffix, step.topic)
 
-    def stop(self) -> None:
-        """Let handlers come to their end, commit, and leave the group."""
-        self._stopping = True
+    async def _take_part(self) -> None:
+        loop, outage = asyncio.get_running_loop(), Outage(f"group {self._group} gets no records")
+        failures = 0
+        while not self._stopping.is_set():
+            try:
+                await self._feed_some()
+                failures = 0
+            except UnreadableRecordsError as error:
+                log.error("%s. Group %s processes its other partitions", error, self._group)
+                self._member.pause((error.topic, error.partition))
+            except BaseException as error:
+                failures += 1
+                if failures == POLL_FAILURES_MAX or not is_outage(error):
+                    raise
+                await asyncio.sleep(outage.failed(error, loop.time()))
+        # This drains the partitions first.
+        await self._member.unsubscribe()
 
-    @property
-    def busy(self) -> int:
-        """Calls of handlers that are under way."""
-        return sum(share.busy for share, _ in self._shares.values())
-
-    async def on_assigned(self, partitions: Sequence[TopicPartition]) -> None:
-        """See RebalanceListener."""
-        for topic in sorted({each.topic for each in partitions}):
-            await self._cluster.make_topic(names.parked(self._group, topic), topic)
-        log.info("%s reads %s", self._group, ", ".join(f"{t}-{p}" for t, p in partitions))
-        for where in partitions:
-            # Nothing comes before it is known who waits in the parking log.
-            self._member.pause(where)
-            route = self._route(where.topic)
-            step = route.terms.step
-            letters = (
-                self._letters
-                if step is None
-                else NextTopic(self._cluster.logs, self._group, step, self._cluster.clock)
-            )
-            share = Share(
-                Source(self._group, *where),
-                route.terms.settings,
-                Tenancy(where, route, self._member, self._cluster),
-                self._cluster.logs,
-                letters,
-                self._cluster.clock,
-            )
-            self._shares[where] = share, self._tasks.create_task(share.run())
-        self.ready.set()
-
-    async def on_revoked(self, partitions: Sequence[TopicPartition]) -> None:
-        """See RebalanceListener. What a handler has not finished is somebody else's, and no attempt."""
-        gone = [self._shares.pop(where) for where in partitions if where in self._shares]
-        await asyncio.gather(*(share.leave() for share, _ in gone))
-        for _, task in gone:
-            task.cancel()
-        if gone:
-            await asyncio.wait([task for _, task in gone])
-        self._paused.difference_update(partitions)
-
-    def _route(self, topic: str) -> Route:
-        takers = takers_of(topic, self._listenings)
-        return Route(topic, takers, self._middleware, self._answers, self._commits)
+    async def _raise_failure(self) -> None:
+        await self.partitions.failed
 
     async def _feed_some(self) -> None:
-        full = self._are_full()
-        records = await self._member.poll(0 if full else POLL_S, 0 if full else RECORDS_AT_ONCE)
-        for where, some in groupby(records, key=_where):
-            share = self._shares.get(where)
-            if share is not None:
-                share[0].feed([Record(*each[2:]) for each in some])
+        full = self.partitions.are_full()
+        most = min(RECORDS_AT_ONCE, self._memory.records(self._largest))
+        # A paused partition must be resumed soon after it has room again.
+        timeout_s = 2 * FULL_S if self.partitions.paused else POLL_S
+        found = await self._member.poll_partitions(0 if full else timeout_s, 0 if full else most)
+        if found:
+            self._largest = max(len(each.value or b"") for _, records in found for each in records)
+        self.partitions.feed(found)
         polled_s = asyncio.get_running_loop().time()
-        while not self._stopping and self._are_full():
+        while not self._stopping.is_set() and self.partitions.are_full():
             await asyncio.sleep(FULL_S)
             if asyncio.get_running_loop().time() - polled_s > POLL_S:
-                # The group may want something.
+                # The consumer must be polled to take part in rebalances.
                 return
 
-    def _are_full(self) -> bool:
-        """Whether nobody has room. Who has none while others do is paused, so that it does not hold them up."""
-        rooms = {where: share.room for where, (share, _) in self._shares.items() if share.is_ready}
-        if rooms and not any(rooms.values()) and not self._paused:
-            return True
-        for where, room in rooms.items():
-            if not room and where not in self._paused:
-                self._paused.add(where)
-                self._member.pause(where)
-            elif where in self._paused and room > RECORDS_AT_ONCE // 2:
-                self._paused.discard(where)
-                self._member.resume(where)
-        return False
+    async def _report_waits(self) -> None:
+        """Report what somebody may wait for without knowing it."""
+        await asyncio.sleep(MISSING_S)
+        topics = dict.fromkeys(each for listening in self._subscriptions for each in listening.topics)
+        names = [each for each in topics if isinstance(each, str)]
+        await through_outages(
+            f"group {self._group} cannot check its topics",
+            lambda: report_missing_topics(self._group, names, self._cluster),
+        )
+        long_calls, loop = LongCalls(), asyncio.get_running_loop()
+        while True:
+            long_calls.check(self.partitions.running(), loop.time())
+            await asyncio.sleep(LONG_CALLS_S)
+
+    async def _find_ends_regularly(self) -> None:
+        await self.partitions.ready.wait()
+        while True:
+            await through_outages(f"the lag of group {self._group} is unknown", self._find_ends)
+            await asyncio.sleep(LAG_S)
+
+    async def _find_ends(self) -> None:
+        self._ends = await self._cluster.ends(list(self.partitions.all))
 
     async def _commit_regularly(self) -> None:
         while True:
             await self._commits.due()
-            await self._commit()
+            await through_outages(f"group {self._group} cannot commit offsets", self._commit)
 
     async def _commit(self) -> None:
-        """All that has changed, at once."""
-        found: dict[TopicPartition, tuple[int, str]] = {}
-        for where, (share, _) in self._shares.items():
-            position = share.position()
-            if position is not None:
-                found[where] = position
-        if not found:
+        """Commit all changed offsets in one request."""
+        positions = self.partitions.positions()
+        if not positions:
             return
         try:
-            await self._member.commit(
-                {where: OffsetAndMetadata(*each) for where, each in found.items()}
-            )
+            await self._member.commit(positions)
         except BrokerError as error:
-            # Others have the partitions by now, or get them with the next poll.
+            # Another member has the partitions, or gets them with the next poll.
             log.info("not committed: %s", error)
-            return
-        for where, each in found.items():
-            if where in self._shares:
-                self._shares[where][0].committed(each)
-
-
-def _where(record: ConsumerRecord) -> TopicPartition:
-    return TopicPartition(record.topic, record.partition)
+        else:
+            self.partitions.committed(positions)

@@ -1,1 +1,1 @@
-"""Measuring a cluster from a client: throughput, latency, failover."""
+"""Measures a cluster from the client's side: throughput, latency, failover."""

@@ -1,4 +1,4 @@
-"""What a client sees when leaders die: the gap between acknowledgements, and whether anything is lost or doubled."""
+"""Measures failovers as a client sees them: the gap between acknowledgements, and lost or duplicated records."""
 
 import asyncio
 import time
@@ -21,7 +21,7 @@ LIMIT_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One death. gap_s: the longest time between two acknowledgements around it."""
+    """One failover. gap_s: the longest time between two acknowledgements around it."""
 
     victim: int
     was_controller: bool
@@ -30,7 +30,7 @@ class Round:
 
 @dataclass(frozen=True, slots=True)
 class FailoverFigures:
-    """All rounds, and what became of the records."""
+    """The results of all rounds, and the state of the records."""
 
     how: str
     rounds: list[Round]
@@ -41,7 +41,7 @@ class FailoverFigures:
     out_of_order: int
 
     def facts(self) -> dict[str, object]:
-        """Names and numbers."""
+        """Return the results as names and numbers."""
         gaps = [each.gap_s for each in self.rounds]
         return {
             "how": self.how,
@@ -58,7 +58,7 @@ class FailoverFigures:
 
 
 class _Stream:
-    """Numbered records at a steady rate, and when each was acknowledged."""
+    """Sends numbered records at a steady rate, and remembers when each was acknowledged."""
 
     def __init__(self, producer: Producer, topic: str, rate: int) -> None:
         self.acks: list[tuple[float, int]] = []
@@ -87,12 +87,12 @@ class _Stream:
             self._acked.set()
 
     def gap_since(self, since_s: float) -> float:
-        """The longest time between two acknowledgements since shortly before `since_s`."""
+        """Return the longest time between two acknowledgements since shortly before `since_s`."""
         times = sorted(when for when, _ in self.acks if when > since_s - 0.2)
         return max((later - earlier for earlier, later in pairwise(times)), default=0.0)
 
     async def acked_after(self, when_s: float) -> None:
-        """Wait until something sent is acknowledged after a time."""
+        """Wait for an acknowledgement after a given time."""
         async with asyncio.timeout(LIMIT_S):
             while not self.acks or self.acks[-1][0] < when_s:
                 self._acked.clear()
@@ -102,12 +102,11 @@ class _Stream:
 async def failover(
     cluster: LocalCluster, topic: str, *, how: str, rounds: int, rate: int, progress: Progress
 ) -> FailoverFigures:
-    """how: kill (SIGKILL), pause (SIGSTOP), stop (SIGTERM); each of the leader of the moment. Raises OttlaError."""
+    """Stop the current leader in each round, and measure. how: kill (SIGKILL), pause (SIGSTOP) or stop (SIGTERM).
+    Raises OttlaError.
+    """
     done: list[Round] = []
-    async with (
-        Admin(cluster.bootstrap) as admin,
-        Producer(cluster.bootstrap, linger_ms=0) as producer,
-    ):
+    async with Admin(cluster.bootstrap) as admin, Producer(cluster.bootstrap, linger_ms=0) as producer:
         await producer.partitions_for(topic)
         stream = _Stream(producer, topic, rate)
         async with asyncio.TaskGroup() as tasks:
@@ -131,9 +130,7 @@ async def failover(
     )
 
 
-async def _round(
-    cluster: LocalCluster, admin: Admin, stream: _Stream, topic: str, how: str
-) -> Round:
+async def _round(cluster: LocalCluster, admin: Admin, stream: _Stream, topic: str, how: str) -> Round:
     await _full_isr(admin, topic)
     await asyncio.sleep(SETTLE_S)
     victim = (await admin.topics([topic]))[0].partitions[0].leader_id

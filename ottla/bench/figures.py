@@ -1,4 +1,4 @@
-"""Figures and how they are shown."""
+"""The results of benchmarks."""
 
 import math
 from collections.abc import Iterable, Sequence
@@ -6,28 +6,28 @@ from dataclasses import dataclass
 
 from hdrh.histogram import HdrHistogram
 
-# Latencies from a microsecond to ten minutes, three digits.
+# Latencies from a microsecond to ten minutes, with three significant digits.
 LOWEST_US, HIGHEST_US, DIGITS = 1, 600_000_000, 3
 
 
 class Latencies:
-    """A histogram of seconds."""
+    """A histogram of latencies in seconds."""
 
     def __init__(self) -> None:
         self._histogram = HdrHistogram(LOWEST_US, HIGHEST_US, DIGITS)
 
     def add(self, seconds: float) -> None:
-        """One more."""
+        """Record a latency."""
         self._histogram.record_value(max(LOWEST_US, min(HIGHEST_US, int(seconds * 1_000_000))))
 
     def ms(self, percentile: float) -> float:
-        """A percentile in milliseconds."""
+        """Return a percentile in milliseconds."""
         return round(float(self._histogram.get_value_at_percentile(percentile)) / 1000, 3)
 
 
 @dataclass(frozen=True, slots=True)
 class Throughput:
-    """What a benchmark of throughput has measured.
+    """The result of a throughput benchmark.
 
     records and bytes (of values) in `seconds`; latencies are from send to acknowledgement.
     """
@@ -39,7 +39,7 @@ class Throughput:
     p99_ms: float | None = None
 
     def facts(self) -> dict[str, float | int]:
-        """Names and numbers."""
+        """Return the results as names and numbers."""
         found: dict[str, float | int] = {
             "records": self.records,
             "seconds": round(self.seconds, 3),
@@ -52,7 +52,7 @@ class Throughput:
 
 
 def percentile(values: Iterable[float], wanted: float) -> float:
-    """The nearest-rank percentile (0 to 100) of some values; 0 of none."""
+    """Return the nearest-rank percentile (0 to 100) of the values, 0 if there are none."""
     ordered: Sequence[float] = sorted(values)
     if not ordered:
         return 0.0

@@ -1,4 +1,4 @@
-"""How long one record takes from send to acknowledgement, at a steady rate."""
+"""Measures the time from send to acknowledgement, at a steady rate."""
 
 import asyncio
 import time
@@ -16,10 +16,8 @@ Send = Callable[[], "asyncio.Future[None]"]
 TIMEOUT_S = 30.0
 
 
-async def unary(
-    bootstrap: str, topic: str, *, rate: int, seconds: float, size: int, progress: Progress
-) -> Latencies:
-    """One unary Produce call a record, acks from all in-sync replicas. Raises OttlaError."""
+async def unary(bootstrap: str, topic: str, *, rate: int, seconds: float, size: int, progress: Progress) -> Latencies:
+    """Send each record with a unary Produce call and acks from all in-sync replicas. Raises OttlaError."""
     view = ClusterView(bootstrap)
     try:
         await view.refresh([topic])
@@ -40,10 +38,8 @@ async def unary(
         await view.close()
 
 
-async def sdk(
-    bootstrap: str, topic: str, *, rate: int, seconds: float, size: int, progress: Progress
-) -> Latencies:
-    """The SDK's idempotent producer without linger. Raises OttlaError."""
+async def sdk(bootstrap: str, topic: str, *, rate: int, seconds: float, size: int, progress: Progress) -> Latencies:
+    """Send each record with the SDK's idempotent producer, without linger. Raises OttlaError."""
     value = bytes(size)
     async with Producer(bootstrap, linger_ms=0) as producer:
         await producer.send_and_wait(topic, value, partition=0)
@@ -55,14 +51,11 @@ async def sdk(
 
 
 async def _steadily(
-    send: Callable[[], "asyncio.Future[None] | object"],
-    rate: int,
-    seconds: float,
-    progress: Progress,
+    send: Callable[[], "asyncio.Future[None] | object"], rate: int, seconds: float, progress: Progress
 ) -> Latencies:
-    """Open loop: a slow answer does not hold back the next record, so that it is not hidden.
+    """Send at a steady rate without waiting for responses (open loop), so that slow responses are not hidden.
 
-    A record's clock starts when it is handed over: the loop's timers are coarse, and that is not the cluster's.
+    A measurement starts when the record is sent, because the event loop's timers are coarse.
     """
     latencies = Latencies()
 

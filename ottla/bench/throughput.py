@@ -1,4 +1,4 @@
-"""How many records go in and come out."""
+"""Measures the throughput of producing and consuming."""
 
 import asyncio
 import time
@@ -11,9 +11,9 @@ from ottla.client.errors import ClientError
 from ottla.client.producer import CompressionName, Producer
 
 Progress = Callable[[int], None]
-# Records between two looks at the clock and the loop.
+# The number of records between two checks of the clock and the event loop.
 TURN_RECORDS = 500
-PATIENCE_S = 30.0
+MAX_WAIT_S = 30.0
 
 
 async def produce(
@@ -26,7 +26,7 @@ async def produce(
     linger_ms: float,
     progress: Progress,
 ) -> Throughput:
-    """As fast as acknowledgements from all in-sync replicas allow. Raises OttlaError."""
+    """Produce as fast as all in-sync replicas acknowledge. Raises OttlaError."""
     value = bytes(range(256)) * (size // 256 + 1)
     value = value[:size]
     latencies = Latencies()
@@ -56,17 +56,15 @@ async def produce(
 
 
 async def consume(bootstrap: str, topic: str, *, records: int, progress: Progress) -> Throughput:
-    """Read what is there from the beginning. Raises OttlaError, also when there is too little."""
+    """Consume a topic from the beginning. Raises OttlaError, also if it has too few records."""
     size = found = 0
     async with Consumer(bootstrap, max_buffer_bytes=32 << 20) as consumer:
         consumer.assign(await consumer.partitions_of(topic))
         began_s = time.perf_counter()
         while found < records:
-            got = await consumer.poll(timeout_s=PATIENCE_S, max_records=5000)
+            got = await consumer.poll(timeout_s=MAX_WAIT_S, max_records=5000)
             if not got:
-                raise ClientError(
-                    f"{topic} gave {found} of {records} records and then nothing for {PATIENCE_S:g} s"
-                )
+                raise ClientError(f"{topic} returned {found} of {records} records, then none for {MAX_WAIT_S:g} s")
             found += len(got)
             size += sum(len(record.value or b"") for record in got)
             progress(len(got))

@@ -1,1 +1,1 @@
-"""The `ottla` command. Nothing is imported here: `__main__` must be reached quickly."""
+"""The `ottla` command. This module imports nothing, so that `__main__` runs early."""

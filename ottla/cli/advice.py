@@ -1,22 +1,23 @@
-"""What a cluster that has grown should be told next. Pure."""
+"""Recommends commands after nodes were added. Pure."""
 
 from collections.abc import Iterable, Mapping
 
 GROWN = 3
-"""From so many brokers on every topic can have three replicas, and one node may be missing."""
+"""With this many brokers, topics can have three replicas, and one node may fail."""
 
 
 def growth_advice(alive: int, configs: Mapping[str, str], replicas: Iterable[int]) -> list[str]:
-    """Sentences, each with its command; none where all is as it should be.
+    """Return recommendations, each with its command; none if nothing is to be done.
 
-    alive: brokers that serve. configs: what holds for all of them. replicas: how many each partition has.
+    alive: the number of live brokers. configs: the settings for all brokers. replicas: the replica count of each
+    partition.
     """
     factor = int(configs["default.replication.factor"])
     advice = []
     if factor == 1 and alive >= GROWN:
         factor = GROWN
         advice.append(
-            f"New topics get one replica, as if there were one node: `ottla cluster configs --set "
+            f"New topics get only one replica: `ottla cluster configs --set "
             f"default.replication.factor={GROWN} --set min.insync.replicas=2`"
         )
     fewer = sum(count < factor for count in replicas)

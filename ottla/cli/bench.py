@@ -1,4 +1,4 @@
-"""`ottla bench`: figures of a cluster, as a client sees them."""
+"""`ottla bench`: measures a cluster from the client's side."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -13,22 +13,20 @@ from ottla.cli.records import Codec
 
 app = typer.Typer(
     no_args_is_help=True,
-    help="Measure a cluster from this machine: throughput, latency, failover. Compare figures of one run with each "
-    "other; machines differ.",
+    help="Measure the throughput, latency and failover of a cluster from this machine. Compare only results of one "
+    "run: machines differ.",
 )
 
-TopicOption = Annotated[
-    str, typer.Option("--topic", help="By default a new one, with 3 replicas, deleted afterwards.")
-]
+TopicOption = Annotated[str, typer.Option("--topic", help="Default: a new topic with 3 replicas, deleted afterwards.")]
 Records = Annotated[int, typer.Option("--records", "-n")]
-Size = Annotated[int, typer.Option("--size", help="Bytes of a record's value.")]
-Partitions = Annotated[int, typer.Option("--partitions", help="Of a new topic.")]
-Replicas = Annotated[int, typer.Option("--replication-factor", help="Of a new topic.")]
-Rate = Annotated[int, typer.Option("--rate", help="Records a second.")]
+Size = Annotated[int, typer.Option("--size", help="Size of a record's value, in bytes.")]
+Partitions = Annotated[int, typer.Option("--partitions", help="Partitions of a new topic.")]
+Replicas = Annotated[int, typer.Option("--replication-factor", help="Replicas of a new topic.")]
+Rate = Annotated[int, typer.Option("--rate", help="Records per second.")]
 
 
-class How(StrEnum):
-    """What happens to the leader."""
+class LeaderFault(StrEnum):
+    """How the leader fails."""
 
     KILL = "kill"
     PAUSE = "pause"
@@ -42,12 +40,12 @@ def produce(
     partitions: Partitions = 3,
     replication_factor: Replicas = 3,
     compression: Annotated[Codec, typer.Option("--compression", "-z")] = Codec.NONE,
-    linger_ms: Annotated[float, typer.Option(help="How long a batch waits for company.")] = 5,
+    linger_ms: Annotated[float, typer.Option(help="How long the producer waits to fill a batch.")] = 5,
     topic: TopicOption = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Records a second that one client process gets acknowledged by all in-sync replicas."""
+    """Measure how many records per second one producer gets acknowledged by all in-sync replicas."""
     from ottla.bench.throughput import produce
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
@@ -75,19 +73,13 @@ def consume(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Records a second that one client process reads; a new topic is filled first."""
+    """Measure how many records per second one consumer reads. Fills a new topic first."""
     from ottla.bench.throughput import consume, produce
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
         if not topic:
             await produce(
-                bootstrap,
-                name,
-                records=records,
-                size=size,
-                compression="none",
-                linger_ms=5,
-                progress=progress,
+                bootstrap, name, records=records, size=size, compression="none", linger_ms=5, progress=progress
             )
         return (await consume(bootstrap, name, records=records, progress=progress)).facts()
 
@@ -101,21 +93,17 @@ def latency(
     seconds: Annotated[float, typer.Option()] = 10,
     size: Size = 100,
     replication_factor: Replicas = 3,
-    sdk: Annotated[
-        bool, typer.Option("--sdk", help="Through the SDK's producer, not unary calls.")
-    ] = False,
+    sdk: Annotated[bool, typer.Option("--sdk", help="Use the SDK's producer instead of unary calls.")] = False,
     topic: TopicOption = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Time from sending a record to its acknowledgement by all in-sync replicas, at a steady rate."""
+    """Measure the time until all in-sync replicas have acknowledged a record, at a steady rate."""
     from ottla.bench import latency
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
         measure = latency.sdk if sdk else latency.unary
-        found = await measure(
-            bootstrap, name, rate=rate, seconds=seconds, size=size, progress=progress
-        )
+        found = await measure(bootstrap, name, rate=rate, seconds=seconds, size=size, progress=progress)
         return {
             "records": int(rate * seconds),
             "rate_per_s": rate,
@@ -130,19 +118,15 @@ def latency(
 def failover(
     directory: Annotated[
         Path,
-        typer.Option(
-            "--dir", envvar="OTTLA_LOCAL_DIR", help="A cluster of `ottla local`, which must be up."
-        ),
+        typer.Option("--dir", envvar="OTTLA_LOCAL_DIR", help="The directory of a running cluster of `ottla local`."),
     ] = Path("ottla-data"),
-    how: Annotated[
-        How, typer.Option(help="kill: SIGKILL, pause: SIGSTOP, stop: SIGTERM.")
-    ] = How.KILL,
-    rounds: Annotated[int, typer.Option(help="How many leaders die, one after the other.")] = 20,
+    how: Annotated[LeaderFault, typer.Option(help="kill: SIGKILL, pause: SIGSTOP, stop: SIGTERM.")] = LeaderFault.KILL,
+    rounds: Annotated[int, typer.Option(help="How many times the leader fails.")] = 20,
     rate: Rate = 200,
     json: common.Json = False,
 ) -> None:
-    """Let the partition's leader die under a steady load, over and over; tell the gap in acknowledgements, and whether
-    anything was lost, doubled or out of order. Exit code 1 if anything was.
+    """Stop a partition's leader repeatedly under a steady load. Shows the gap in acknowledgements, and whether records
+    were lost, duplicated or reordered. Exit code 1 if any were.
     """
     from ottla.bench.failover import failover
     from ottla.local.cluster import LocalCluster
@@ -150,9 +134,7 @@ def failover(
     cluster = common.guarded(lambda: LocalCluster(directory))
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
-        found = await failover(
-            cluster, name, how=how.value, rounds=rounds, rate=rate, progress=progress
-        )
+        found = await failover(cluster, name, how=how.value, rounds=rounds, rate=rate, progress=progress)
         return found.facts()
 
     facts = _measure(cluster.bootstrap, "", 1, 3, rounds, work, json)
@@ -169,16 +151,14 @@ def _measure(
     work: Callable[[str, Callable[[int], None]], Any],
     json: bool,
 ) -> Mapping[str, Any]:
-    """Make a topic if none is given, measure, show, clean up."""
+    """Create a topic if none is given, measure, print the results, and clean up."""
     from ottla.client.admin import Admin
 
     async def measure() -> Mapping[str, Any]:
         name = topic or f"bench-{time.time_ns() // 1_000_000}"
         async with Admin(bootstrap) as admin:
             if not topic:
-                await admin.create_topic(
-                    name, partitions=partitions, replication_factor=replication_factor
-                )
+                await admin.create_topic(name, partitions=partitions, replication_factor=replication_factor)
             try:
                 with common.progress_bar("measuring", total) as progress:
                     found: Mapping[str, Any] = await work(name, progress)

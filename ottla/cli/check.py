@@ -1,4 +1,4 @@
-"""`ottla cluster check`: one sentence and an exit code, for scripts, probes and people in a hurry."""
+"""`ottla cluster check`: checks a cluster, for scripts and people."""
 
 from typing import Annotated
 
@@ -9,20 +9,20 @@ from ottla.cli import common
 
 def check(
     wait: Annotated[
-        str,
-        typer.Option("--wait", metavar="DURATION", help="How long to wait until all is well: 30s."),
+        str, typer.Option("--wait", metavar="DURATION", help="How long to wait for a healthy cluster, for example 30s.")
     ] = "0s",
     nodes: Annotated[
         int,
         typer.Option(
-            metavar="N",
-            help="How many nodes there must be: while a new cluster starts, some have not come yet.",
+            metavar="N", help="The expected number of nodes. Use it while nodes are still joining a new cluster."
         ),
     ] = 1,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Exit with 0 if every node serves, every replica is in sync, and a record can be written and read back."""
+    """Check that every node serves, every replica is in sync, and a record can be written and read. Exit code 0
+    if so.
+    """
     from ottla.client.cluster_check import check_cluster
 
     wait_s = common.duration_s(wait)
@@ -31,10 +31,12 @@ def check(
         common.print_json({"ok": not found.problems, **found._asdict()})
     elif not found.problems:
         typer.echo(
-            f"all is well: nodes that serve: {found.nodes}, partitions in sync: {found.partitions}, a record written "
+            f"healthy: nodes that serve: {found.nodes}, partitions in sync: {found.partitions}, a record written "
             f"and read back in {found.round_trip_s * 1000:.0f} ms"
         )
     else:
-        typer.echo(f"ottla: not well: {'; '.join(found.problems)}", err=True)
+        typer.echo(f"ottla: not healthy: {'; '.join(found.problems)}", err=True)
+    for warning in () if json else found.warnings:
+        typer.echo(f"ottla: {warning}", err=True)
     if found.problems:
         raise typer.Exit(1)

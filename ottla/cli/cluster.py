@@ -1,4 +1,4 @@
-"""`ottla cluster` and `ottla quorum`: who is there, who leads, who votes."""
+"""`ottla cluster` and `ottla quorum`: show and change the cluster's nodes and voters."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -14,22 +14,17 @@ if TYPE_CHECKING:
     from ottla.client.admin import Admin
 
 ADVICE_S = 3.0
-"""Advice is worth no longer wait."""
+"""How long to wait for the data that recommendations need."""
 
-cluster_app = typer.Typer(no_args_is_help=True, help="The cluster: its brokers and its controller.")
-quorum_app = typer.Typer(
-    no_args_is_help=True,
-    help="The metadata quorum: the nodes that elect leaders for everything else.",
-)
+cluster_app = typer.Typer(no_args_is_help=True, help="Show and change the cluster and its brokers.")
+quorum_app = typer.Typer(no_args_is_help=True, help="Show and change the metadata quorum, which elects the controller.")
 
 Node = Annotated[int, typer.Argument(metavar="NODE")]
 
 
 @cluster_app.command(name="describe")
-def describe_cluster(
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False
-) -> None:
-    """Cluster id, controller and brokers."""
+def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+    """Show the cluster id, the controller and the brokers."""
 
     async def work() -> Any:
         from ottla.client.admin import Admin
@@ -78,13 +73,7 @@ def _print_cluster(found: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
     common.print_table(
         ["NODE", "ADDRESS", "RACK", "STATE", "EPOCH"],
         [
-            (
-                each["node_id"],
-                each["address"],
-                each["rack"] or "-",
-                each["state"],
-                each["broker_epoch"],
-            )
+            (each["node_id"], each["address"], each["rack"] or "-", each["state"], each["broker_epoch"])
             for each in brokers
         ],
     )
@@ -93,41 +82,33 @@ def _print_cluster(found: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
             typer.echo(_wrong_clock(each["node_id"], each["clock_off_ms"]), err=True)
     if found.controller_id < 0:
         typer.echo(
-            f"No controller: too few voters are up, and the states are what node {found.node_id} heard last.",
-            err=True,
+            f"No controller: too few voters are up. These are the last states known to node {found.node_id}.", err=True
         )
     elif found.stale:
         typer.echo(
-            f"Only node {found.node_id} answers, and it is cut off from the controller: this is what it heard last.",
+            f"Only node {found.node_id} responds, and it cannot reach the controller. These are the last known states.",
             err=True,
         )
 
 
 async def _advice(admin: "Admin", found: Any) -> list[str]:
-    """None from a cluster that has other worries, or that does not answer more than the first question."""
+    """Return no recommendations if the cluster has other problems or does not respond in time."""
     from ottla.cli.advice import growth_advice
     from ottla.v1 import admin_pb2
 
     if found.controller_id < 0 or found.stale:
         return []
-    # It makes the topics, and below metadata level 3 its own file has a say in how.
-    controller = admin_pb2.ConfigResource(
-        type=admin_pb2.RESOURCE_TYPE_BROKER, name=str(found.controller_id)
-    )
+    all_brokers = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
     try:
         async with asyncio.timeout(ADVICE_S):
-            configs = {each.name: each.value for each in await admin.configs(controller)}
+            configs = {each.name: each.value for each in await admin.configs(all_brokers)}
             topics = await admin.topics()
     except (TimeoutError, OttlaError):
         return []
     return growth_advice(
         sum(not each.fenced for each in found.brokers),
         configs,
-        [
-            len(set(one.replicas) - set(one.removing_replicas))
-            for topic in topics
-            for one in topic.partitions
-        ],
+        [len(set(one.replicas) - set(one.removing_replicas)) for topic in topics for one in topic.partitions],
     )
 
 
@@ -135,8 +116,8 @@ def _wrong_clock(node_id: int, off_ms: int) -> str:
     by = timedelta(seconds=round(abs(off_ms) / 1000))
     side = "ahead of" if off_ms > 0 else "behind"
     return (
-        f"The clock of node {node_id} is {by} {side} the others': set it. Until then the node goes by their time where "
-        f"most of them agree, and deletes nothing for its age."
+        f"The clock of node {node_id} is {by} {side} the others'; correct it. Until then the node uses the majority's "
+        f"time, and deletes nothing because of its age."
     )
 
 
@@ -154,7 +135,7 @@ def raise_level(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Allow what a newer release writes into the metadata log, once all nodes run it. There is no way back."""
+    """Raise the metadata level after all nodes run a newer release. This cannot be undone."""
 
     async def work() -> int:
         from ottla.client.admin import Admin
@@ -163,14 +144,12 @@ def raise_level(
             return await admin.update_metadata_level(level)
 
     reached = common.ask(work())
-    common.report(json, {"metadata_level": reached}, f"the metadata level is {reached}")
+    common.report(json, {"metadata_level": reached}, f"the metadata level is now {reached}")
 
 
 @quorum_app.command(name="describe")
-def describe_quorum(
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False
-) -> None:
-    """Leader, term, and how far each member has got."""
+def describe_quorum(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+    """Show the leader, the term, and the progress of each member."""
 
     async def work() -> Any:
         from ottla.client.admin import Admin
@@ -190,15 +169,7 @@ def describe_quorum(
         }
         for each in found.replicas
     ]
-    names = (
-        "leader_id",
-        "term",
-        "commit_index",
-        "applied_index",
-        "log_start_index",
-        "log_end_index",
-        "snapshot_index",
-    )
+    names = ("leader_id", "term", "commit_index", "applied_index", "log_start_index", "log_end_index", "snapshot_index")
     facts = {name: getattr(found, name) for name in names}
     if json:
         common.print_json(facts | {"replicas": members})
@@ -209,7 +180,7 @@ def describe_quorum(
         f"snapshot at {found.snapshot_index}"
     )
     common.print_table(
-        ["NODE", "ROLE", "HOLDS UP TO", "LAG", "LAST HEARD (MS)", "ADDRESS"],
+        ["NODE", "ROLE", "MATCH INDEX", "LAG", "LAST CONTACT (MS)", "ADDRESS"],
         [[None if value == -1 else value for value in each.values()] for each in members],
     )
 
@@ -221,12 +192,8 @@ def _role(member: Any, leader_id: int) -> str:
 
 
 @quorum_app.command()
-def add(
-    node: Node,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
-) -> None:
-    """Give a node a vote. It must run already (process.roles=broker) and follow the metadata log."""
+def add(node: Node, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+    """Make a running node a voter. It must follow the metadata log (process.roles=broker)."""
 
     async def work() -> None:
         from ottla.client.admin import Admin
@@ -235,16 +202,12 @@ def add(
             await admin.add_voter(node)
 
     common.ask(work())
-    common.report(json, {"node_id": node, "voter": True}, f"node {node} votes now")
+    common.report(json, {"node_id": node, "voter": True}, f"node {node} is now a voter")
 
 
 @quorum_app.command()
-def remove(
-    node: Node,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
-) -> None:
-    """Take a node out of the quorum. Its replicas of partitions stay where they are."""
+def remove(node: Node, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+    """Remove a node from the quorum. It keeps its partition replicas."""
 
     async def work() -> None:
         from ottla.client.admin import Admin
@@ -253,18 +216,16 @@ def remove(
             await admin.remove_voter(node)
 
     common.ask(work())
-    common.report(json, {"node_id": node, "voter": False}, f"node {node} is out of the quorum")
+    common.report(json, {"node_id": node, "voter": False}, f"node {node} is no longer in the quorum")
 
 
 @quorum_app.command()
 def transfer(
-    node: Annotated[
-        int, typer.Argument(metavar="[NODE]", help="By default the voter that is furthest ahead.")
-    ] = -1,
+    node: Annotated[int, typer.Argument(metavar="[NODE]", help="Default: the voter with the most complete log.")] = -1,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Move the quorum's leadership to another voter."""
+    """Transfer the quorum's leadership to another voter."""
 
     async def work() -> int:
         from ottla.client.admin import Admin
@@ -273,4 +234,4 @@ def transfer(
             return await admin.transfer_quorum_leadership(node)
 
     leader = common.ask(work())
-    common.report(json, {"leader_id": leader}, f"node {leader} leads the quorum now")
+    common.report(json, {"leader_id": leader}, f"node {leader} now leads the quorum")

@@ -1,6 +1,6 @@
-"""What all commands share: options, output, errors, exit codes.
+"""Options, output, errors and exit codes that all commands share.
 
-Exit codes: 0 done, 1 refused or failed (the reason is on standard error), 2 wrong usage, 130 interrupted.
+Exit codes: 0 success, 1 failure (the reason is on standard error), 2 wrong usage, 130 interrupted.
 """
 
 import asyncio
@@ -15,6 +15,7 @@ from typing import Annotated, Any, NoReturn, TypeVar
 import grpc.aio
 import msgspec
 import typer
+from rich.console import Console
 
 from ottla.client import cluster_view
 from ottla.client.errors import plain_reason
@@ -22,7 +23,7 @@ from ottla.errors import OttlaError
 
 T = TypeVar("T")
 
-PATIENCE_S = 2.0
+MAX_WAIT_S = 2.0
 
 Bootstrap = Annotated[
     str,
@@ -30,57 +31,48 @@ Bootstrap = Annotated[
         "--bootstrap",
         envvar="OTTLA_BOOTSTRAP",
         metavar="HOST:PORT[,HOST:PORT]",
-        help="gRPC doors of one or more nodes; the others are found through them. Without it the first of the default "
-        "addresses at which a cluster answers is taken.",
+        help="gRPC addresses of one or more nodes, which know the addresses of the others. Of the default "
+        "addresses, the first that responds is used.",
         show_default=True,
     ),
 ]
 DEFAULT_BOOTSTRAP = cluster_view.DEFAULT_BOOTSTRAP
-Json = Annotated[bool, typer.Option("--json", help="Print facts as JSON, for programs.")]
+Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
-    """Run a command's work; refusals become one line on standard error and exit code 1."""
+    """Run a command. Errors become one line on standard error and exit code 1."""
     return run_with(asyncio.run, work)
 
 
 def ask(work: Coroutine[Any, Any, T]) -> T:
-    """`run` for a question that is answered at once: when it is not, a person at a terminal is told."""
+    """Run a short query. If it takes long, tell a user at a terminal that it is still waiting."""
 
-    async def patiently() -> T:
-        notice = asyncio.get_running_loop().call_later(PATIENCE_S, _still_waiting)
+    async def work_with_notice() -> T:
+        notice = asyncio.get_running_loop().call_later(MAX_WAIT_S, _still_waiting)
         try:
             return await work
         finally:
             notice.cancel()
 
-    return run(patiently())
+    return run(work_with_notice())
 
 
 def _still_waiting() -> None:
     if sys.stderr.isatty():
-        typer.echo("ottla: no answer yet, still waiting (Ctrl-C gives up)", err=True)
+        typer.echo("ottla: no response yet, still waiting (press Ctrl-C to stop)", err=True)
 
 
 def run_with(runner: Callable[[Coroutine[Any, Any, T]], T], work: Coroutine[Any, Any, T]) -> T:
-    """`run` with another runner than asyncio's."""
-    try:
-        return runner(work)
-    except (
-        BaseExceptionGroup,
-        OttlaError,
-        grpc.aio.AioRpcError,
-        KeyboardInterrupt,
-        OSError,
-    ) as error:
-        _end(error)
+    """Run a command with another runner than asyncio's."""
+    return guarded(lambda: runner(work))
 
 
 def guarded(work: Callable[[], T]) -> T:
-    """The same for work that needs no loop."""
+    """Run a command that needs no event loop, or has its own."""
     try:
         return work()
-    except (OttlaError, OSError, KeyboardInterrupt) as error:
+    except (BaseExceptionGroup, OttlaError, grpc.aio.AioRpcError, KeyboardInterrupt, OSError) as error:
         _end(error)
 
 
@@ -90,7 +82,7 @@ def _end(error: BaseException) -> NoReturn:
     if isinstance(error, KeyboardInterrupt):
         raise typer.Exit(130)
     if isinstance(error, BrokenPipeError):
-        # The reader of our output has enough, as `head` has: nothing more is to be written, at exit neither.
+        # The reader of the output, such as `head`, has closed the pipe. Write nothing more, not even at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         raise typer.Exit(0)
     if isinstance(error, grpc.aio.AioRpcError):
@@ -101,7 +93,7 @@ def _end(error: BaseException) -> NoReturn:
 
 
 def said(error: Exception) -> int:
-    """Tell a person about an error that no command expected; returns the exit code."""
+    """Report an unexpected error, and return the exit code."""
     try:
         _end(error)
     except typer.Exit as end:
@@ -110,26 +102,26 @@ def said(error: Exception) -> int:
         debug = os.environ.get("OTTLA_DEBUG")
         if debug:
             traceback.print_exception(bug)
-        hint = "" if debug else "; with OTTLA_DEBUG=1 it shows where"
-        typer.echo(f"ottla: this is a bug of Ottla: {type(bug).__name__}: {bug}{hint}", err=True)
+        hint = "" if debug else "; set OTTLA_DEBUG=1 for a traceback"
+        typer.echo(f"ottla: this is a bug in Ottla: {type(bug).__name__}: {bug}{hint}", err=True)
         return 1
 
 
 def fail(message: str) -> NoReturn:
-    """One line on standard error, exit code 1."""
+    """Print one line on standard error, and exit with code 1."""
     typer.echo(f"ottla: {message}", err=True)
     raise typer.Exit(1)
 
 
 def print_json(value: Any) -> None:
-    """Structs, tuples and plain values as JSON."""
+    """Print structs, tuples and plain values as JSON."""
     data = msgspec.json.encode(msgspec.to_builtins(value, enc_hook=_named))
     sys.stdout.buffer.write(msgspec.json.format(data, indent=2) + b"\n")
     sys.stdout.buffer.flush()
 
 
 def report(json: bool, facts: Any, *lines: str) -> None:
-    """What was done: as JSON for programs, or in words."""
+    """Report what was done, as JSON or as text."""
     if json:
         print_json(facts)
     else:
@@ -141,20 +133,16 @@ def _named(value: Any) -> Any:
     raise NotImplementedError(f"{type(value).__name__} has no JSON form")
 
 
-def _table_console() -> Any:
-    from rich.console import Console
+def _nobody_reads(self: Console) -> NoReturn:  # noqa: ARG001 - a method of rich's
+    raise BrokenPipeError
 
-    class Piped(Console):
-        """rich takes it for a failure when nobody reads on."""
 
-        def on_broken_pipe(self) -> None:
-            raise BrokenPipeError
-
-    return Piped(soft_wrap=False)
+# Otherwise rich, which prints tables and help texts, exits with code 1.
+Console.on_broken_pipe = _nobody_reads  # type: ignore[method-assign]
 
 
 def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-    """Rows under headings; nothing but a heading when there are none."""
+    """Print a table; only the headings if there are no rows."""
     from rich.table import Table
     from rich.text import Text
 
@@ -162,13 +150,13 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Non
     for column in columns:
         table.add_column(column, overflow="fold")
     for row in rows:
-        # Not as markup, which would swallow what stands in brackets.
+        # Not as str, because rich drops text in brackets.
         table.add_row(*(Text("-" if cell is None else str(cell)) for cell in row))
-    _table_console().print(table)
+    Console(soft_wrap=False).print(table)
 
 
 def print_lines(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-    """The same with one line a row: a terminal's width cuts the last column, who reads from a pipe gets all of it."""
+    """Print a table with one line per row. At a terminal the last column is truncated; a pipe gets all of it."""
     from rich.cells import cell_len, set_cell_size
 
     table = [columns, *([str(cell) for cell in row] for row in rows)]
@@ -183,8 +171,7 @@ def print_lines(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Non
 
 @contextmanager
 def progress_bar(what: str, total: int) -> Iterator[Callable[[int], None]]:
-    """Gives a function to call with how much more is done. On standard error, when it is a terminal."""
-    from rich.console import Console
+    """Show a progress bar on standard error, if it is a terminal. Yields a function that advances it."""
     from rich.progress import Progress
 
     console = Console(stderr=True)
@@ -199,9 +186,7 @@ def progress_bar(what: str, total: int) -> Iterator[Callable[[int], None]]:
 
 @contextmanager
 def waiting(what: str) -> Iterator[None]:
-    """A sign of life for what has no known end. On standard error, when it is a terminal."""
-    from rich.console import Console
-
+    """Show a spinner on standard error, if it is a terminal."""
     console = Console(stderr=True)
     if not console.is_terminal:
         yield
@@ -211,7 +196,7 @@ def waiting(what: str) -> Iterator[None]:
 
 
 def report_each(results: Sequence[tuple[str, str]], done: str, *, json: bool) -> None:
-    """What became of each name: done, or why not. Exit code 1 when one was refused."""
+    """Report the result for each name. Exit code 1 if one failed."""
     if json:
         print_json([{"name": name, done: not why, "error": why} for name, why in results])
     for name, why in results:
@@ -224,7 +209,7 @@ def report_each(results: Sequence[tuple[str, str]], done: str, *, json: bool) ->
 
 
 def parse_assignments(option: str, assignments: Sequence[str]) -> dict[str, str]:
-    """`key=value` words. Ends with usage help when one is none."""
+    """Parse `key=value` arguments. Exits with usage help if one is invalid."""
     found = {}
     for assignment in assignments:
         key, equals, value = assignment.partition("=")
@@ -235,10 +220,10 @@ def parse_assignments(option: str, assignments: Sequence[str]) -> dict[str, str]
 
 
 def duration_s(text: str) -> float:
-    """How long "30s", "500ms", "2m" and "1h" are; a number alone is seconds. Raises BadParameter."""
-    from ottla.parking.retry import RetryError, milliseconds
+    """Parse a duration such as "30s", "500ms", "2m" or "1h"; a plain number means seconds. Raises BadParameter."""
+    from ottla.durations import DurationError, seconds
 
     try:
-        return milliseconds(f"{text}s" if text[-1:].isdigit() else text) / 1000
-    except RetryError as error:
+        return seconds(f"{text}s" if text[-1:].isdigit() else text, "duration")
+    except DurationError as error:
         raise typer.BadParameter(str(error)) from None

@@ -1,4 +1,4 @@
-"""Names that the shell completes: of the topics and groups of the cluster that the command line speaks of."""
+"""Shell completion for topics and groups, from the cluster that the command line names."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -9,11 +9,11 @@ import typer
 from ottla.errors import OttlaError
 
 COMPLETION_S = 1.0
-"""Nobody who presses Tab waits for a cluster that does not answer."""
+"""How long completion waits for a cluster."""
 
 
 def topic_names(context: typer.Context, incomplete: str) -> list[str]:
-    """Of all topics; none when no cluster answers soon."""
+    """Return all topic names, or none if no cluster responds in time."""
 
     async def names(admin: Any) -> list[str]:
         return [each.name for each in await admin.topics()]
@@ -22,7 +22,7 @@ def topic_names(context: typer.Context, incomplete: str) -> list[str]:
 
 
 def group_names(context: typer.Context, incomplete: str) -> list[str]:
-    """Of all consumer groups; none when no cluster answers soon."""
+    """Return all group names, or none if no cluster responds in time."""
 
     async def names(admin: Any) -> list[str]:
         return [each.group_id for each in await admin.groups()]
@@ -31,9 +31,7 @@ def group_names(context: typer.Context, incomplete: str) -> list[str]:
 
 
 def _completed(
-    context: typer.Context,
-    incomplete: str,
-    names: Callable[[Any], Coroutine[Any, Any, list[str]]],
+    context: typer.Context, incomplete: str, names: Callable[[Any], Coroutine[Any, Any, list[str]]]
 ) -> list[str]:
     from ottla.client.admin import Admin
 

@@ -1,4 +1,4 @@
-"""`ottla cluster configs` and `ottla topics configs`: settings looked at, and changed while the brokers run."""
+"""`ottla cluster configs` and `ottla topics configs`: show and change settings at runtime."""
 
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any
@@ -7,46 +7,36 @@ import typer
 
 from ottla.cli import common
 
-Set = Annotated[
-    list[str] | None,
-    typer.Option("--set", metavar="KEY=VALUE", help="Set a setting; may be repeated."),
-]
+Set = Annotated[list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="Set a value. Can be repeated.")]
 Unset = Annotated[
     list[str] | None,
     typer.Option(
-        "--unset",
-        metavar="KEY",
-        help="Take a setting back: what lies below it holds again; may be repeated.",
+        "--unset", metavar="KEY", help="Remove a value, so that the next source in order takes effect. Can be repeated."
     ),
 ]
 
 
 def broker_configs(
     broker: Annotated[
-        int | None,
-        typer.Option("--broker", metavar="NODE", help="One broker; by default what holds for all."),
+        int | None, typer.Option("--broker", metavar="NODE", help="One broker. Default: the settings for all brokers.")
     ] = None,
     set_: Set = None,
     unset: Unset = None,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Show every broker setting with its value and source, or change some while the brokers run.
+    """Show all broker settings with their values and sources, or change some at runtime.
 
     Example: ottla cluster configs --set log.retention.ms=3600000 --unset num.partitions
 
-    Sources, the first that is set wins: broker (this one), cluster (all brokers), static (the node's file, environment
-    and --set), default. Only the broker itself knows its static ones: ask with --broker.
+    Sources in order of precedence: broker (this one), cluster (all brokers), static (the node's file, environment and
+    --set), default. Static values are only known to the broker itself: use --broker to see them.
     """
     from ottla.v1 import admin_pb2
 
-    resource = admin_pb2.ConfigResource(
-        type=admin_pb2.RESOURCE_TYPE_BROKER, name="" if broker is None else str(broker)
-    )
+    resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER, name="" if broker is None else str(broker))
     whose = "all brokers" if broker is None else f"broker {broker}"
-    show_or_change(
-        resource, {"broker": broker}, whose, set_ or (), unset or (), bootstrap, json=json
-    )
+    show_or_change(resource, {"broker": broker}, whose, set_ or (), unset or (), bootstrap, json=json)
 
 
 def show_or_change(
@@ -59,9 +49,7 @@ def show_or_change(
     *,
     json: bool,
 ) -> None:
-    """Print all settings of a resource, or change those that are named. facts, whose: the resource, for programs and
-    for people.
-    """
+    """Print all settings of a resource, or change some. facts, whose: the resource, for JSON and for text output."""
     from ottla.client.admin import Admin
 
     changes = common.parse_assignments("--set", set_)
@@ -86,20 +74,14 @@ def show_or_change(
 
 
 def _print(entries: Sequence[Any], *, json: bool) -> None:
-    """Settings with value and source; entries: ottla.v1.ConfigEntry."""
+    """Print settings with values and sources. entries: ottla.v1.ConfigEntry."""
     from ottla.v1 import admin_pb2
 
     rows = [
-        (
-            each.name,
-            each.value,
-            admin_pb2.ConfigSource.Name(each.source).removeprefix("CONFIG_SOURCE_").lower(),
-        )
+        (each.name, each.value, admin_pb2.ConfigSource.Name(each.source).removeprefix("CONFIG_SOURCE_").lower())
         for each in entries
     ]
     if json:
-        common.print_json(
-            [{"name": key, "value": value, "source": source} for key, value, source in rows]
-        )
+        common.print_json([{"name": key, "value": value, "source": source} for key, value, source in rows])
     else:
         common.print_table(["SETTING", "VALUE", "SOURCE"], rows)

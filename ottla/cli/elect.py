@@ -1,4 +1,4 @@
-"""`ottla topics elect`: preferred leaders at once, and the choice of a leader that may lack records."""
+"""`ottla topics elect`: preferred and unclean leader elections."""
 
 import sys
 from collections.abc import Sequence
@@ -18,7 +18,7 @@ def elect(
         list[str] | None,
         typer.Argument(
             metavar="[TOPIC[:PARTITION]]...",
-            help="None: wherever it is needed.",
+            help="Default: every partition that needs an election.",
             autocompletion=topic_names,
         ),
     ] = None,
@@ -26,21 +26,19 @@ def elect(
         bool,
         typer.Option(
             "--unclean",
-            help="Where there is no leader, take any live replica, even one that lacks acknowledged records: THEY ARE "
-            "LOST THEN.",
+            help="Elect any live replica for partitions without a leader, even if it lacks acknowledged records. THESE "
+            "RECORDS ARE LOST.",
         ),
     ] = False,
-    yes: Annotated[
-        bool, typer.Option("--yes", "-y", help="Do not ask before an unclean election.")
-    ] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Elect preferred leaders now; with --unclean, a leader where none is left that has everything.
+    """Elect the preferred leaders now. With --unclean, elect leaders for partitions without an eligible replica.
 
     Examples: ottla topics elect; ottla topics elect orders; ottla topics elect --unclean risky:0
 
-    Exit code 1 if an election failed; one that was not needed is no failure.
+    Exit code 1 if an election failed. An unnecessary election is not a failure.
     """
     named = [_parse(each) for each in partition or []]
 
@@ -58,10 +56,7 @@ def elect(
     else:
         common.print_table(
             ["PARTITION", "LEADER", "RESULT"],
-            [
-                (f"{row['topic']}-{row['partition']}", row["leader"], row["error"] or row["result"])
-                for row in rows
-            ],
+            [(f"{row['topic']}-{row['partition']}", row["leader"], row["error"] or row["result"]) for row in rows],
         )
     if any(row["result"] == "failed" for row in rows):
         raise typer.Exit(1)
@@ -90,15 +85,10 @@ async def _elect(
 
 def _ask(wanted: Sequence[tuple[str, int]]) -> None:
     names = ", ".join(f"{topic}-{number}" for topic, number in wanted)
-    typer.echo(
-        f"Unclean election in {names}: records that only the dead replicas hold are lost for good.",
-        err=True,
-    )
+    typer.echo(f"Unclean election in {names}: records that only the dead replicas hold are lost for good.", err=True)
     if not sys.stdin.isatty():
-        common.fail(
-            "an unclean election was not confirmed: standard input is no terminal; give --yes"
-        )
-    if not typer.confirm("Lose them?", err=True):
+        common.fail("an unclean election needs confirmation, and standard input is not a terminal; use --yes")
+    if not typer.confirm("Continue?", err=True):
         common.fail("nothing was changed")
 
 
@@ -123,5 +113,5 @@ def _parse(text: str) -> tuple[str, int | None]:
     if not colon:
         return topic, None
     if not number.isdigit() or not topic:
-        raise typer.BadParameter(f"{text!r} is not like orders or orders:0")
+        raise typer.BadParameter(f"{text!r} is invalid; write orders or orders:0")
     return topic, int(number)

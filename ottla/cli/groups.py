@@ -1,4 +1,4 @@
-"""`ottla groups`: who reads what, how far, and why it is not moving; positions moved and forgotten."""
+"""`ottla groups`: shows consumer groups and their lag, and changes their committed offsets."""
 
 import asyncio
 import time
@@ -10,37 +10,30 @@ import typer
 from ottla.cli import common
 from ottla.cli.completion import Group, group_names
 
-app = typer.Typer(no_args_is_help=True, help="Consumer groups: look at them, move their positions.")
+app = typer.Typer(no_args_is_help=True, help="Show consumer groups, and change their offsets.")
 
 Groups = Annotated[
-    list[str] | None,
-    typer.Argument(
-        metavar="[GROUP]...", help="None: see --all-groups.", autocompletion=group_names
-    ),
+    list[str] | None, typer.Argument(metavar="[GROUP]...", help="Or use --all-groups.", autocompletion=group_names)
 ]
-AllGroups = Annotated[bool, typer.Option("--all-groups", help="Every group that there is.")]
+AllGroups = Annotated[bool, typer.Option("--all-groups", help="All groups.")]
 READS = "Stable"
-STATES = (
-    *("Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"),
-    *("Stable", "Dead"),
-)
+STATES = (*("Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"), *("Stable", "Dead"))
 TYPES = ("classic", "consumer")
 
 
 @app.command(name="list")
 def list_(
     state: Annotated[
-        str,
-        typer.Option(metavar="STATE[,STATE]", help="Only these, as Stable or Empty, any case."),
+        str, typer.Option(metavar="STATE[,STATE]", help="Only groups in these states, such as stable,empty.")
     ] = "",
     type_: Annotated[
-        str, typer.Option("--type", metavar="TYPE[,TYPE]", help="Only these: classic, consumer.")
+        str, typer.Option("--type", metavar="TYPE[,TYPE]", help="Only groups of these types: classic, consumer.")
     ] = "",
-    verbose: Annotated[bool, typer.Option(help="With type, state and protocol.")] = False,
+    verbose: Annotated[bool, typer.Option(help="Also show type, state, protocol and waiting retries.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Names of all groups.
+    """List the names of all groups.
 
     Example: ottla groups list --state empty
     """
@@ -48,9 +41,12 @@ def list_(
 
     states, types = words_of("--state", state, STATES), words_of("--type", type_, TYPES)
 
+    detailed = json or verbose or bool(state or type_)
+
     async def work() -> list[Any]:
         async with Admin(bootstrap) as admin:
-            return await admin.groups(states, types)
+            groups = await admin.groups(states, types)
+            return [(each, await _retries(admin, each.group_id) if detailed else 0) for each in groups]
 
     found = common.ask(work())
     if json:
@@ -61,44 +57,48 @@ def list_(
                     "type": each.type,
                     "state": each.state,
                     "protocol_type": each.protocol_type,
+                    "retries": retries,
                 }
-                for each in found
+                for each, retries in found
             ]
         )
-    elif verbose or state or type_:
+    elif detailed:
         common.print_table(
-            ["GROUP", "TYPE", "STATE", "PROTOCOL"],
-            [(each.group_id, each.type, each.state, each.protocol_type or "-") for each in found],
+            ["GROUP", "TYPE", "STATE", "PROTOCOL", "RETRIES"],
+            [(each.group_id, each.type, each.state, each.protocol_type or "-", retries) for each, retries in found],
         )
     else:
-        for each in found:
+        for each, _ in found:
             typer.echo(each.group_id)
+
+
+async def _retries(admin: Any, group: str) -> int:
+    """Return how many records of a group wait for a retry, according to its commits."""
+    from ottla.retries.core import retry_summary
+
+    offsets = (await admin.group_offsets(group)).values()
+    return retry_summary.total(retry_summary.read(each.metadata) for each in offsets if each is not None).waiting
 
 
 @app.command()
 def describe(
     group: Groups = None,
     all_groups: AllGroups = False,
-    offsets: Annotated[
-        bool, typer.Option("--offsets", help="Positions and lag; what is shown anyway.")
-    ] = False,
-    members: Annotated[
-        bool, typer.Option("--members", help="Members instead of positions.")
-    ] = False,
+    offsets: Annotated[bool, typer.Option("--offsets", help="Show offsets and lag (default).")] = False,
+    members: Annotated[bool, typer.Option("--members", help="Show members instead of offsets.")] = False,
     state: Annotated[
-        bool, typer.Option("--state", help="State, coordinator and assignor instead.")
+        bool, typer.Option("--state", help="Show state, coordinator and assignor instead of offsets.")
     ] = False,
     verbose: Annotated[
-        bool, typer.Option(help="More: partitions of members, epochs and times of positions.")
+        bool, typer.Option(help="Also show the members' partitions, and epochs and times of offsets.")
     ] = False,
     sample_s: Annotated[
-        float,
-        typer.Option(help="Look twice, so many seconds apart, at a group that has lag; 0: once."),
+        float, typer.Option(help="Seconds between two measurements of a group with lag. 0: measure once.")
     ] = 1.0,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Positions, lag and readers of groups, and why a group is not moving.
+    """Show offsets, lag and members of groups, and why a group makes no progress.
 
     Example: ottla groups describe billing
     """
@@ -109,7 +109,7 @@ def describe(
 
     need_groups(group, all_groups)
     if sum((offsets, members, state)) > 1:
-        raise typer.BadParameter("one of --offsets, --members and --state")
+        raise typer.BadParameter("use only one of --offsets, --members and --state")
 
     async def work() -> list[Any]:
         async with Admin(bootstrap) as admin:
@@ -143,7 +143,7 @@ def delete(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Delete groups without members, and their positions.
+    """Delete groups without members, with their offsets.
 
     Example: ottla groups delete billing
     """
@@ -172,12 +172,12 @@ def delete_offsets(
     group: Group,
     topic: Annotated[
         list[str],
-        typer.Option("--topic", metavar="TOPIC[:0,1]", help="Whose positions; may be repeated."),
+        typer.Option("--topic", metavar="TOPIC[:0,1]", help="The topic, or some of its partitions. Can be repeated."),
     ],
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Forget a group's positions in topics that no member of it reads.
+    """Delete a group's offsets in topics that no member reads.
 
     Example: ottla groups delete-offsets billing --topic orders:0,1
     """
@@ -192,33 +192,29 @@ def delete_offsets(
             partitions = [
                 each
                 for each in known
-                if each.topic in wanted
-                and (wanted[each.topic] is None or each.partition in (wanted[each.topic] or ()))
+                if each.topic in wanted and (wanted[each.topic] is None or each.partition in (wanted[each.topic] or ()))
             ]
             if not partitions:
-                raise ClientError(f"group {group} has no positions there")
+                raise ClientError(f"group {group} has no committed offsets in these partitions")
             outcome = await admin.delete_group_offsets(group, partitions)
-            return [
-                (f"{where.topic}-{where.partition}", str(refusal or ""))
-                for where, refusal in outcome.items()
-            ]
+            return [(f"{where.topic}-{where.partition}", str(refusal or "")) for where, refusal in outcome.items()]
 
     common.report_each(common.ask(work()), "deleted", json=json)
 
 
 def need_groups(group: Sequence[str] | None, all_groups: bool) -> None:
-    """Ends with usage help unless some are named, or all."""
+    """Exit with usage help unless groups are named or all are requested."""
     if bool(group) == all_groups:
-        raise typer.BadParameter("name groups, or give --all-groups")
+        raise typer.BadParameter("name groups, or use --all-groups")
 
 
 async def names(admin: Any, group: Sequence[str] | None) -> list[str]:
-    """Those that are named, or all that there are."""
+    """Return the named groups, or all."""
     return list(group) if group else [each.group_id for each in await admin.groups()]
 
 
 def topics_wanted(topic: Sequence[str]) -> dict[str, list[int] | None]:
-    """Topic -> partitions, None for all. Ends with usage help."""
+    """Return topic -> partitions, None for all. Exits with usage help for invalid input."""
     from ottla.client.offset_reset import chosen
 
     try:
@@ -228,7 +224,7 @@ def topics_wanted(topic: Sequence[str]) -> dict[str, list[int] | None]:
 
 
 def words_of(hint: str, text: str, known: Sequence[str]) -> list[str]:
-    """Words with commas between, each of them a known one in any case. Ends with usage help."""
+    """Parse a comma-separated list of known words, in any case. Exits with usage help for others."""
     words = [each.strip() for each in text.split(",") if each.strip()]
     for each in words:
         if each.lower() not in [one.lower() for one in known]:
@@ -237,5 +233,5 @@ def words_of(hint: str, text: str, known: Sequence[str]) -> list[str]:
 
 
 def now_ms() -> int:
-    """Milliseconds since the epoch."""
+    """Return milliseconds since the epoch."""
     return time.time_ns() // 1_000_000

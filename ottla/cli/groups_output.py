@@ -1,4 +1,4 @@
-"""How `ottla groups describe` shows a group; the columns are those of kafka-consumer-groups."""
+"""Prints the output of `ottla groups describe`, with the columns of kafka-consumer-groups."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ from ottla.client.records import TopicPartition
 
 
 def print_group(facts: GroupFacts, why: list[str], part: str, *, verbose: bool) -> None:
-    """One group: a table, and then in words why it does or does not move. part: offsets, members or state."""
+    """Print a group as a table, and an explanation of its progress. part: offsets, members or state."""
     if part == "members":
         _members(facts, verbose=verbose)
     elif part == "state":
@@ -26,7 +26,7 @@ def print_group(facts: GroupFacts, why: list[str], part: str, *, verbose: bool) 
 def _state(facts: GroupFacts) -> None:
     more = ["EPOCH", "TARGET-EPOCH"] if facts.is_consumer else []
     _columns(
-        ["GROUP", "TYPE", "COORDINATOR", "ASSIGNOR", "STATE", *more, "#MEMBERS", "LAG"],
+        ["GROUP", "TYPE", "COORDINATOR", "ASSIGNOR", "STATE", *more, "#MEMBERS", "LAG", "RETRIES"],
         [
             (
                 facts.group_id,
@@ -36,10 +36,9 @@ def _state(facts: GroupFacts) -> None:
                 facts.state,
                 *((facts.epoch, facts.assignment_epoch) if facts.is_consumer else ()),
                 len(facts.members),
-                # Nothing is known of the lag where nothing was committed.
-                facts.lag
-                if not facts.partitions or any(each.lag is not None for each in facts.partitions)
-                else None,
+                # Without committed offsets the lag is unknown.
+                facts.lag if not facts.partitions or any(each.lag is not None for each in facts.partitions) else None,
+                facts.retries.waiting,
             )
         ],
     )
@@ -61,11 +60,7 @@ def _offsets(facts: GroupFacts, *, verbose: bool) -> None:
                 _known(each.committed),
                 _known(each.end),
                 each.lag,
-                *(
-                    (_known(each.leader_epoch), _known(each.start), _known(each.leader))
-                    if verbose
-                    else ()
-                ),
+                *((_known(each.leader_epoch), _known(each.start), _known(each.leader)) if verbose else ()),
                 *_reader(each.member),
             )
             for each in facts.partitions
@@ -77,10 +72,7 @@ def _members(facts: GroupFacts, *, verbose: bool) -> None:
     epoch = ["PROTOCOL", "EPOCH"] if facts.is_consumer else []
     more = ["ASSIGNMENT", *(["TARGET"] if facts.is_consumer else [])] if verbose else []
     _columns(
-        [
-            *("GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", *epoch),
-            *("#PARTITIONS", *more),
-        ],
+        [*("GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", *epoch), *("#PARTITIONS", *more)],
         [
             (
                 facts.group_id,
@@ -118,7 +110,7 @@ def _reader(member: MemberFacts | None) -> tuple[str, str, str]:
 
 
 def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-    """Never folded: scripts read this, and a member's id is long."""
+    """Print columns without wrapping, because scripts parse them and member ids are long."""
     lines = [list(heads), *(["-" if each is None else str(each) for each in row] for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(heads))]
     for line in lines:
@@ -131,7 +123,7 @@ def _known(number: int) -> int | None:
 
 
 def as_json(facts: GroupFacts, why: list[str]) -> dict[str, Any]:
-    """Everything that is known."""
+    """Return all data about a group."""
     read = Counter(each.member.member_id for each in facts.partitions if each.member is not None)
     return {
         "group": facts.group_id,
@@ -142,6 +134,9 @@ def as_json(facts: GroupFacts, why: list[str]) -> dict[str, Any]:
         "assignment_epoch": _known(facts.assignment_epoch),
         "coordinator": facts.coordinator,
         "lag": facts.lag,
+        "retries": facts.retries.waiting,
+        "next_retry_ms": facts.retries.due_ms or None,
+        "outage": facts.retries.is_outage,
         "why": why,
         "members": [
             {

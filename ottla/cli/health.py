@@ -1,4 +1,4 @@
-"""`ottla health`: does a node serve?"""
+"""`ottla health`: checks whether a node serves."""
 
 from typing import Annotated, Any
 
@@ -14,11 +14,13 @@ def health(
             "--address",
             envvar="OTTLA_BOOTSTRAP",
             metavar="HOST:PORT",
-            help="A node's gRPC door; of several the first that answers is asked.",
+            help="The gRPC address of a node. Of several, the first that responds is checked.",
         ),
     ] = common.DEFAULT_BOOTSTRAP,
 ) -> None:
-    """Exit with 0 if a node is in the cluster and serves clients: for scripts; the image asks /readyz by itself."""
+    """Exit with 0 if a node is in the cluster and serves clients. For scripts; the Docker image checks /readyz
+    instead.
+    """
     status = common.run(_status(address))
     typer.echo(status)
     if status != "SERVING":
@@ -42,4 +44,4 @@ async def _status(addresses: str) -> str:
                 silent.append(f"{address}: {plain_reason(error)}")
             else:
                 return str(health_pb2.HealthCheckResponse.ServingStatus.Name(found.status))
-    raise NoBrokerError(f"{'; '.join(silent)}; --address names another gRPC door")
+    raise NoBrokerError(f"{'; '.join(silent)}; --address selects another gRPC address")

@@ -1,4 +1,4 @@
-"""Lines of standard input as they come. A program that ends while it waits for one does not wait for the next."""
+"""Reads a file or standard input line by line. The program can end while a read is pending."""
 
 import asyncio
 import io
@@ -7,12 +7,31 @@ import sys
 import threading
 from collections.abc import AsyncIterator, Callable
 from functools import partial
+from pathlib import Path
+
+import aiofiles
 
 CHUNK_BYTES = 1 << 16
 
 
-async def lines() -> AsyncIterator[bytes]:
-    """Each without its end of line."""
+async def lines(file: Path | None = None) -> AsyncIterator[bytes]:
+    """Yield each line of a file, or of standard input, without its line ending. Raises OSError."""
+    rest = b""
+    async for chunk in _standard_input() if file is None else _chunks(file):
+        *whole, rest = (rest + chunk).split(b"\n")
+        for line in whole:
+            yield line
+    if rest:
+        yield rest
+
+
+async def _chunks(file: Path) -> AsyncIterator[bytes]:
+    async with aiofiles.open(file, "rb") as opened:
+        while chunk := await opened.read(CHUNK_BYTES):
+            yield chunk
+
+
+async def _standard_input() -> AsyncIterator[bytes]:
     loop = asyncio.get_running_loop()
     chunks: asyncio.Queue[bytes] = asyncio.Queue(1)
 
@@ -23,24 +42,19 @@ async def lines() -> AsyncIterator[bytes]:
             try:
                 asyncio.run_coroutine_threadsafe(chunks.put(chunk), loop).result()
             except RuntimeError:
-                # The loop has ended.
+                # The event loop has ended.
                 return
             if not chunk:
                 return
 
-    # A daemon: nobody can call back who reads from a terminal.
+    # A daemon thread, because a read from a terminal cannot be interrupted.
     threading.Thread(target=read, name="standard input", daemon=True).start()
-    rest = b""
     while chunk := await chunks.get():
-        *whole, rest = (rest + chunk).split(b"\n")
-        for line in whole:
-            yield line
-    if rest:
-        yield rest
+        yield chunk
 
 
 def _input() -> Callable[[], bytes]:
-    """Not the buffered reader: its lock would be held when Python ends."""
+    """Read without Python's buffered reader, whose lock would be held at exit."""
     try:
         return partial(os.read, sys.stdin.fileno(), CHUNK_BYTES)
     except io.UnsupportedOperation:

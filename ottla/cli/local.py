@@ -1,4 +1,4 @@
-"""`ottla local`: a cluster of real processes on this machine, to try failover by hand."""
+"""`ottla local`: runs a cluster of processes on this machine, for example to try failover."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -12,34 +12,26 @@ if TYPE_CHECKING:
 
 app = typer.Typer(
     no_args_is_help=True,
-    help="A cluster of real processes on this machine, to try failover by hand: "
+    help="Run a cluster of processes on this machine, for example to try failover: "
     "`ottla local up`, `ottla local kill 1`, `ottla local status`.",
 )
 
-Dir = Annotated[Path, typer.Option("--dir", envvar="OTTLA_LOCAL_DIR", help="The cluster's folder.")]
+Dir = Annotated[Path, typer.Option("--dir", envvar="OTTLA_LOCAL_DIR", help="The cluster's directory.")]
 DEFAULT_DIR = Path("ottla-data")
-NodeId = Annotated[
-    int, typer.Argument(metavar="NODE", help="The node's id, as `ottla local status` shows it.")
-]
-Nodes = Annotated[
-    int | None, typer.Option("--nodes", help="How many nodes a new cluster has.", show_default="3")
-]
+NodeId = Annotated[int, typer.Argument(metavar="NODE", help="The node's id from `ottla local status`.")]
+Nodes = Annotated[int | None, typer.Option("--nodes", help="The number of nodes of a new cluster.", show_default="3")]
 BasePort = Annotated[
     int | None,
     typer.Option(
         "--base-port",
-        help="Node N of a new cluster serves gRPC clients at this port + N, its peers at + 100 + N, Kafka clients at "
-        "+ 200 + N, and health over HTTP at + 300 + N.",
+        help="Node N of a new cluster serves gRPC clients at this port + N, other nodes at + 100 + N, Kafka clients at "
+        "+ 200 + N, and HTTP at + 300 + N.",
         show_default="19090",
     ),
 ]
 Settings = Annotated[
     list[str] | None,
-    typer.Option(
-        "--set",
-        metavar="KEY=VALUE",
-        help="Any broker setting, for every node of a new cluster; may be repeated.",
-    ),
+    typer.Option("--set", metavar="KEY=VALUE", help="A setting for all nodes of a new cluster. Can be repeated."),
 ]
 
 
@@ -51,7 +43,7 @@ def init(
     set_: Settings = None,
     json: common.Json = False,
 ) -> None:
-    """Write the configuration of a new cluster; nothing is started."""
+    """Create the files of a new cluster without starting it."""
     cluster = _make(directory, nodes, base_port, set_)
     common.report(
         json,
@@ -69,20 +61,20 @@ def up(
     set_: Settings = None,
     json: common.Json = False,
 ) -> None:
-    """Start every node that is not running, and wait until all serve. Makes the cluster first if there is none."""
+    """Start all nodes that are not running, and wait until they serve. Creates the cluster if there is none."""
     from ottla.local.cluster import LocalCluster
 
     if any(directory.glob("node*.toml")):
         cluster = common.guarded(lambda: LocalCluster(directory))
         if nodes is not None or base_port is not None or set_:
             common.fail(
-                f"there is a cluster in {directory} already: --nodes, --base-port and --set are for new ones. Change "
-                f"its node*.toml, remove the folder, or name another with --dir"
+                f"there is a cluster in {directory} already: --nodes, --base-port and --set are only for new ones. "
+                f"Edit its node*.toml, delete the directory, or use another with --dir"
             )
     else:
         cluster = _make(directory, nodes, base_port, set_)
     with common.waiting(f"starting {len(cluster.nodes)} nodes"):
-        common.run(cluster.up())
+        common.run(cluster.up(common.guarded(cluster.start_stopped)))
     common.report(
         json,
         _made(cluster),
@@ -106,7 +98,7 @@ def start(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False)
 
 @app.command()
 def kill(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
-    """Kill a node with SIGKILL: no goodbye, as when its machine dies."""
+    """Kill a node with SIGKILL, like a crash."""
     from ottla.local.cluster import LocalCluster
 
     pid = common.guarded(lambda: LocalCluster(directory).kill(node))
@@ -115,7 +107,7 @@ def kill(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) 
 
 @app.command()
 def pause(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
-    """Pause a node with SIGSTOP: its connections stay, it is silent."""
+    """Pause a node with SIGSTOP: its connections stay open, but it does not respond."""
     from ottla.local.cluster import LocalCluster
 
     pid = common.guarded(lambda: LocalCluster(directory).pause(node))
@@ -124,16 +116,16 @@ def pause(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False)
 
 @app.command()
 def resume(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
-    """Let a paused node go on."""
+    """Resume a paused node."""
     from ottla.local.cluster import LocalCluster
 
     pid = common.guarded(lambda: LocalCluster(directory).resume(node))
-    common.report(json, _state(node, pid, "running"), f"node {node} goes on (process {pid})")
+    common.report(json, _state(node, pid, "running"), f"node {node} resumed (process {pid})")
 
 
 @app.command()
 def stop(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
-    """Stop a node in peace: its leaderships move first, clients notice nothing."""
+    """Stop a node with SIGTERM. Its leaderships move first, so that clients are hardly interrupted."""
     from ottla.local.cluster import LocalCluster
 
     with common.waiting(f"stopping node {node}"):
@@ -143,7 +135,7 @@ def stop(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) 
 
 @app.command()
 def status(directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
-    """What every node is doing. role: leader or follower of the metadata quorum."""
+    """Show the state of every node. role: leader or follower of the metadata quorum."""
     from ottla.local.cluster import LocalCluster
 
     cluster = common.guarded(lambda: LocalCluster(directory))
@@ -159,20 +151,16 @@ def status(directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
 
 @app.command()
 def down(directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
-    """Stop every node. Data stay; `ottla local up` goes on with them."""
+    """Stop all nodes. Their data is kept for the next `ottla local up`."""
     from ottla.local.cluster import LocalCluster
 
     with common.waiting("stopping"):
         stopped = common.guarded(lambda: LocalCluster(directory).down())
     named = ", ".join(f"node {node}" for node in stopped)
-    common.report(
-        json, {"stopped": stopped}, f"stopped {named}" if stopped else "nothing was running"
-    )
+    common.report(json, {"stopped": stopped}, f"stopped {named}" if stopped else "no node was running")
 
 
-def _make(
-    directory: Path, nodes: int | None, base_port: int | None, set_: list[str] | None
-) -> "LocalCluster":
+def _make(directory: Path, nodes: int | None, base_port: int | None, set_: list[str] | None) -> "LocalCluster":
     from ottla.local.cluster import LocalCluster
 
     settings = common.parse_assignments("--set", set_ or [])
@@ -204,7 +192,7 @@ def _made(cluster: "LocalCluster") -> dict[str, Any]:
 
 
 def _watched(cluster: "LocalCluster") -> list[str]:
-    """Where to watch the nodes; clusters of older releases have no such door."""
+    """Return the nodes' HTTP addresses. Clusters of older releases have none."""
     found = [f"http://{node.http}" for node in cluster.nodes if node.http]
     return [f"Health: {','.join(found)} (/readyz)"] if found else []
 

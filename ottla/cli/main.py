@@ -1,4 +1,4 @@
-"""The program `ottla`: its commands, put together."""
+"""The `ottla` program, with all its commands."""
 
 import os
 import sys
@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperGroup
 
-# gRPC's core prints raw lines of its own, and asks for this when it is loaded; our errors say it better.
+# Silence gRPC's own log lines. It reads this variable when it is loaded.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 from ottla.cli import (
@@ -29,21 +29,26 @@ from ottla.cli import (
     remove_member,
     reset_offsets,
     server,
+    stray_logs,
     topics,
     trim,
     unregister,
 )
-from ottla.cli.handlers import dead_letters
+from ottla.cli.handlers import dead_letters, retries
 from ottla.cli.handlers.new import new
 from ottla.cli.handlers.run import run
 from ottla.cli.kafka.options import PASS_ON
 
 
 class _Program(TyperGroup):
-    """typer takes it for a failure when nobody reads our output any more. `head` has enough: that is none."""
+    """Treats a closed output pipe, as from `head`, as success; typer would report a failure."""
+
+    def make_context(self, *args: Any, **kwargs: Any) -> Any:
+        """Parse the program's own options. --help and --version print here."""
+        return common.guarded(lambda: super(_Program, self).make_context(*args, **kwargs))
 
     def invoke(self, ctx: typer.Context) -> Any:  # type: ignore[override]
-        """Run a command."""
+        """Run the command."""
         return common.guarded(lambda: super(_Program, self).invoke(ctx))
 
 
@@ -53,9 +58,9 @@ app = typer.Typer(
     no_args_is_help=True,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
-    help="Ottla: a distributed log that elects, replicates and fails over.",
-    epilog="Exit codes: 0 done; 1 refused, failed or not healthy, with the reason on standard error; 2 wrong usage; "
-    "130 interrupted. Commands that print facts take --json, also those that change something.",
+    help="Ottla: a distributed log with replication and automatic failover.",
+    epilog="Exit codes: 0 success; 1 failure or not healthy, with the reason on standard error; 2 wrong usage; "
+    "130 interrupted. Commands that print data or change something accept --json.",
 )
 
 
@@ -68,13 +73,10 @@ def _tell_version(wanted: bool) -> None:
 @app.callback()
 def root(
     _version: Annotated[
-        bool,
-        typer.Option(
-            "--version", callback=_tell_version, is_eager=True, help="Show the version and exit."
-        ),
+        bool, typer.Option("--version", callback=_tell_version, is_eager=True, help="Show the version and exit.")
     ] = False,
 ) -> None:
-    """Options of the program itself."""
+    """Handle the program's own options."""
 
 
 app.command()(new)
@@ -95,19 +97,21 @@ app.add_typer(topics.app, name="topics")
 groups.app.command()(reset_offsets.reset_offsets)
 app.add_typer(groups.app, name="groups")
 app.add_typer(dead_letters.app, name="dead-letters")
+app.add_typer(retries.app, name="retries")
 app.command()(records.produce)
 app.command()(records.consume)
 app.command()(records.offsets)
 for name, tool in kafka.TOOLS.items():
-    app.command(name, context_settings=PASS_ON, rich_help_panel="Kafka's own names")(tool)
+    app.command(name, context_settings=PASS_ON, rich_help_panel="Commands of Kafka")(tool)
 app.add_typer(cluster.cluster_app, name="cluster")
 cluster.quorum_app.command()(recover.recover)
 app.add_typer(cluster.quorum_app, name="quorum")
+app.add_typer(stray_logs.app, name="stray-logs")
 app.add_typer(bench.app, name="bench")
 
 
 def main() -> None:
-    """Entry point. Whatever happens, a person reads words and no traceback."""
+    """Run the program. Errors are printed as messages, not as tracebacks."""
     try:
         app()
     except Exception as error:  # noqa: BLE001 - the last resort

@@ -1,31 +1,42 @@
-"""Which replicas to move so that a broker holds none: each to the broker that suits best. Pure."""
+"""Plans the moves that remove all replicas from a broker. Pure."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
-from ottla.cli.room import Held, NoRoomError, ReplicaRoom
+from ottla.cli.room import PlacedPartition, ReplicaPlacement, TooFewBrokersError
 
 
 def moves_off(
-    leaving: int, partitions: Iterable[Held], racks: Mapping[int, str], everything: Iterable[Held]
+    leaving: int,
+    partitions: Iterable[PlacedPartition],
+    racks: Mapping[int, str],
+    registered: Collection[int],
+    everything: Iterable[PlacedPartition],
 ) -> dict[tuple[str, int], list[int]]:
-    """(topic, partition) -> its replicas, another broker in the place of `leaving`.
+    """Return (topic, partition) -> new replicas, with `leaving` replaced by another broker.
 
-    racks: of the live brokers, "" for none. everything: all replicas of the cluster, for counting. Raises NoRoomError.
+    Unregistered brokers are replaced, too, because an assignment must not name them; if no broker can take their place,
+    they are only removed. racks: of the live brokers, "" for none. everything: all replicas of the cluster, for
+    balancing. Raises TooFewBrokersError.
     """
     staying = {broker: rack for broker, rack in racks.items() if broker != leaving}
-    room = ReplicaRoom(staying, everything)
+    room = ReplicaPlacement(staying, everything)
     moves = {}
     for held in partitions:
         if leaving not in held.replicas:
             continue
-        target = room.take([broker for broker in held.replicas if broker != leaving])
-        if target is None:
-            raise NoRoomError(
-                f"{held.topic}-{held.partition} has replicas on {','.join(map(str, held.replicas))} and there is no "
-                f"other live broker to take the one of node {leaving}; start a node first, or keep fewer replicas with "
-                f"--replication-factor"
-            )
-        moves[held.topic, held.partition] = [
-            target if broker == leaving else broker for broker in held.replicas
-        ]
+        replicas = list(held.replicas)
+        unregistered = [broker for broker in replicas if broker not in registered]
+        for gone in dict.fromkeys([leaving, *unregistered]):
+            target = room.take([broker for broker in replicas if broker != gone])
+            if target is not None:
+                replicas[replicas.index(gone)] = target
+            elif gone not in registered and len(replicas) > 1:
+                replicas.remove(gone)
+            else:
+                raise TooFewBrokersError(
+                    f"{held.topic}-{held.partition} has replicas on {','.join(map(str, held.replicas))} and there is "
+                    f"no other live broker for the one on node {gone}; start a node first, or reduce the replicas "
+                    f"with --replication-factor"
+                )
+        moves[held.topic, held.partition] = replicas
     return moves

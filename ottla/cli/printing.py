@@ -1,4 +1,4 @@
-"""How `ottla consume` prints a record."""
+"""Formats records for `ottla consume`."""
 
 import re
 from typing import Any, BinaryIO
@@ -13,9 +13,9 @@ _ESCAPES = {"\\n": b"\n", "\\t": b"\t", "\\0": b"\0", "\\\\": b"\\", "%%": b"%"}
 class Printer:
     """Writes records to standard output.
 
-    `form` is a format of `ottla consume --format`, or "json" for one JSON object a line.
+    `form` is a format of `ottla consume --format`, or "json" for one JSON object per line.
 
-    Raises ValueError for a format that names what a record does not have.
+    Raises ValueError for an unknown placeholder.
     """
 
     def __init__(self, out: BinaryIO, form: str) -> None:
@@ -24,13 +24,11 @@ class Printer:
         self._parts = _parse(form)
 
     def show(self, record: ConsumerRecord) -> None:
-        """Print one record and hand it on at once: others read from the pipe."""
+        """Print a record and flush, because another program may read the output."""
         if self._json:
             self._out.write(encode(record) + b"\n")
         else:
-            self._out.write(
-                b"".join(part if isinstance(part, bytes) else part(record) for part in self._parts)
-            )
+            self._out.write(b"".join(part if isinstance(part, bytes) else part(record) for part in self._parts))
         self._out.flush()
 
 
@@ -50,7 +48,7 @@ def _plain(text: str) -> bytes:
     _, percent, after = text.partition("%")
     if percent:
         raise ValueError(
-            f"{percent + after[:1]!r} is none of {', '.join(_FIELD_VALUES)}; a percent sign is written %%"
+            f"{percent + after[:1]!r} is not one of {', '.join(_FIELD_VALUES)}; write %% for a percent sign"
         )
     return text.encode()
 

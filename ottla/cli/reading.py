@@ -1,4 +1,4 @@
-"""Reading a topic for the terminal: where to start and when to stop."""
+"""Reads topics for `ottla consume`: start, end and filters."""
 
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -16,14 +16,14 @@ Start = Any
 
 
 class Filter:
-    """Which records are shown. Raises re.error for a pattern that is none."""
+    """Selects records. Raises re.error for an invalid pattern."""
 
     def __init__(self, key: str = "", grep: str = "") -> None:
         self._key = key.encode() if key else None
         self._pattern = re.compile(grep.encode()) if grep else None
 
     def __call__(self, record: ConsumerRecord) -> bool:
-        """Whether a record is."""
+        """Return whether the record matches."""
         if self._key is not None and record.key != self._key:
             return False
         return self._pattern is None or self._pattern.search(record.value or b"") is not None
@@ -38,7 +38,7 @@ async def read_with_group(
     *,
     show: Callable[[ConsumerRecord], None],
 ) -> None:
-    """Show a member's share, and commit what was shown. Raises OttlaError."""
+    """Show the records of a group member's partitions, and commit them. Raises OttlaError."""
     async with Consumer(bootstrap, group_id=group, max_block_s=5.0) as consumer:
         await consumer.subscribe([topic])
         left = max_messages
@@ -61,14 +61,12 @@ async def read(
     exit_at_end: bool,
     show: Callable[[ConsumerRecord], None],
 ) -> None:
-    """Show records until `max_messages`, or with `exit_at_end` until the end as of now. Raises OttlaError."""
+    """Show records until `max_messages`, or with `exit_at_end` up to the current end. Raises OttlaError."""
     async with Consumer(bootstrap, max_block_s=5.0) as consumer:
         where = await _chosen(consumer, topic, partitions)
         ends = {
             each: found.offset
-            for each, found in (
-                await consumer.offsets(dict.fromkeys(where, OffsetSpec.LATEST))
-            ).items()
+            for each, found in (await consumer.offsets(dict.fromkeys(where, OffsetSpec.LATEST))).items()
         }
         begins = await _begins(consumer, where, start, ends)
         consumer.assign(where)
@@ -84,41 +82,30 @@ async def read(
                     left = None if left is None else left - 1
 
 
-async def _chosen(
-    consumer: Consumer, topic: str, partitions: Sequence[int] | None
-) -> list[TopicPartition]:
+async def _chosen(consumer: Consumer, topic: str, partitions: Sequence[int] | None) -> list[TopicPartition]:
     known = await consumer.partitions_of(topic)
     if not partitions:
         return known
     for partition in partitions:
         if not 0 <= partition < len(known):
-            raise ClientError(
-                f"{topic} has partitions 0 to {len(known) - 1}; there is no partition {partition}"
-            )
+            raise ClientError(f"{topic} has partitions 0 to {len(known) - 1}; there is no partition {partition}")
     return [TopicPartition(topic, partition) for partition in partitions]
 
 
 async def _begins(
-    consumer: Consumer,
-    where: Sequence[TopicPartition],
-    start: Start,
-    ends: Mapping[TopicPartition, int],
+    consumer: Consumer, where: Sequence[TopicPartition], start: Start, ends: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, int]:
     if start == "latest":
         return dict(ends)
     earliest = {
         each: found.offset
-        for each, found in (
-            await consumer.offsets(dict.fromkeys(where, OffsetSpec.EARLIEST))
-        ).items()
+        for each, found in (await consumer.offsets(dict.fromkeys(where, OffsetSpec.EARLIEST))).items()
     }
     if start == "earliest":
         return earliest
     if isinstance(start, tuple):
         found = await consumer.offsets({each: int(start[1]) for each in where})
-        return {
-            each: found[each].offset if found[each].offset >= 0 else ends[each] for each in where
-        }
+        return {each: found[each].offset if found[each].offset >= 0 else ends[each] for each in where}
     if start < 0:
         return {each: max(earliest[each], ends[each] + start) for each in where}
     for each in where:
@@ -130,7 +117,5 @@ async def _begins(
     return {each: int(start) for each in where}
 
 
-def _at_end(
-    consumer: Consumer, begins: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]
-) -> bool:
+def _at_end(consumer: Consumer, begins: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]) -> bool:
     return all((consumer.position(each) or begins[each]) >= end for each, end in ends.items())

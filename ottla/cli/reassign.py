@@ -1,4 +1,4 @@
-"""`ottla topics reassign` and `ottla topics reassignments`: replicas move between brokers, and how far they are."""
+"""`ottla topics reassign` and `ottla topics reassignments`: move replicas between brokers, and show the progress."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any
@@ -20,23 +20,17 @@ def reassign(
         str,
         typer.Argument(
             metavar="[TOPIC]",
-            help="With --move-off and --replication-factor it may be left out: all topics.",
+            help="Optional with --move-off and --replication-factor. Default: all topics.",
             autocompletion=topic_names,
         ),
     ] = "",
     partition: Annotated[int | None, typer.Option("--partition", "-p", min=0)] = None,
     replicas: Annotated[
-        str,
-        typer.Option(
-            "--replicas", metavar="4,2,3", help="The wanted brokers, the preferred leader first."
-        ),
+        str, typer.Option("--replicas", metavar="4,2,3", help="The new replicas, with the preferred leader first.")
     ] = "",
-    cancel: Annotated[
-        bool, typer.Option("--cancel", help="Give up the move of --partition that is under way.")
-    ] = False,
+    cancel: Annotated[bool, typer.Option("--cancel", help="Cancel the ongoing move of --partition.")] = False,
     move_off: Annotated[
-        int | None,
-        typer.Option("--move-off", metavar="NODE", help="Move every replica away from this node."),
+        int | None, typer.Option("--move-off", metavar="NODE", help="Move all replicas away from this node.")
     ] = None,
     replication_factor: Annotated[
         int | None,
@@ -44,26 +38,26 @@ def reassign(
             "--replication-factor",
             metavar="COUNT",
             min=1,
-            help="Give each partition so many replicas. Those it has stay as far as they can.",
+            help="Change the number of replicas. Existing replicas stay where possible.",
         ),
     ] = None,
     wait: Annotated[
-        bool, typer.Option("--wait", help="Wait until the moves are done; Ctrl-C lets them go on.")
+        bool, typer.Option("--wait", help="Wait until the moves are complete. They continue after Ctrl-C.")
     ] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Move partitions to other brokers. New replicas catch up and join the ISR, then the old ones go.
+    """Move partitions to other brokers. The new replicas catch up and join the ISR before the old ones are removed.
 
     Examples: ottla topics reassign orders --partition 1 --replicas 4,2,3; ottla topics reassign --move-off 1 --wait;
     ottla topics reassign --replication-factor 3 --wait
 
-    `ottla topics reassignments` shows what is under way. Exit code 1 if one was refused.
+    `ottla topics reassignments` shows the progress. Exit code 1 if a move was rejected.
     """
     moves = _by_hand(topic, partition, replicas, cancel=cancel)
     if (moves is not None) + (move_off is not None) + (replication_factor is not None) != 1:
         raise typer.BadParameter(
-            "give TOPIC, --partition and one of --replicas and --cancel; or --move-off NODE; or --replication-factor "
+            "use TOPIC, --partition and one of --replicas and --cancel; or --move-off NODE; or --replication-factor "
             "COUNT"
         )
 
@@ -72,9 +66,7 @@ def reassign(
 
         async with Admin(bootstrap) as admin:
             planned = moves is None
-            wanted = (
-                await _planned(admin, topic, move_off, replication_factor) if planned else moves
-            )
+            wanted = await _planned(admin, topic, move_off, replication_factor) if planned else moves
             rows = await _begin(admin, wanted or {})
             if wait:
                 await _wait(admin, await _awaited(admin, rows, topic, planned=planned))
@@ -87,11 +79,11 @@ def reassign(
 
 
 def _by_hand(topic: str, partition: int | None, replicas: str, *, cancel: bool) -> Moves | None:
-    """The one move that was spelled out; None: none was."""
+    """Return the move that the options describe, or None."""
     if partition is None and not replicas and not cancel:
         return None
     if not topic or partition is None or bool(replicas) == cancel:
-        raise typer.BadParameter("give TOPIC, --partition and one of --replicas and --cancel")
+        raise typer.BadParameter("use TOPIC, --partition and one of --replicas and --cancel")
     return {(topic, partition): _ids(replicas)}
 
 
@@ -111,15 +103,11 @@ async def _begin(admin: "Admin", moves: Moves) -> list[dict[str, Any]]:
 async def _awaited(
     admin: "Admin", rows: Sequence[Mapping[str, Any]], topic: str, *, planned: bool
 ) -> set[tuple[str, int]]:
-    """What was begun; where it was planned, also what had been begun before and counted as done."""
-    mine = {(row["topic"], row["partition"]) for row in rows if not row["error"]}
+    """Return the moves to wait for, including earlier ones that the plan took into account."""
+    waited_for = {(row["topic"], row["partition"]) for row in rows if not row["error"]}
     if planned:
-        mine |= {
-            (row["topic"], row["partition"])
-            for row in await _ongoing(admin)
-            if topic in ("", row["topic"])
-        }
-    return mine
+        waited_for |= {(row["topic"], row["partition"]) for row in await _ongoing(admin) if topic in ("", row["topic"])}
+    return waited_for
 
 
 def _show(rows: Sequence[Mapping[str, Any]], *, cancel: bool, waited: bool, json: bool) -> None:
@@ -138,13 +126,11 @@ def _show(rows: Sequence[Mapping[str, Any]], *, cancel: bool, waited: bool, json
     if not rows:
         typer.echo("nothing to move")
     elif not cancel and not waited and not all(row["error"] for row in rows):
-        typer.echo("`ottla topics reassignments` shows how far it is")
+        typer.echo("`ottla topics reassignments` shows the progress")
 
 
-def reassignments(
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False
-) -> None:
-    """Moves of partitions that are under way, and which new replicas have caught up."""
+def reassignments(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+    """Show ongoing moves, and which new replicas have caught up."""
 
     async def work() -> list[dict[str, Any]]:
         from ottla.client.admin import Admin
@@ -156,7 +142,7 @@ def reassignments(
     if json:
         common.print_json(rows)
     elif not rows:
-        typer.echo("nothing moves")
+        typer.echo("no ongoing moves")
     else:
         common.print_table(
             ["PARTITION", "REPLICAS", "ADDING", "REMOVING", "CAUGHT UP"],
@@ -174,7 +160,7 @@ def reassignments(
 
 
 async def _ongoing(admin: "Admin") -> list[dict[str, Any]]:
-    """From the topics and not the list of reassignments, because they have the ISR of the same moment."""
+    """Use the topics, not the list of reassignments, because they include the ISR at the same moment."""
     return [
         {
             "topic": topic.name,
@@ -190,23 +176,19 @@ async def _ongoing(admin: "Admin") -> list[dict[str, Any]]:
     ]
 
 
-async def _planned(
-    admin: "Admin", topic: str, move_off: int | None, replication_factor: int | None
-) -> Moves:
-    """For one topic, or for all. Moves that are under way count as done."""
+async def _planned(admin: "Admin", topic: str, move_off: int | None, replication_factor: int | None) -> Moves:
+    """Plan moves for one topic or all. Ongoing moves count as complete."""
     from ottla.cli.move_off import moves_off
     from ottla.cli.replication_factor import moves_to_factor
-    from ottla.cli.room import Held, NoRoomError
+    from ottla.cli.room import PlacedPartition, TooFewBrokersError
 
     brokers = (await admin.describe_cluster()).brokers
     registered = [each.node_id for each in brokers]
     racks = {each.node_id: each.rack for each in brokers if not each.fenced}
     chosen = {each.name for each in await admin.topics([topic])} if topic else None
     everything = [
-        Held(
-            each.name,
-            one.partition,
-            [broker for broker in one.replicas if broker not in one.removing_replicas],
+        PlacedPartition(
+            each.name, one.partition, [broker for broker in one.replicas if broker not in one.removing_replicas]
         )
         for each in await admin.topics()
         for one in each.partitions
@@ -216,21 +198,21 @@ async def _planned(
         if replication_factor is not None:
             return moves_to_factor(replication_factor, held, racks, registered, everything)
         assert move_off is not None
-        # One that was unregistered may still have replicas.
+        # An unregistered node may still have replicas.
         if move_off not in {*registered}.union(*(each.replicas for each in everything)):
             common.fail(
                 f"--move-off {move_off}: there is no node {move_off} in the cluster; there are {_text(registered)}"
             )
-        return moves_off(move_off, held, racks, everything)
-    except NoRoomError as error:
+        return moves_off(move_off, held, racks, registered, everything)
+    except TooFewBrokersError as error:
         common.fail(str(error))
 
 
-async def _wait(admin: "Admin", mine: set[tuple[str, int]]) -> None:
+async def _wait(admin: "Admin", waited_for: set[tuple[str, int]]) -> None:
     import asyncio
 
-    with common.progress_bar("moving", len(mine)) as progress:
-        left = mine
+    with common.progress_bar("moving", len(waited_for)) as progress:
+        left = waited_for
         while left:
             moving = {(row["topic"], row["partition"]) for row in await _ongoing(admin)}
             progress(len(left - moving))

@@ -1,10 +1,11 @@
-"""`ottla produce`, `ottla consume`, `ottla offsets`: records at the terminal."""
+"""`ottla produce`, `ottla consume` and `ottla offsets`."""
 
 import re
 import sys
 from collections.abc import Iterator
 from datetime import datetime
 from enum import StrEnum
+from pathlib import Path
 from typing import Annotated, Any
 
 import typer
@@ -15,49 +16,34 @@ from ottla.cli.lines import lines
 
 Topic = Annotated[str, typer.Argument(metavar="TOPIC", autocompletion=topic_names)]
 Tombstones = Annotated[
-    bool,
-    typer.Option("--tombstones", "-Z", help="An empty value deletes its key: `k:` with -k :"),
+    bool, typer.Option("--tombstones", "-Z", help="Send an empty value as a tombstone, for example `k:` with -k :")
 ]
 KeySeparator = Annotated[
     str,
-    typer.Option(
-        "--key-separator",
-        "-k",
-        help="Text before it is the key: with ':' a:b is key a, value b.",
-    ),
+    typer.Option("--key-separator", "-k", help="Separates key and value: with ':', a:b has the key a and the value b."),
 ]
-Group = Annotated[
-    str,
-    typer.Option("--group", "-g", help="Read a share of the topic with this group, and commit."),
-]
-Grep = Annotated[
-    str,
-    typer.Option("--grep", metavar="REGEX", help="Only records whose value has it somewhere."),
-]
+Group = Annotated[str, typer.Option("--group", "-g", help="Join this group, and commit offsets.")]
+Grep = Annotated[str, typer.Option("--grep", metavar="REGEX", help="Only records whose value matches this pattern.")]
 Format = Annotated[
     str,
     typer.Option(
         "--format",
         "-f",
-        help="What to print of a record: %t topic, %p partition, %o offset, %T timestamp (ms), %k key, %v value, "
-        "%h headers, %% a percent sign; \\n and \\t as usual.",
+        help="The output format: %t topic, %p partition, %o offset, %T timestamp (ms), %k key, %v value, "
+        "%h headers, %% a percent sign; \\n and \\t are supported.",
     ),
 ]
 From = Annotated[
     str,
-    typer.Option(
-        "--offset",
-        "-o",
-        help="Where to start: earliest, latest, a number, or -N for the last N.",
-    ),
+    typer.Option("--offset", "-o", help="Where to start: earliest, latest, an offset, or -N for the last N records."),
 ]
-# Records that may be on their way.
+# The maximum number of unacknowledged records.
 PENDING_MAX = 10_000
-PATIENCE_S = 2.0
+MAX_WAIT_S = 2.0
 
 
 class Codec(StrEnum):
-    """Compression of batches."""
+    """The compression of batches."""
 
     NONE = "none"
     GZIP = "gzip"
@@ -68,38 +54,35 @@ class Codec(StrEnum):
 
 def produce(
     topic: Topic,
+    file: Annotated[
+        Path | None, typer.Option("--file", "-f", help="Read the lines of this file instead of standard input.")
+    ] = None,
     key_separator: KeySeparator = "",
     partition: Annotated[
-        int | None, typer.Option("--partition", "-p", help="By default the key decides.")
+        int | None, typer.Option("--partition", "-p", help="Default: the partition of the key.")
     ] = None,
     header: Annotated[
         list[str] | None,
-        typer.Option(
-            "--header", "-H", metavar="KEY=VALUE", help="On every record; may be repeated."
-        ),
+        typer.Option("--header", "-H", metavar="KEY=VALUE", help="A header for every record. Can be repeated."),
     ] = None,
     compression: Annotated[Codec, typer.Option("--compression", "-z")] = Codec.NONE,
     tombstones: Tombstones = False,
     acks: Annotated[str, typer.Option(help="all, leader or none.")] = "all",
-    max_block: Annotated[
-        float, typer.Option(help="Seconds to wait for the topic to be known.")
-    ] = 5.0,
+    max_block: Annotated[float, typer.Option(help="How many seconds to wait for the topic's metadata.")] = 5.0,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Send the lines of standard input, one record each.
+    """Send each line of standard input, or of a file, as a record.
 
     Example: echo 'apple:one' | ottla produce orders -k :
+
     With --json, prints topic, partition and offset of every record.
     """
     from ottla.client.producer import Producer
 
     if acks not in ("all", "leader", "none"):
         raise typer.BadParameter("all, leader or none", param_hint="--acks")
-    headers = [
-        (key, value.encode())
-        for key, value in common.parse_assignments("--header", header or []).items()
-    ]
+    headers = [(key, value.encode()) for key, value in common.parse_assignments("--header", header or []).items()]
 
     async def work() -> int:
         import asyncio
@@ -111,7 +94,7 @@ def produce(
             pending: asyncio.Queue[Any] = asyncio.Queue(PENDING_MAX)
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(_settle(producer, pending, json))
-                async for line in lines():
+                async for line in lines(file):
                     key, value = _split(line, key_separator, sent)
                     delivery = await producer.send(
                         topic,
@@ -131,27 +114,23 @@ def produce(
 
 
 async def _settle(producer: Any, pending: Any, json: bool) -> None:
-    """Wait for deliveries as they are made, until there is None."""
+    """Wait for deliveries until the queue contains None."""
     while (delivery := await pending.get()) is not None:
         await _patiently(producer, delivery)
         found = await delivery
         if json:
-            typer.echo(
-                f'{{"topic":"{found.topic}","partition":{found.partition},"offset":{found.offset}}}'
-            )
+            typer.echo(f'{{"topic":"{found.topic}","partition":{found.partition},"offset":{found.offset}}}')
 
 
 async def _patiently(producer: Any, delivery: Any) -> None:
-    """Wait for one delivery; when that takes long, say once why."""
+    """Wait for a delivery. If it takes long, print the reason once."""
     import asyncio
 
     if delivery.done():
         return
-    done, _ = await asyncio.wait([delivery.batch.done], timeout=PATIENCE_S)
+    done, _ = await asyncio.wait([delivery.batch.done], timeout=MAX_WAIT_S)
     if not done:
-        typer.echo(
-            f"ottla: waiting for acknowledgement: {producer.trouble or 'no answer yet'}", err=True
-        )
+        typer.echo(f"ottla: waiting for acknowledgement: {producer.trouble or 'no response yet'}", err=True)
 
 
 def _split(line: bytes, separator: str, before: int) -> tuple[bytes | None, bytes]:
@@ -160,8 +139,8 @@ def _split(line: bytes, separator: str, before: int) -> tuple[bytes | None, byte
     key, found, value = line.partition(separator.encode())
     if not found:
         common.fail(
-            f"line {before + 1}, {line[:60].decode(errors='replace')!r}, has no key separator {separator!r}; the "
-            f"{before} before it are sent. Leave --key-separator out for no keys"
+            f"line {before + 1}, {line[:60].decode(errors='replace')!r}, has no key separator {separator!r}. The "
+            f"{before} lines before it were sent. Omit --key-separator to send records without keys"
         )
     return key, value
 
@@ -169,26 +148,20 @@ def _split(line: bytes, separator: str, before: int) -> tuple[bytes | None, byte
 def consume(
     topic: Topic,
     partition: Annotated[
-        list[int] | None, typer.Option("--partition", "-p", help="May be repeated; all by default.")
+        list[int] | None, typer.Option("--partition", "-p", help="Can be repeated. Default: all.")
     ] = None,
-    from_beginning: Annotated[
-        bool, typer.Option("--from-beginning", help="Start with the oldest record.")
-    ] = False,
+    from_beginning: Annotated[bool, typer.Option("--from-beginning", help="Start at the oldest record.")] = False,
     offset: From = "",
     timestamp: Annotated[
         str,
         typer.Option(
-            "--timestamp",
-            "-t",
-            help="Start at a time: 2026-11-23T12:00:00 or milliseconds since 1970.",
+            "--timestamp", "-t", help="Start at a time, such as 2026-11-23T12:00:00 or milliseconds since 1970."
         ),
     ] = "",
     max_messages: Annotated[
-        int | None, typer.Option("--max-messages", "-n", min=1, help="Stop after so many.")
+        int | None, typer.Option("--max-messages", "-n", min=1, help="Stop after this many records.")
     ] = None,
-    exit_at_end: Annotated[
-        bool, typer.Option("--exit", "-e", help="Stop at the end, do not wait for more.")
-    ] = False,
+    exit_at_end: Annotated[bool, typer.Option("--exit", "-e", help="Stop at the end of the topic.")] = False,
     group: Group = "",
     key: Annotated[str, typer.Option("--key", help="Only records with this key.")] = "",
     grep: Grep = "",
@@ -196,7 +169,7 @@ def consume(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Print records, from now on or from where you say.
+    """Print records. Starts with new records unless an option says otherwise.
 
     Examples: ottla consume orders --from-beginning -e; ottla consume orders -o -10 -f '%o %k %v\\n'
     """
@@ -205,10 +178,12 @@ def consume(
 
     if sum((from_beginning, bool(offset), bool(timestamp), bool(group))) > 1:
         raise typer.BadParameter(
-            "choose one of --from-beginning, --offset, --timestamp, --group: a group goes on where it was"
+            "use only one of --from-beginning, --offset, --timestamp and --group: a group uses its committed offsets"
         )
     if group and (partition or exit_at_end):
-        raise typer.BadParameter("a group chooses the partitions, and has no end: try -n")
+        raise typer.BadParameter(
+            "--group cannot be combined with --partition or --exit; use -n to stop after a number of records"
+        )
     start = "earliest" if from_beginning else _start(offset, timestamp)
     try:
         printer = Printer(sys.stdout.buffer, "json" if json else format_)
@@ -219,9 +194,7 @@ def consume(
     except re.error as error:
         raise typer.BadParameter(f"{grep!r}: {error}", param_hint="--grep") from None
     if group:
-        common.run(
-            read_with_group(bootstrap, topic, group, wanted, max_messages, show=printer.show)
-        )
+        common.run(read_with_group(bootstrap, topic, group, wanted, max_messages, show=printer.show))
         return
     common.run(
         read(
@@ -253,27 +226,26 @@ def _start(offset: str, timestamp: str) -> Any:
 
 
 def milliseconds(text: str, option: str = "--timestamp") -> int:
-    """Since 1970, of a time as it is typed. Ends with usage help that names the option."""
+    """Parse a time, and return milliseconds since 1970. Exits with usage help that names the option."""
     if text.isdigit():
         return int(text)
     try:
         return int(datetime.fromisoformat(text).astimezone().timestamp() * 1000)
     except ValueError:
         raise typer.BadParameter(
-            f"{text!r} is neither like 2026-11-23T12:00:00 nor milliseconds",
-            param_hint=option,
+            f"{text!r} is neither like 2026-11-23T12:00:00 nor milliseconds", param_hint=option
         ) from None
 
 
 def offsets(
     topic: Topic,
     timestamp: Annotated[
-        str, typer.Option("--timestamp", "-t", help="Also the first offset at or after this time.")
+        str, typer.Option("--timestamp", "-t", help="Also show the first offset at or after this time.")
     ] = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Earliest and latest offset of each partition, and the first one at a time."""
+    """Show the earliest and latest offset of each partition, and optionally the first one at a time."""
     from ottla.client.admin import Admin
     from ottla.client.offsets import OffsetSpec
 
@@ -287,10 +259,7 @@ def offsets(
             for name, spec in _specs(OffsetSpec, when):
                 answers[name] = await admin.offsets({(topic, number): spec for number in numbers})
             return [
-                {
-                    "partition": number,
-                    **{name: rows[topic, number].offset for name, rows in answers.items()},
-                }
+                {"partition": number, **{name: rows[topic, number].offset for name, rows in answers.items()}}
                 for number in numbers
             ]
 
@@ -299,9 +268,7 @@ def offsets(
         common.print_json(rows)
         return
     columns = list(rows[0]) if rows else ["partition"]
-    common.print_table(
-        [name.upper() for name in columns], [[row[name] for name in columns] for row in rows]
-    )
+    common.print_table([name.upper() for name in columns], [[row[name] for name in columns] for row in rows])
 
 
 def _specs(spec: Any, when: int | None) -> Iterator[tuple[str, Any]]:

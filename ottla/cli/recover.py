@@ -1,10 +1,11 @@
-"""`ottla quorum recover`: one survivor goes on when the majority of the voters is lost for good."""
+"""`ottla quorum recover`: continues with one voter when the majority is permanently lost."""
 
 import asyncio
 import os
 import socket
 import sys
 from pathlib import Path
+from random import SystemRandom
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -19,28 +20,22 @@ def recover(
     config: Annotated[
         Path | None, typer.Option("--config", help="The node's TOML file, as for `ottla server`.")
     ] = None,
-    set_: Annotated[
-        list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="As for `ottla server`.")
-    ] = None,
-    look: Annotated[
-        bool, typer.Option("--look", help="Only say how far this node's metadata log goes.")
-    ] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    set_: Annotated[list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="As for `ottla server`.")] = None,
+    look: Annotated[bool, typer.Option("--look", help="Only show the last entry of this node's metadata log.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     json: common.Json = False,
 ) -> None:
-    """Make this stopped node the only voter, when a majority of the voters is lost for good.
+    """Make this stopped node the only voter, when a majority of the voters is permanently lost.
 
-    Run it with --look at every node that is left, and recover the one with the highest term, then the highest entry.
-    Start it, then the others: they join with an empty metadata log and keep their partitions.
+    Run it with --look on every remaining node, and recover the one with the highest term and, within that term, the
+    highest entry. Start it, then the others: they join with an empty metadata log and keep their partitions.
 
     Examples: ottla quorum recover --config node1.toml; docker compose run --rm node1 quorum recover
     """
     common.guarded(lambda: asyncio.run(_recover(config, set_ or [], look=look, yes=yes, json=json)))
 
 
-async def _recover(
-    file: Path | None, assignments: list[str], *, look: bool, yes: bool, json: bool
-) -> None:
+async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes: bool, json: bool) -> None:
     from ottla.cluster.settings.endpoints import PEER, advertised
     from ottla.cluster.settings.node_config import load
     from ottla.kraft import recovery
@@ -57,21 +52,21 @@ async def _recover(
         try:
             found = recovery.look(store)
             if not found.entry:
-                common.fail(f"the metadata log in {folder} is empty: nothing can go on from it")
+                common.fail(f"the metadata log in {folder} is empty: the cluster cannot be recovered from it")
             _tell(settings.node_id, found, json=json)
             if look:
                 return
             if not yes:
                 _ask(settings.node_id)
             address = advertised(settings, {}, socket.gethostname())[PEER].address
-            await recovery.go_on_alone(store, settings.node_id, address)
+            await recovery.continue_as_only_voter(store, settings.node_id, address, SystemRandom())
         finally:
             await store.close()
     finally:
         lock.close()
         disk.close()
     typer.echo(
-        f"node {settings.node_id} is the only voter now: start it, then the others, which join it by themselves",
+        f"node {settings.node_id} is now the only voter: start it, then the others, which join it automatically",
         err=json,
     )
 
@@ -79,7 +74,7 @@ async def _recover(
 def _folder(log_dir: str) -> Path:
     folder = Path(log_dir)
     if not folder.is_dir():
-        common.fail(f"there is no data folder {folder}: give this node's --config, or its log.dir")
+        common.fail(f"there is no data directory {folder}: use this node's --config, or set its log.dir")
     return folder
 
 
@@ -103,11 +98,11 @@ def _tell(node_id: int, found: "Survivor", *, json: bool) -> None:
 
 def _ask(node_id: int) -> None:
     typer.echo(
-        "What was changed after that entry is lost, unless another node that is left goes further (--look there): "
-        "topics, settings, and who had which records. Voters that are not lost must be stopped.",
+        "All later changes are lost, unless another remaining node has a longer log (use --look there): "
+        "topics, settings and the states of replicas. Stop all remaining voters first.",
         err=True,
     )
     if not sys.stdin.isatty():
-        common.fail("not confirmed: standard input is no terminal; give --yes")
-    if not typer.confirm(f"Go on with node {node_id} as the only voter?", err=True):
+        common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
+    if not typer.confirm(f"Continue with node {node_id} as the only voter?", err=True):
         raise typer.Exit(1)

@@ -1,4 +1,4 @@
-"""`ottla groups remove-member`: who hangs is taken out, and others get its partitions."""
+"""`ottla groups remove-member`: removes a member, so that others get its partitions."""
 
 from typing import Annotated
 
@@ -12,25 +12,20 @@ def remove_member(
     group: Group,
     member: Annotated[
         list[str] | None,
-        typer.Argument(
-            metavar="[MEMBER]...", help="As `ottla groups describe --members` shows it."
-        ),
+        typer.Argument(metavar="[MEMBER]...", help="The member id from `ottla groups describe --members`."),
     ] = None,
     instance: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--instance", help="A static member by its group.instance.id; may be repeated."
-        ),
+        list[str] | None, typer.Option("--instance", help="The group.instance.id of a static member. Can be repeated.")
     ] = None,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Take members out of a group. One that still runs joins again.
+    """Remove members from a group. A member that is still running joins again.
 
     Example: ottla groups remove-member billing consumer-1-8a1f
     """
     if not member and not instance:
-        raise typer.BadParameter("name a member, or a static one with --instance")
+        raise typer.BadParameter("name a member, or use --instance for a static one")
 
     async def work() -> None:
         from ottla.client.admin import Admin
@@ -43,6 +38,4 @@ def remove_member(
 
     common.ask(work())
     gone = [*(member or ()), *(instance or ())]
-    common.report(
-        json, {"group": group, "removed": gone}, f"removed {', '.join(gone)} from {group}"
-    )
+    common.report(json, {"group": group, "removed": gone}, f"removed {', '.join(gone)} from {group}")

@@ -1,24 +1,24 @@
-"""Which replicas to add or to give up so that each partition has a wanted number of them. Pure."""
+"""Plans the moves that change the number of replicas. Pure."""
 
 from collections.abc import Collection, Iterable, Mapping
 
-from ottla.cli.room import Held, NoRoomError, ReplicaRoom
+from ottla.cli.room import PlacedPartition, ReplicaPlacement, TooFewBrokersError
 
 
 def moves_to_factor(
     factor: int,
-    partitions: Iterable[Held],
+    partitions: Iterable[PlacedPartition],
     racks: Mapping[int, str],
     registered: Collection[int],
-    everything: Iterable[Held],
+    everything: Iterable[PlacedPartition],
 ) -> dict[tuple[str, int], list[int]]:
-    """(topic, partition) -> its new replicas, of those partitions that do not have `factor` of them yet.
+    """Return (topic, partition) -> new replicas, for partitions without `factor` replicas.
 
-    Replicas and the preferred leader stay where they are, as far as their brokers are `registered`; a dead one counts,
-    because it may come back, and is the first to go. racks: of the live brokers, "" for none. everything: all replicas
-    of the cluster, for counting. Raises NoRoomError.
+    Existing replicas and the preferred leader stay if their brokers are `registered`. A dead replica counts, because
+    its broker may return, and is removed first. racks: of the live brokers, "" for none. everything: all replicas of
+    the cluster, for balancing. Raises TooFewBrokersError.
     """
-    room = ReplicaRoom(racks, everything)
+    room = ReplicaPlacement(racks, everything)
     moves = {}
     for held in partitions:
         replicas = [broker for broker in held.replicas if broker in registered]
@@ -27,9 +27,9 @@ def moves_to_factor(
         while len(replicas) < factor:
             added = room.take(replicas)
             if added is None:
-                raise NoRoomError(
+                raise TooFewBrokersError(
                     f"{held.topic}-{held.partition} cannot have {factor} replicas: {len(racks)} brokers are alive; "
-                    f"start more nodes first, or ask for fewer replicas"
+                    f"start more nodes first, or use fewer replicas"
                 )
             replicas.append(added)
         if replicas != list(held.replicas):

@@ -1,4 +1,4 @@
-"""`ottla groups reset-offsets`: a plan first, moved only with --execute."""
+"""`ottla groups reset-offsets`: shows a plan, and carries it out with --execute."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -11,28 +11,28 @@ from ottla.cli.groups import AllGroups, Groups, names, need_groups, now_ms, topi
 
 Topics = Annotated[
     list[str] | None,
-    typer.Option("--topic", metavar="TOPIC[:0,1]", help="Where; may be repeated."),
+    typer.Option("--topic", metavar="TOPIC[:0,1]", help="The topic, or some of its partitions. Can be repeated."),
 ]
-AllTopics = Annotated[bool, typer.Option("--all-topics", help="Wherever the group has positions.")]
-ToEarliest = Annotated[bool, typer.Option("--to-earliest", help="The first record.")]
-ToLatest = Annotated[bool, typer.Option("--to-latest", help="The end.")]
+AllTopics = Annotated[bool, typer.Option("--all-topics", help="All topics with offsets of the group.")]
+ToEarliest = Annotated[bool, typer.Option("--to-earliest", help="To the first record.")]
+ToLatest = Annotated[bool, typer.Option("--to-latest", help="To the end.")]
 ToCurrent = Annotated[
-    bool, typer.Option("--to-current", help="As it is; the end where nothing is committed.")
+    bool, typer.Option("--to-current", help="To the committed offset, or to the end if there is none.")
 ]
-ToOffset = Annotated[int | None, typer.Option(metavar="OFFSET", help="One offset.")]
-ShiftBy = Annotated[
-    int | None, typer.Option(metavar="N", help="Forward, or back with a negative number.")
-]
+ToOffset = Annotated[int | None, typer.Option(metavar="OFFSET", help="To this offset.")]
+ShiftBy = Annotated[int | None, typer.Option(metavar="N", help="By a number of records; a negative number goes back.")]
 ToDatetime = Annotated[
-    str, typer.Option(metavar="YYYY-MM-DDTHH:MM:SS", help="By time; UTC without a zone.")
+    str, typer.Option(metavar="YYYY-MM-DDTHH:MM:SS", help="To a time, in UTC unless it has a time zone.")
 ]
-ByDuration = Annotated[str, typer.Option(metavar="PnDTnHnMnS", help="By time, so long ago.")]
+ByDuration = Annotated[str, typer.Option(metavar="PnDTnHnMnS", help="To a time this long ago.")]
 FromFile = Annotated[
     Path | None,
-    typer.Option(metavar="CSV", help="What --export has written.", exists=True, dir_okay=False),
+    typer.Option(
+        metavar="CSV", help="To the offsets in a file that --export has written.", exists=True, dir_okay=False
+    ),
 ]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show the plan.")]
-Execute = Annotated[bool, typer.Option("--execute", help="Do it.")]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show the plan (default).")]
+Execute = Annotated[bool, typer.Option("--execute", help="Apply the plan.")]
 Export = Annotated[bool, typer.Option("--export", help="Print the plan as CSV for --from-file.")]
 
 
@@ -55,7 +55,7 @@ def reset_offsets(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Move the positions of groups that nobody reads with at the moment.
+    """Change the committed offsets of groups without active members.
 
     Example: ottla groups reset-offsets billing --topic orders --to-datetime 2026-11-01T00:00:00 --execute
     """
@@ -63,7 +63,7 @@ def reset_offsets(
 
     need_groups(group, all_groups)
     if dry_run and execute:
-        raise typer.BadParameter("--dry-run or --execute")
+        raise typer.BadParameter("use only one of --dry-run and --execute")
     found = common.ask(
         moves(
             bootstrap,
@@ -86,11 +86,11 @@ def reset_offsets(
     several = len({each.group_id for each in found}) > 1
     _show(found, exported(found, with_group=several), export, json)
     if not execute and not dry_run and not export and not json:
-        typer.echo("nothing was moved: add --execute to do it", err=True)
+        typer.echo("no offset was changed: add --execute to apply the plan", err=True)
 
 
 class WantedReset(NamedTuple):
-    """What is to be moved where. groups None: all; time_ms -1: not by time; file: the content of a CSV."""
+    """The requested reset. groups None: all groups. time_ms -1: not by time. file: the content of a CSV file."""
 
     groups: list[str] | None
     topics: Mapping[str, list[int] | None]
@@ -102,7 +102,7 @@ class WantedReset(NamedTuple):
 
     @classmethod
     def of(cls, **asked: Any) -> "WantedReset":
-        """From the options of a command line. Ends with usage help."""
+        """Create it from the command's options. Exits with usage help for invalid ones."""
         from ottla.client.offset_reset import Scenario
 
         to_offset, shift_by, from_file = asked["to_offset"], asked["shift_by"], asked["from_file"]
@@ -118,12 +118,12 @@ class WantedReset(NamedTuple):
         }
         if sum(given.values()) != 1:
             raise typer.BadParameter(
-                "exactly one of --to-earliest, --to-latest, --to-current, --to-offset, --shift-by, --to-datetime, "
+                "use exactly one of --to-earliest, --to-latest, --to-current, --to-offset, --shift-by, --to-datetime, "
                 "--by-duration and --from-file"
             )
         scenario = next(each for each, wanted in given.items() if wanted)
         if scenario is not Scenario.FILE and bool(asked["topic"]) == asked["all_topics"]:
-            raise typer.BadParameter("name topics with --topic, or give --all-topics")
+            raise typer.BadParameter("name topics with --topic, or use --all-topics")
         return cls(
             asked["group"] or None,
             topics_wanted(asked["topic"] or []),
@@ -148,7 +148,7 @@ def _time_ms(to_datetime: str, by_duration: str) -> int:
 
 
 async def moves(bootstrap: str, asked: WantedReset) -> list[Any]:
-    """The plan, carried out when that is wanted. Raises ClientError for groups that have members."""
+    """Return the plan, and carry it out if requested. Raises ClientError for groups with members."""
     from ottla.client.admin import Admin
     from ottla.client.offset_reset import imported, planned
 
@@ -165,9 +165,7 @@ async def moves(bootstrap: str, asked: WantedReset) -> list[Any]:
                 else await _partitions(admin, asked.topics, committed)
             )
             known = await _known(admin, name, wanted, committed, asked.time_ms)
-            found += planned(
-                name, asked.scenario, known, number=asked.number, offsets=files.get(name)
-            )
+            found += planned(name, asked.scenario, known, number=asked.number, offsets=files.get(name))
         for name in chosen if asked.execute else ():
             after = {each.where: each.after for each in found if each.group_id == name}
             if after:
@@ -183,18 +181,16 @@ async def _require_inactive(admin: Any, name: str) -> None:
         state = (await admin.describe_group(name)).state
     except BrokerError as error:
         if error.code == ErrorCode.GROUP_ID_NOT_FOUND:
-            # A group may begin with positions.
+            # A new group can be created with offsets.
             return
         raise
     if state not in ("Empty", "Dead"):
         raise ClientError(
-            f"group {name} is {state}: positions are moved only while nobody reads; stop its members first"
+            f"group {name} is {state}: offsets can only be changed without active members; stop them first"
         )
 
 
-async def _partitions(
-    admin: Any, topics: Mapping[str, list[int] | None], committed: Mapping[Any, Any]
-) -> list[Any]:
+async def _partitions(admin: Any, topics: Mapping[str, list[int] | None], committed: Mapping[Any, Any]) -> list[Any]:
     from ottla.client.records import TopicPartition
 
     if not topics:
@@ -227,10 +223,7 @@ async def _known(
         by_time = await admin.offsets(dict.fromkeys(wanted, time_ms))
     return {
         each.where: Known(
-            each.committed,
-            each.start,
-            each.end,
-            by_time[each.where].offset if each.where in by_time else -1,
+            each.committed, each.start, each.end, by_time[each.where].offset if each.where in by_time else -1
         )
         for each in found
     }
@@ -256,15 +249,7 @@ def _show(found: list[Any], csv: str, export: bool, json: bool) -> None:
     else:
         common.print_table(
             ["GROUP", "TOPIC", "PARTITION", "OLD-OFFSET", "NEW-OFFSET"],
-            [
-                (
-                    each.group_id,
-                    *each.where,
-                    each.before if each.before >= 0 else None,
-                    each.after,
-                )
-                for each in found
-            ],
+            [(each.group_id, *each.where, each.before if each.before >= 0 else None, each.after) for each in found],
         )
         for each in found:
             if each.note:

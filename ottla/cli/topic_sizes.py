@@ -1,4 +1,4 @@
-"""`ottla topics list --long`: how much there is of each topic."""
+"""`ottla topics list --long`: shows the sizes of topics."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -12,10 +12,10 @@ UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 
 
 class TopicSize(msgspec.Struct):
-    """How much is in a topic.
+    """The size of a topic.
 
-    records: from each leader's first offset to its last, of which compaction may have taken some. bytes: of all
-    replicas. Both None where a node that would know does not answer.
+    records: the offsets in the leaders' logs; compaction may have deleted some. bytes: of all replicas. Both are None
+    if a node with the data does not respond.
     """
 
     topic: str
@@ -26,25 +26,23 @@ class TopicSize(msgspec.Struct):
 
 
 def topic_sizes(bootstrap: str, *, exclude_internal: bool) -> list[TopicSize]:
-    """All topics by name, as every node tells of its own replicas."""
+    """Return the sizes of all topics by name, from the replicas of every node."""
     from ottla.client.admin import Admin
 
     async def work() -> list[TopicSize]:
         async with Admin(bootstrap) as admin:
-            topics = [
-                each for each in await admin.topics() if not (exclude_internal and each.internal)
-            ]
+            topics = [each for each in await admin.topics() if not (exclude_internal and each.internal)]
             logs, silent = await _logs(admin)
             if silent:
                 nodes = ", ".join(map(str, silent))
-                typer.echo(f"ottla: no answer from node {nodes}: some sizes are unknown", err=True)
+                typer.echo(f"ottla: no response from node {nodes}: some sizes are unknown", err=True)
             return [_size(each, logs.get(each.name, []), silent) for each in topics]
 
     return common.ask(work())
 
 
 async def _logs(admin: Any) -> tuple[dict[str, list[Any]], list[int]]:
-    """Of all nodes by topic, and the nodes that do not say."""
+    """Return the logs of all nodes by topic, and the nodes that do not respond."""
     from ottla.errors import OttlaError
 
     logs: dict[str, list[Any]] = {}
@@ -76,21 +74,15 @@ def _size(topic: Any, logs: Iterable[Any], silent: Sequence[int]) -> TopicSize:
 
 
 def table(sizes: Iterable[TopicSize]) -> tuple[list[str], list[list[object]]]:
-    """Headings and rows."""
+    """Return the headings and rows."""
     return ["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE"], [
-        [
-            each.topic,
-            each.partitions,
-            each.replicas,
-            each.records,
-            None if each.bytes is None else human(each.bytes),
-        ]
+        [each.topic, each.partitions, each.replicas, each.records, None if each.bytes is None else human(each.bytes)]
         for each in sizes
     ]
 
 
 def human(size: int) -> str:
-    """Bytes as people read them: 1536 is "1.5 KiB"."""
+    """Format a size: 1536 is "1.5 KiB"."""
     value, unit = float(size), 0
     while value >= 1024 and unit < len(UNITS) - 1:
         value, unit = value / 1024, unit + 1

@@ -1,4 +1,4 @@
-"""`ottla topics`: make, look at, change and delete topics."""
+"""`ottla topics`: creates, shows, changes and deletes topics."""
 
 from typing import Annotated, Any
 
@@ -10,40 +10,29 @@ from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.records import Topic
 from ottla.cli.topic_sizes import table, topic_sizes
 
-app = typer.Typer(no_args_is_help=True, help="Make, look at, change and delete topics.")
+app = typer.Typer(no_args_is_help=True, help="Create, show, change and delete topics.")
 
 Config = Annotated[
-    list[str] | None,
-    typer.Option("--config", metavar="KEY=VALUE", help="A setting of the topic; may be repeated."),
+    list[str] | None, typer.Option("--config", metavar="KEY=VALUE", help="A setting of the topic. Can be repeated.")
 ]
 
 
 @app.command()
 def create(
     topic: Topic,
-    partitions: Annotated[
-        int, typer.Option(help="How many partitions; -1: num.partitions of the cluster.")
-    ] = -1,
+    partitions: Annotated[int, typer.Option(help="The number of partitions. -1: the cluster's num.partitions.")] = -1,
     replication_factor: Annotated[
-        int,
-        typer.Option(
-            help="Replicas of each partition; -1: default.replication.factor of the cluster."
-        ),
+        int, typer.Option(help="Replicas of each partition. -1: the cluster's default.replication.factor.")
     ] = -1,
     config: Config = None,
     replica_assignment: Annotated[
-        str,
-        typer.Option(
-            metavar="1:2:3,2:3:1", help="Brokers of partition 0, 1, ... instead of the two numbers."
-        ),
+        str, typer.Option(metavar="1:2:3,2:3:1", help="Brokers of partition 0, 1, ..., instead of numbers.")
     ] = "",
-    if_not_exists: Annotated[
-        bool, typer.Option(help="It is fine if the topic is there already.")
-    ] = False,
+    if_not_exists: Annotated[bool, typer.Option(help="Succeed if the topic already exists.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Make a topic.
+    """Create a topic.
 
     Example: ottla topics create orders --partitions 6 --replication-factor 3 --config min.insync.replicas=2
     """
@@ -53,13 +42,10 @@ def create(
 
     configs = common.parse_assignments("--config", config or [])
     assignments = _assignments(replica_assignment)
-    for hint, number in (
-        ("--partitions", partitions),
-        ("--replication-factor", replication_factor),
-    ):
+    for hint, number in (("--partitions", partitions), ("--replication-factor", replication_factor)):
         if number < 1 and number != -1:
             raise typer.BadParameter(
-                f"{number}: at least 1, or -1 for the cluster's default", param_hint=hint
+                f"{number} is invalid: use at least 1, or -1 for the cluster's default", param_hint=hint
             )
 
     async def work() -> Any:
@@ -79,12 +65,9 @@ def create(
 
     created = common.ask(work())
     if json:
-        common.print_json(
-            {"topic": topic, "created": created is not None}
-            | (_created(created) if created else {})
-        )
+        common.print_json({"topic": topic, "created": created is not None} | (_created(created) if created else {}))
     elif created is None:
-        typer.echo(f"{topic} is there already")
+        typer.echo(f"{topic} already exists")
     else:
         typer.echo(_told(topic, created))
 
@@ -109,26 +92,22 @@ def _assignments(text: str) -> list[list[int]]:
     try:
         return [[int(node) for node in part.split(":")] for part in text.split(",") if part]
     except ValueError:
-        raise typer.BadParameter(
-            f"{text!r} is not like 1:2:3,2:3:1", param_hint="--replica-assignment"
-        ) from None
+        raise typer.BadParameter(f"{text!r} is not like 1:2:3,2:3:1", param_hint="--replica-assignment") from None
 
 
 @app.command(name="list")
 def list_(
-    exclude_internal: Annotated[bool, typer.Option(help="Leave out topics of the system.")] = False,
+    exclude_internal: Annotated[bool, typer.Option(help="Do not show internal topics.")] = False,
     long: Annotated[
         bool,
         typer.Option(
-            "--long",
-            "-l",
-            help="With partitions, replicas, records and bytes on disk. Asks every node.",
+            "--long", "-l", help="Also show partitions, replicas, records and bytes on disk. Queries every node."
         ),
     ] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Names of all topics."""
+    """List the names of all topics."""
     if long:
         sizes = topic_sizes(bootstrap, exclude_internal=exclude_internal)
         if json:
@@ -136,9 +115,7 @@ def list_(
         else:
             common.print_table(*table(sizes))
         return
-    names = [
-        each.name for each in _topics(bootstrap, []) if not (exclude_internal and each.internal)
-    ]
+    names = [each.name for each in _topics(bootstrap, []) if not (exclude_internal and each.internal)]
     if json:
         common.print_json(names)
     else:
@@ -149,26 +126,20 @@ def list_(
 @app.command()
 def describe(
     topic: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="[TOPIC]...", help="None: all.", autocompletion=topic_names),
+        list[str] | None, typer.Argument(metavar="[TOPIC]...", help="Default: all.", autocompletion=topic_names)
     ] = None,
-    under_replicated: Annotated[
-        bool, typer.Option(help="Only partitions with replicas out of sync.")
-    ] = False,
+    under_replicated: Annotated[bool, typer.Option(help="Only partitions with out-of-sync replicas.")] = False,
     unavailable: Annotated[bool, typer.Option(help="Only partitions without a leader.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Leader, replicas, in-sync replicas (ISR), eligible leader replicas (ELR) and settings.
+    """Show leaders, replicas, in-sync replicas (ISR), eligible leader replicas (ELR) and settings.
 
-    With --under-replicated or --unavailable the exit code is 1 when there are such partitions.
+    With --under-replicated or --unavailable, the exit code is 1 if there are such partitions.
     """
     found = _topics(bootstrap, topic or [])
     filtered = under_replicated or unavailable
-    shown = [
-        (each, [one for one in each.partitions if _wanted(one, under_replicated, unavailable)])
-        for each in found
-    ]
+    shown = [(each, [one for one in each.partitions if _wanted(one, under_replicated, unavailable)]) for each in found]
     if filtered:
         shown = [(each, partitions) for each, partitions in shown if partitions]
     if json:
@@ -206,22 +177,16 @@ def _print_topics(shown: list[tuple[Any, list[Any]]]) -> None:
 @app.command()
 def alter(
     topic: Topic,
-    partitions: Annotated[
-        int | None, typer.Option(help="The number of partitions afterwards.")
-    ] = None,
+    partitions: Annotated[int | None, typer.Option(help="The new number of partitions.")] = None,
     config: Config = None,
     delete_config: Annotated[
         list[str] | None,
-        typer.Option(
-            "--delete-config",
-            metavar="KEY",
-            help="Set a setting back to the cluster's; may be repeated.",
-        ),
+        typer.Option("--delete-config", metavar="KEY", help="Reset a setting to the cluster's value. Can be repeated."),
     ] = None,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Give a topic more partitions, set and unset its settings.
+    """Add partitions to a topic, and change its settings.
 
     Example: ottla topics alter orders --partitions 12 --config retention.ms=3600000 --delete-config segment.bytes
     """
@@ -229,7 +194,7 @@ def alter(
 
     configs = common.parse_assignments("--config", config or [])
     if partitions is None and not configs and not delete_config:
-        raise typer.BadParameter("nothing to do: give --partitions, --config or --delete-config")
+        raise typer.BadParameter("nothing to do: use --partitions, --config or --delete-config")
 
     async def work() -> None:
         async with Admin(bootstrap) as admin:
@@ -254,7 +219,7 @@ def configs(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Every setting of a topic, its value, and where that comes from; or change some.
+    """Show all settings of a topic with their values and sources, or change some.
 
     Example: ottla topics configs orders --set retention.ms=3600000 --unset segment.bytes
     """
@@ -267,11 +232,11 @@ def configs(
 @app.command()
 def delete(
     topic: Annotated[list[str], typer.Argument(metavar="TOPIC...", autocompletion=topic_names)],
-    if_exists: Annotated[bool, typer.Option(help="It is fine if there is no such topic.")] = False,
+    if_exists: Annotated[bool, typer.Option(help="Succeed if the topic does not exist.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Delete topics and all their records, for ever."""
+    """Permanently delete topics and all their records."""
     from ottla.client.admin import Admin
     from ottla.client.errors import BrokerError
     from ottla.errors import ErrorCode

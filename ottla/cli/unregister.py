@@ -1,4 +1,4 @@
-"""`ottla cluster unregister`: a dead node is struck off."""
+"""`ottla cluster unregister`: removes a dead node from the cluster."""
 
 import asyncio
 from typing import TYPE_CHECKING, Annotated
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from ottla.client.admin import Admin
 
 DEATH_S = 5.0
-"""A node that has just died counts as living until its session is over: two seconds by default."""
+"""How long to wait until a node that has just died counts as dead. Its session lasts two seconds by default."""
 POLL_S = 0.2
 
 
@@ -20,9 +20,9 @@ def unregister(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Strike off a node that is gone for good. One that comes back all the same registers anew.
+    """Remove a node that is permanently lost. If it returns, it registers again.
 
-    Refused while it lives, has a vote in the metadata quorum, or is the last that has a partition's records.
+    Refused while it is alive, has a vote in the metadata quorum, or holds the last copy of a partition's records.
     """
 
     async def work() -> int:
@@ -31,23 +31,18 @@ def unregister(
         async with Admin(bootstrap) as admin:
             await _death(admin, node)
             await admin.unregister_broker(node)
-            return sum(
-                node in each.replicas for topic in await admin.topics() for each in topic.partitions
-            )
+            return sum(node in each.replicas for topic in await admin.topics() for each in topic.partitions)
 
     left = common.ask(work())
-    common.report(
-        json, {"node_id": node, "replicas_left": left}, f"node {node} is no longer in the cluster"
-    )
+    common.report(json, {"node_id": node, "replicas_left": left}, f"node {node} is no longer in the cluster")
     if left and not json:
         typer.echo(
-            f"{left} replicas are still assigned to it: `ottla topics reassign --move-off {node}` gives them to others",
-            err=True,
+            f"{left} replicas are still assigned to it: `ottla topics reassign --move-off {node}` moves them", err=True
         )
 
 
 async def _death(admin: "Admin", node: int) -> None:
-    """Give a node that was stopped a moment ago the time to be found dead."""
+    """Wait until a node that has just stopped is detected as dead."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + DEATH_S
     while loop.time() < deadline_s:

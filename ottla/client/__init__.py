@@ -1,8 +1,9 @@
-"""The client SDK: Producer, Consumer and Admin over ottla.v1."""
+"""The client SDK: Producer, Consumer and Admin, on top of the gRPC API ottla.v1."""
 
 import os
 
-# gRPC reads these when it is loaded. Its core prints raw lines of its own; our errors say it better. And after a fork
-# it tries to go on with connections whose threads are gone, which ends the child: ottla.client.forks says so instead.
+# gRPC reads these variables when it is loaded. The first silences its log lines, because our errors are clearer. The
+# second turns off its fork support: after a fork, gRPC would use connections without threads and end the child process.
+# ottla.client.forks raises an error instead.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")

@@ -1,4 +1,4 @@
-"""The tasks behind a client: supervised, and failing loudly."""
+"""Supervises the background tasks of a client."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -6,9 +6,10 @@ from typing import Any
 
 
 class Background:
-    """A task group that lives from `start` to `stop`, in a task of its own.
+    """A task group that runs from `start` to `stop`, in a task of its own.
 
-    When a task fails all end, `failed` is called with the cause, and `check` raises it in the next user of the client.
+    When a task fails, all are cancelled, `failed` is called with the cause, and `check` raises it in the next call of
+    the client.
     """
 
     def __init__(self, name: str, failed: Callable[[BaseException], None]) -> None:
@@ -20,14 +21,14 @@ class Background:
         self._stopping = asyncio.Event()
 
     async def start(self) -> None:
-        """Begin to supervise."""
+        """Start the task group."""
         started = asyncio.Event()
         loop = asyncio.get_running_loop()
         self._task = loop.create_task(self._supervise(started), name=self._name)
         await started.wait()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run something until `stop`."""
+        """Run a coroutine until `stop`."""
         assert self._group is not None, "spawn before start"
         if self._stopping.is_set() or self._error is not None:
             work.close()
@@ -35,12 +36,12 @@ class Background:
         self._group.create_task(work)
 
     def check(self) -> None:
-        """Raise what a task has died of."""
+        """Raise the error of a failed task, if any."""
         if self._error is not None:
             raise self._error
 
     async def stop(self) -> None:
-        """Cancel everything and wait for it."""
+        """Cancel all tasks and wait for them."""
         self._stopping.set()
         if self._task is not None:
             self._task.cancel()

@@ -1,4 +1,4 @@
-"""Is a cluster whole, and does it do what it is for? One look, and one record written and read back."""
+"""Checks a cluster: the state of nodes and replicas, and a record that is written and read."""
 
 import asyncio
 import time
@@ -10,11 +10,12 @@ from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import BrokerError
 from ottla.client.producer import Producer
+from ottla.client.stray_logs import StrayLogCopy, find_stray_logs
 from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import admin_pb2 as pb
 
 TOPIC = "__ottla_check"
-"""Where the record goes; one partition, kept for an hour."""
+"""The topic of the test record, with one partition and a retention of an hour."""
 ATTEMPT_S = 15.0
 DELIVERY_S = 5.0
 PAUSE_S = 0.3
@@ -22,31 +23,37 @@ NAMED_MAX = 3
 
 
 class Finding(NamedTuple):
-    """What a look at a cluster has found.
+    """The result of a check.
 
-    problems: sentences, none for a cluster that is well. round_trip_s: of the record, -1.0 if none came back.
+    problems: sentences; none for a healthy cluster. round_trip_s: the time of the test record, -1.0 if it was not read
+    back. warnings: conditions that need an operator although the cluster works.
     """
 
     problems: list[str]
     nodes: int = 0
     partitions: int = 0
     round_trip_s: float = -1.0
+    warnings: Sequence[str] = ()
 
 
 async def check_cluster(bootstrap: str, wait_s: float = 0.0, nodes: int = 1) -> Finding:
-    """Look until all is well with at least so many nodes, or for `wait_s`; at least once.
+    """Check a cluster until it is healthy and has at least `nodes` nodes, or until `wait_s` is over, but at least once.
 
-    Raises nothing for what a cluster can be like.
+    Problems of the cluster do not raise exceptions.
     """
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + wait_s
+    found = Finding([])
     while True:
         left_s = deadline_s - loop.time()
+        look = _Look(bootstrap, nodes)
         try:
             async with asyncio.timeout(left_s if 0 < left_s < wait_s else ATTEMPT_S):
-                found = await _look(bootstrap, nodes)
+                found = await look.run()
         except TimeoutError:
-            found = Finding(["no record came back in time"])
+            # The last check may have been cut short; the result of an earlier one is then more complete.
+            if not found.problems:
+                found = Finding([f"{look.waits_for} did not arrive in time"])
         except OttlaError as error:
             found = Finding([str(error)])
         if not found.problems or loop.time() + PAUSE_S >= deadline_s:
@@ -54,23 +61,48 @@ async def check_cluster(bootstrap: str, wait_s: float = 0.0, nodes: int = 1) -> 
         await asyncio.sleep(PAUSE_S)
 
 
-async def _look(bootstrap: str, nodes: int) -> Finding:
-    async with Admin(bootstrap) as admin:
-        cluster = await admin.describe_cluster()
-        topics = await admin.topics()
-        problems = missing(cluster, topics)
-        if len(cluster.brokers) < nodes:
-            problems.append(f"{len(cluster.brokers)} of {nodes} nodes have come")
-        partitions = sum(len(topic.partitions) for topic in topics)
-        if problems:
-            return Finding(problems, len(cluster.brokers), partitions)
-        if TOPIC not in {topic.name for topic in topics}:
-            await _make_topic(admin)
-    return Finding([], len(cluster.brokers), partitions, await _round_trip(bootstrap))
+class _Look:
+    """Runs one check. `waits_for` describes the current step, for the error message after a timeout."""
+
+    def __init__(self, bootstrap: str, nodes: int) -> None:
+        self._bootstrap = bootstrap
+        self._nodes = nodes
+        self.waits_for = f"a response from {bootstrap}"
+
+    async def run(self) -> Finding:
+        """Run the check. Raises OttlaError."""
+        async with Admin(self._bootstrap) as admin:
+            cluster = await admin.describe_cluster()
+            topics = await admin.topics()
+            problems = missing(cluster, topics)
+            if len(cluster.brokers) < self._nodes:
+                problems.append(f"{len(cluster.brokers)} of {self._nodes} nodes have joined")
+            partitions = sum(len(topic.partitions) for topic in topics)
+            self.waits_for = "the list of stray logs"
+            warnings = _stray_logs((await find_stray_logs(admin)).copies)
+            if problems:
+                return Finding(problems, len(cluster.brokers), partitions, warnings=warnings)
+            if TOPIC not in {topic.name for topic in topics}:
+                self.waits_for = f"the topic {TOPIC}"
+                await _make_topic(admin)
+        self.waits_for = f"a record that was written to {TOPIC}"
+        round_trip_s = await _round_trip(self._bootstrap)
+        return Finding([], len(cluster.brokers), partitions, round_trip_s, warnings)
+
+
+def _stray_logs(copies: Sequence[StrayLogCopy]) -> list[str]:
+    if not copies:
+        return []
+    topics = sorted({each.log.topic for each in copies})
+    told = (
+        f"metadata was lost, and the nodes have {len(copies)} stray logs of {_some(topics)}: `ottla stray-logs list` "
+        f"shows them, `ottla stray-logs restore {topics[0]}` restores records"
+    )
+    return [told]
 
 
 def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> list[str]:
-    """What is not as it should be, the gravest first."""
+    """Return the problems of the cluster, the most serious first."""
     problems = []
     if cluster.controller_id < 0:
         problems.append("there is no controller: too few voters are up")
@@ -83,14 +115,12 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     wrong = [str(each.node_id) for each in cluster.brokers if each.clock_off_ms]
     if wrong:
         problems.append(f"the clock of node {', '.join(wrong)} differs from the others'")
-    partitions = [
-        (f"{topic.name}-{each.partition}", each) for topic in topics for each in topic.partitions
-    ]
+    partitions = [(f"{topic.name}-{each.partition}", each) for topic in topics for each in topic.partitions]
     headless = [name for name, each in partitions if each.leader_id < 0]
     behind = [name for name, each in partitions if len(each.isr) < len(each.replicas)]
     if headless:
         problems.append(
-            f"nobody leads {_some(headless)} (`ottla topics describe --unavailable` names the node to start)"
+            f"there is no leader for {_some(headless)} (`ottla topics describe --unavailable` names the node to start)"
         )
     if behind:
         problems.append(f"a replica is missing in {_some(behind)}")
@@ -111,12 +141,9 @@ async def _make_topic(admin: Admin) -> None:
 
 
 async def _round_trip(bootstrap: str) -> float:
-    """Seconds from sending a record to having read it."""
+    """Write a record and read it. Return the seconds that this took."""
     value = uuid.uuid4().bytes
-    async with (
-        Producer(bootstrap, delivery_timeout_s=DELIVERY_S) as producer,
-        Consumer(bootstrap) as consumer,
-    ):
+    async with Producer(bootstrap, delivery_timeout_s=DELIVERY_S) as producer, Consumer(bootstrap) as consumer:
         began_s = time.perf_counter()
         written = await producer.send_and_wait(TOPIC, value, partition=0)
         consumer.assign([(TOPIC, 0)], start=written.offset)

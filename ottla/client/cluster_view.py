@@ -1,4 +1,4 @@
-"""What a client knows of the cluster: its brokers, its partitions' leaders, and a channel to each node."""
+"""A client's view of the cluster: brokers, partition leaders, and channels to the nodes."""
 
 import asyncio
 import os
@@ -10,53 +10,32 @@ import grpc
 import grpc.aio
 import msgspec
 
+from ottla.client.channels import BrokerChannels, ClientChannels, GrpcChannels, call_timeout_s
 from ottla.client.errors import BrokerError, ClosedError, NoBrokerError, is_refusal, plain_reason
-from ottla.client.forks import process
 from ottla.errors import ErrorCode
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc, messaging_pb2_grpc
 
-MAX_MESSAGE_BYTES = 64 << 20
 TOPICS_AT_ONCE = 5000
-"""Half of what a node lets one request ask for."""
+"""Half of a node's limit for one request."""
 ATTEMPT_TIMEOUT_S = 1.0
 RETRY_PAUSE_S = 0.03
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9090,127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093"
-"""Where a node listens of which nobody has said otherwise, then those of `ottla local up` and the compose file."""
+"""The default port of a node, then the ports of `ottla local up` and the compose file."""
 ADDRESS = re.compile(r"(\[[^\]\s]+\]|[^:\s]+):\d{1,5}")
-CHANNEL_OPTIONS = [
-    ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
-    ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
-    # A node that is cut off or paused says nothing, and a reader would wait for it. Nodes take a ping each 5 s.
-    ("grpc.keepalive_time_ms", 6000),
-    ("grpc.keepalive_timeout_ms", 3000),
-    ("grpc.http2.max_pings_without_data", 0),
-    ("grpc.http2.ping_timeout_ms", 3000),
-    ("grpc.initial_reconnect_backoff_ms", 50),
-    ("grpc.max_reconnect_backoff_ms", 250),
-    ("grpc.min_reconnect_backoff_ms", 1000),
-    # A restarted container may be back under its name long before the default of 30 s.
-    ("grpc.dns_min_time_between_resolutions_ms", 100),
-    ("grpc.enable_retries", 0),
-    ("grpc.http2.write_buffer_size", 1 << 20),
-    # Without it a stream has 64 KiB on its way at most, and a batch several round trips.
-    ("grpc.http2.lookahead_bytes", 4 << 20),
-    ("grpc.use_local_subchannel_pool", 1),
-]
-
 Reply = TypeVar("Reply")
 
 
 class Leader(msgspec.Struct, frozen=True):
-    """Who leads a partition; node_id -1: nobody at the moment."""
+    """The leader of a partition. node_id -1: none at the moment."""
 
     node_id: int
     epoch: int
 
 
 class TopicView(msgspec.Struct):
-    """A topic as last heard of. max_message_bytes: the largest batch that it takes, 0 when that is not known."""
+    """The last known state of a topic. max_message_bytes: the maximum batch size, 0 if unknown."""
 
     topic_id: str
     max_message_bytes: int = 0
@@ -64,17 +43,19 @@ class TopicView(msgspec.Struct):
 
     @property
     def available(self) -> list[int]:
-        """Partitions that have a leader; all of them when none has."""
+        """Return the partitions with a leader, or all if none has one."""
         return [index for index, leader in enumerate(self.leaders) if leader.node_id >= 0] or list(
             range(len(self.leaders))
         )
 
 
 class ClusterView:
-    """Finds leaders and speaks to nodes. Everything heard is kept until something newer is heard."""
+    """Finds leaders and calls nodes. Keeps all information until newer information arrives."""
 
     def __init__(self, bootstrap: str | Sequence[str] | None) -> None:
-        """bootstrap: host:port of some nodes; None: what OTTLA_BOOTSTRAP says, else the addresses of local clusters."""
+        """bootstrap: host:port of some nodes. None: the value of OTTLA_BOOTSTRAP, or the addresses of local
+        clusters.
+        """
         if bootstrap is None:
             bootstrap = os.environ.get("OTTLA_BOOTSTRAP") or DEFAULT_BOOTSTRAP
         self._guesses = bootstrap == DEFAULT_BOOTSTRAP
@@ -85,11 +66,12 @@ class ClusterView:
         for address in self._bootstrap:
             if not ADDRESS.fullmatch(address):
                 raise NoBrokerError(
-                    f"the bootstrap address {address!r} is not like host:port, as in 127.0.0.1:9090"
+                    f"the bootstrap address {address!r} is invalid: use host:port, as in 127.0.0.1:9090"
                 )
         self.topics: dict[str, TopicView] = {}
         self.errors: dict[str, BrokerError] = {}
         self.addresses: dict[int, str] = {}
+        self._opener = ClientChannels()
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._metadata_offset = -1
         self._failed_at: dict[str, float] = {}
@@ -97,14 +79,14 @@ class ClusterView:
         self._closed = False
 
     def leader(self, topic: str, partition: int) -> Leader:
-        """The leader as last heard of; node_id -1 when none is known."""
+        """Return the last known leader; node_id -1 if none is known."""
         view = self.topics.get(topic)
         if view is None or partition >= len(view.leaders):
             return Leader(-1, -1)
         return view.leaders[partition]
 
     def learn(self, topic: str, partition: int, hint: BrokerError) -> bool:
-        """Take a broker's word for who leads now, if it is news (KIP-951). Returns whether it was."""
+        """Apply a broker's hint about a new leader (KIP-951). Returns whether it was newer."""
         view = self.topics.get(topic)
         if view is None or partition >= len(view.leaders) or hint.leader_id < 0:
             return False
@@ -116,26 +98,46 @@ class ClusterView:
         return True
 
     def channel_to(self, node_id: int) -> grpc.aio.Channel:
-        """A channel to a node. Raises NoBrokerError when its address is unknown."""
+        """Return a channel to a node. Raises NoBrokerError if its address is unknown."""
+        return self.channel(self.address_of(node_id))
+
+    def address_of(self, node_id: int) -> str:
+        """Return a node's address. Raises NoBrokerError if it is unknown."""
         address = self.addresses.get(node_id)
         if address is None:
             raise NoBrokerError(f"the address of node {node_id} is not known yet")
-        return self.channel(address)
+        return address
 
     def channel(self, address: str) -> grpc.aio.Channel:
-        """A channel to an address, made when first needed."""
+        """Return a channel to an address, and create it on first use."""
         if self._closed:
             raise ClosedError("this client was closed")
         channel = self._channels.get(address)
         if channel is None:
-            process.check()
-            channel = grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
-            process.opened(channel)
-            self._channels[address] = channel
+            channel = self._channels[address] = self._opener.open(address)
         return channel
 
+    @property
+    def channels(self) -> BrokerChannels | None:
+        """Return what opens the channels, None before the first one."""
+        return self._opener.used
+
+    def check_cluster(self) -> None:
+        """Raise OtherClusterError if a test has replaced the cluster that this client is connected to."""
+        self._opener.check()
+
+    @property
+    def uses_network(self) -> bool:
+        """Whether the nodes are real, and not simulated."""
+        return isinstance(self._opener.used, GrpcChannels)
+
+    @property
+    def known_addresses(self) -> list[str]:
+        """The addresses of all known nodes. Other threads may read them."""
+        return list(dict.fromkeys([*self.addresses.values(), *self._bootstrap]))
+
     async def refresh(self, topics: Sequence[str]) -> None:
-        """Ask any node how things stand. Callers at the same time share one request. Raises NoBrokerError."""
+        """Update topics from any node. Concurrent callers share one request. Raises NoBrokerError."""
         if self._refreshing is not None and not self._refreshing.done():
             await asyncio.shield(self._refreshing)
             if all(topic in self.topics or topic in self.errors for topic in topics):
@@ -160,10 +162,12 @@ class ClusterView:
         timeout_s: float = ATTEMPT_TIMEOUT_S,
         node_id: int | None = None,
     ) -> Reply:
-        """One admin call at the first node that answers, those that failed lately last; see `_first_answer`."""
+        """Call the admin service at the first node that responds, with recently failed nodes last; see
+        `_first_answer`.
+        """
 
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
-            return await attempt(admin_pb2_grpc.AdminServiceStub(channel), timeout_s)
+            return await attempt(admin_pb2_grpc.AdminServiceStub(channel), call_timeout_s(timeout_s))
 
         return await self._first_answer(on_channel, node_id)
 
@@ -174,10 +178,10 @@ class ClusterView:
         timeout_s: float = ATTEMPT_TIMEOUT_S,
         node_id: int | None = None,
     ) -> Reply:
-        """One call of the log service at the first node that answers, or at `node_id`; see `_first_answer`."""
+        """Call the log service at the first node that responds, or at `node_id`; see `_first_answer`."""
 
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
-            return await attempt(log_pb2_grpc.LogServiceStub(channel), timeout_s)
+            return await attempt(log_pb2_grpc.LogServiceStub(channel), call_timeout_s(timeout_s))
 
         return await self._first_answer(on_channel, node_id)
 
@@ -188,30 +192,28 @@ class ClusterView:
         timeout_s: float = ATTEMPT_TIMEOUT_S,
         node_id: int | None = None,
     ) -> Reply:
-        """One call of the group service at the first node that answers, or at `node_id`; see `_first_answer`."""
+        """Call the group service at the first node that responds, or at `node_id`; see `_first_answer`."""
 
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
-            return await attempt(groups_pb2_grpc.GroupServiceStub(channel), timeout_s)
+            return await attempt(groups_pb2_grpc.GroupServiceStub(channel), call_timeout_s(timeout_s))
 
         return await self._first_answer(on_channel, node_id)
 
     async def ask_messaging(
         self,
-        attempt: Callable[
-            ["messaging_pb2_grpc.MessagingServiceAsyncStub", float], Awaitable[Reply]
-        ],
+        attempt: Callable[["messaging_pb2_grpc.MessagingServiceAsyncStub", float], Awaitable[Reply]],
         *,
         timeout_s: float = ATTEMPT_TIMEOUT_S,
     ) -> Reply:
-        """One call of the messaging service at the first node that answers; see `_first_answer`."""
+        """Call the messaging service at the first node that responds; see `_first_answer`."""
 
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
-            return await attempt(messaging_pb2_grpc.MessagingServiceStub(channel), timeout_s)
+            return await attempt(messaging_pb2_grpc.MessagingServiceStub(channel), call_timeout_s(timeout_s))
 
         return await self._first_answer(on_channel, None)
 
     async def topic_names(self) -> list[str]:
-        """All topics that there are, those of the system left out. Raises NoBrokerError."""
+        """Return all topic names except internal ones. Raises NoBrokerError."""
         request = pb.GetMetadataRequest()
         reply = await self.ask(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
         return sorted(each.name for each in reply.topics if not each.internal)
@@ -219,15 +221,15 @@ class ClusterView:
     async def _first_answer(
         self, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]], node_id: int | None
     ) -> Reply:
-        """Raises NoBrokerError when nobody answers, or none that can help: UNAVAILABLE and DEADLINE_EXCEEDED mean
-        another node. Any other refusal is raised as grpc.aio.AioRpcError.
+        """Return the first useful response. After UNAVAILABLE and DEADLINE_EXCEEDED, the next node is tried; other
+        errors are raised as grpc.aio.AioRpcError. Raises NoBrokerError if no node gives a useful response.
 
-        The word of a node that is cut off from the cluster (`stale`) counts when no other answers.
+        The response of a disconnected node (`stale`) is used only if no other node responds.
         """
         stale: Reply | None = None
         refusals: list[str] = []
         silent: dict[str, list[str]] = {}
-        addresses = [self.addresses[node_id]] if node_id is not None else self._by_trust()
+        addresses = [self.address_of(node_id)] if node_id is not None else self._by_trust()
         loop = asyncio.get_running_loop()
         for address in addresses:
             try:
@@ -237,10 +239,7 @@ class ClusterView:
                 self._failed_at[address] = loop.time()
                 stale = stale or reply
             except grpc.aio.AioRpcError as error:
-                if error.code() not in (
-                    grpc.StatusCode.UNAVAILABLE,
-                    grpc.StatusCode.DEADLINE_EXCEEDED,
-                ):
+                if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
                     raise
                 self._failed_at[address] = loop.time()
                 if is_refusal(error):
@@ -251,11 +250,11 @@ class ClusterView:
             return stale
         told = "; ".join(f"{', '.join(each)}: {reason}" for reason, each in silent.items())
         if refusals:
-            absent = f"; no answer from {told}" if silent else ""
-            others = f"; {len(refusals) - 1} more cannot help either" if len(refusals) > 1 else ""
+            absent = f"; no response from {told}" if silent else ""
+            others = f"; {len(refusals) - 1} more refused the request, too" if len(refusals) > 1 else ""
             raise NoBrokerError(refusals[0] + others + absent)
         raise NoBrokerError(
-            f"no broker answers ({told}): are these the gRPC listeners, not Kafka's, and the nodes up? "
+            f"no broker responds ({told}): check that the nodes are up and that these are gRPC, not Kafka addresses; "
             f"`ottla cluster check --wait 30s` waits for nodes that start"
         )
 
@@ -266,18 +265,17 @@ class ClusterView:
             await channel.close()
 
     def _by_trust(self) -> list[str]:
-        known = list(dict.fromkeys([*self.addresses.values(), *self._bootstrap]))
-        return sorted(known, key=lambda address: self._failed_at.get(address, 0.0))
+        return sorted(self.known_addresses, key=lambda address: self._failed_at.get(address, 0.0))
 
     def _take(self, response: pb.GetMetadataResponse) -> None:
         for broker in response.brokers:
             self.addresses[broker.node_id] = f"{broker.host}:{broker.port}"
         if self._guesses and self.addresses:
-            # The other guesses may be another cluster.
+            # The other default addresses may belong to another cluster.
             self._bootstrap.clear()
         for topic in response.topics:
             if topic.HasField("error"):
-                # A node that is behind does not know yet what others know already.
+                # A node that is behind does not yet know what other nodes have reported.
                 if response.metadata_offset >= self._metadata_offset:
                     self._take_error(topic)
                 continue
@@ -300,5 +298,5 @@ class ClusterView:
             if partition.partition >= len(view.leaders):
                 view.leaders.append(leader)
             elif leader.epoch >= view.leaders[partition.partition].epoch:
-                # An answer from a node that is behind must not undo what is known already.
+                # A response from a node that is behind must not replace newer information.
                 view.leaders[partition.partition] = leader

@@ -1,4 +1,4 @@
-"""The way to a group's coordinator, which moves when its node fails."""
+"""The connection to a group's coordinator, which moves to another node when its node fails."""
 
 import asyncio
 import random
@@ -10,31 +10,23 @@ import grpc.aio
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, ClientError, NoBrokerError, plain_reason
+from ottla.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import ErrorCode
-from ottla.together import until_first_ends
 from ottla.v1 import common_pb2, groups_pb2_grpc
 from ottla.v1 import groups_pb2 as pb
 
 FIND_TIMEOUT_S = 2.0
 ATTEMPT_TIMEOUT_S = 2.0
-PATIENCE_S = 30.0
+MAX_WAIT_S = 30.0
 WATCH_S = 1.0
 PAUSE_S = 0.03
 PAUSE_MAX_S = 0.3
 
-_MOVED = (
-    ErrorCode.NOT_COORDINATOR,
-    ErrorCode.COORDINATOR_NOT_AVAILABLE,
-    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-)
-_UNREACHABLE = (
-    grpc.StatusCode.UNAVAILABLE,
-    grpc.StatusCode.DEADLINE_EXCEEDED,
-    grpc.StatusCode.CANCELLED,
-)
+MOVED = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+_UNREACHABLE = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 
 
-class _Answer(Protocol):
+class _CoordinatorResponse(Protocol):
     @property
     def error(self) -> common_pb2.Error: ...
 
@@ -43,23 +35,28 @@ Reply = TypeVar("Reply")
 Attempt = Callable[["groups_pb2_grpc.GroupServiceAsyncStub", float], Awaitable[Reply]]
 
 
-class _Attending(NamedTuple):
-    """An open call: to which address, for which member."""
+class _MemberWatch(NamedTuple):
+    """The open call of a member, and the address of the coordinator that serves it."""
 
-    wanted: tuple[str | None, str]
-    call: "grpc.aio.UnaryUnaryCall[pb.AttendRequest, pb.AttendResponse]"
+    address: str
+    call: "grpc.aio.UnaryStreamCall[pb.AttendRequest, pb.AttendResponse]"
 
 
 class CoordinatorLink:
-    """Asks the coordinator of one group, wherever it is."""
+    """Sends requests to the coordinator of one group, and finds it again after it has moved."""
 
     def __init__(self, view: ClusterView, group_id: str, rng: random.Random) -> None:
         self._view = view
         self._group_id = group_id
         self._rng = rng
         self._address: str | None = None
-        self._attending: _Attending | None = None
+        self._attending: _MemberWatch | None = None
         self.last_error: Exception | None = None
+
+    @property
+    def address(self) -> str | None:
+        """The coordinator's address, if it is known."""
+        return self._address
 
     async def ask(
         self,
@@ -67,21 +64,21 @@ class CoordinatorLink:
         refusal: Callable[[Reply], BrokerError | None],
         *,
         timeout_s: float = ATTEMPT_TIMEOUT_S,
-        patience_s: float = PATIENCE_S,
+        max_wait_s: float = MAX_WAIT_S,
     ) -> Reply:
-        """One call, and again where the coordinator went while it is moving.
+        """Send a request to the coordinator. Find the new coordinator and retry when it has moved.
 
-        timeout_s: of one attempt; a long one ends early when the coordinator has moved. Raises BrokerError for what
-        the coordinator refuses, NoBrokerError when there is none for `patience_s`.
+        timeout_s: for one attempt. A long attempt ends early when the coordinator has moved. Raises BrokerError when
+        the coordinator refuses the request, and NoBrokerError when there is none for `max_wait_s`.
         """
         loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + patience_s
+        deadline_s = loop.time() + max_wait_s
         pause_s = PAUSE_S
         while True:
             try:
                 return await self._once(attempt, refusal, timeout_s)
             except ClientError as error:
-                moved = isinstance(error, NoBrokerError) or error.code in _MOVED
+                moved = isinstance(error, NoBrokerError) or error.code in MOVED
                 if not moved or loop.time() > deadline_s:
                     raise
                 self.last_error = error
@@ -89,16 +86,11 @@ class CoordinatorLink:
             pause_s = min(pause_s * 1.5, PAUSE_MAX_S)
 
     async def _once(
-        self,
-        attempt: Attempt[Reply],
-        refusal: Callable[[Reply], BrokerError | None],
-        timeout_s: float,
+        self, attempt: Attempt[Reply], refusal: Callable[[Reply], BrokerError | None], timeout_s: float
     ) -> Reply:
         address = self._address or await self.find()
         self._address = address
-        stub: groups_pb2_grpc.GroupServiceAsyncStub = groups_pb2_grpc.GroupServiceStub(
-            self._view.channel(address)
-        )
+        stub: groups_pb2_grpc.GroupServiceAsyncStub = groups_pb2_grpc.GroupServiceStub(self._view.channel(address))
         try:
             if timeout_s > ATTEMPT_TIMEOUT_S:
                 reply = await self._watched(address, attempt(stub, timeout_s))
@@ -113,19 +105,24 @@ class CoordinatorLink:
             raise BrokerError.of_call(error) from error
         refused = refusal(reply)
         if refused is not None:
-            if refused.code in _MOVED:
+            if refused.code in MOVED:
                 self._forget(address)
             raise refused
+        if self._attending is not None and self._attending.address != address:
+            # The call to the previous coordinator may still be open, for example when its node is frozen.
+            self.end_attend_call()
         return reply
 
     async def _watched(self, address: str, call: Awaitable[Reply]) -> Reply:
-        """Waits as long as the coordinator is where it was: a paused one neither answers nor breaks off."""
+        """Await a call, but only until the group has another coordinator: a paused node neither responds nor
+        disconnects.
+        """
         answers: list[Reply] = []
 
         async def answered() -> None:
             answers.append(await call)
 
-        await until_first_ends(answered(), self._until_moved(address))
+        await run_until_first_ends(answered(), self._until_moved(address))
         return answers[0]
 
     async def _until_moved(self, address: str) -> None:
@@ -137,36 +134,44 @@ class CoordinatorLink:
                 continue
             if found != address:
                 self._forget(address)
-                raise NoBrokerError(
-                    f"the coordinator of group {self._group_id} has moved to {found}"
-                )
+                raise NoBrokerError(f"the coordinator of group {self._group_id} has moved to {found}")
 
-    def attend(self, request: pb.AttendRequest) -> None:
-        """Keep a call open to the coordinator that was last asked, which breaks with this process."""
-        wanted = (self._address, request.member_id)
-        attending = self._attending
-        if attending is not None and wanted == attending.wanted and not attending.call.done():
+    async def attend(self, member_id: str, called: Callable[[], None]) -> None:
+        """Keep a call open to the coordinator that answered last, until the call ends.
+
+        called: runs when the coordinator requests a heartbeat.
+        """
+        address = self._address
+        if address is None:
             return
-        self.end_attendance()
-        if self._address is not None:
-            stub: groups_pb2_grpc.GroupServiceAsyncStub = groups_pb2_grpc.GroupServiceStub(
-                self._view.channel(self._address)
-            )
-            self._attending = _Attending(wanted, stub.Attend(request))
+        stub: groups_pb2_grpc.GroupServiceAsyncStub = groups_pb2_grpc.GroupServiceStub(self._view.channel(address))
+        call = stub.Attend(pb.AttendRequest(group_id=self._group_id, member_id=member_id))
+        self._attending = _MemberWatch(address, call)
+        try:
+            async for answer in call:
+                if answer.HasField("error"):
+                    return
+                called()
+        except grpc.aio.AioRpcError as error:
+            self.last_error = error
+        except asyncio.CancelledError:
+            if cancelled_by_us():
+                raise
+        finally:
+            self._attending = None
+            call.cancel()
 
-    def end_attendance(self) -> None:
-        """End that call, if there is one."""
-        attending, self._attending = self._attending, None
-        if attending is not None:
-            attending.call.cancel()
+    def end_attend_call(self) -> None:
+        """Cancel the call that `attend` keeps open, if there is one."""
+        if self._attending is not None:
+            self._attending.call.cancel()
 
     async def find(self) -> str:
-        """The coordinator's address. Raises BrokerError, NoBrokerError."""
+        """Return the coordinator's address. Raises BrokerError, NoBrokerError."""
         request = pb.FindCoordinatorRequest(group_ids=[self._group_id])
         try:
             reply = await self._view.ask_groups(
-                lambda stub, timeout: stub.FindCoordinator(request, timeout=timeout),
-                timeout_s=FIND_TIMEOUT_S,
+                lambda stub, timeout: stub.FindCoordinator(request, timeout=timeout), timeout_s=FIND_TIMEOUT_S
             )
         except grpc.aio.AioRpcError as error:
             raise BrokerError.of_call(error) from error
@@ -180,7 +185,7 @@ class CoordinatorLink:
             self._address = None
 
 
-def refused(reply: _Answer) -> BrokerError | None:
-    """The error of an answer that has one."""
+def refused(reply: _CoordinatorResponse) -> BrokerError | None:
+    """Return the error of a response, if it has one."""
     error = reply.error
     return BrokerError(error) if error.code or error.message else None

@@ -1,4 +1,4 @@
-"""What a client can be told. Broker errors keep Kafka's code; `retriable` says whether trying again can help."""
+"""The SDK's exceptions. Broker errors have Kafka's error code; `retriable` tells whether a retry can help."""
 
 from typing import Any, cast
 
@@ -12,16 +12,16 @@ from ottla.v1 import common_pb2
 
 
 class ClientError(OttlaError):
-    """The root of what the SDK raises."""
+    """Base class of the SDK's exceptions."""
 
 
 class BrokerError(ClientError):
-    """A broker refused. `leader_id` and `leader_address` are its hint where to go, -1 and "" without one."""
+    """A broker rejected the request. `leader_id` and `leader_address` name the current leader if known, otherwise -1
+    and "".
+    """
 
     def __init__(self, error: common_pb2.Error) -> None:
-        super().__init__(
-            f"{error.message} ({code_name(error.code)})" if error.code else error.message
-        )
+        super().__init__(f"{error.message} ({code_name(error.code)})" if error.code else error.message)
         self.code = ErrorCode(error.code) if error.code else ErrorCode.UNKNOWN_SERVER_ERROR
         self.retriable = error.retriable
         hint = error.leader if error.HasField("leader") else None
@@ -31,7 +31,7 @@ class BrokerError(ClientError):
 
     @classmethod
     def of_call(cls, error: grpc.aio.AioRpcError) -> "BrokerError":
-        """The refusal of a whole call, from its status and google.rpc details."""
+        """Create it from the status and google.rpc details of a failed call."""
         found = common_pb2.Error(message=plain_reason(error))
         status = from_call(cast("Any", error))
         for packed in status.details if status is not None else ():
@@ -44,77 +44,86 @@ class BrokerError(ClientError):
 
 
 def plain_reason(error: grpc.aio.AioRpcError) -> str:
-    """Why a call failed, without gRPC's internals."""
+    """Return why a call failed, without gRPC's internal details."""
     details = error.details() or ""
     for sign, words in _SIGNS:
         if sign in details:
             return words
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-        return "what listens there does not know this call: is it an Ottla node of this release?"
+        return "the server does not support this call: check that it is an Ottla node of this release"
     return details or error.code().name
 
 
-# In gRPC's texts, and what they mean.
+# Parts of gRPC's messages, and their meanings.
 _SIGNS = (
     ("Connection refused", "connection refused"),
     ("lookup failed", "unknown host"),
     ("hostname lookup error", "unknown host"),
     ("No route to host", "no route to host"),
     ("Network is unreachable", "network unreachable"),
-    ("Deadline Exceeded", "no answer in time"),
+    ("Deadline Exceeded", "no response in time"),
     ("Socket closed", "the connection was closed"),
     ("Connection reset", "the connection was closed"),
-    ("Trying to connect an http1.x server", "what listens there does not speak gRPC"),
+    ("Trying to connect an http1.x server", "the server does not support gRPC"),
 )
 
 
 class NoBrokerError(ClientError):
-    """No broker answers, or none that can help: wrong addresses, the cluster is down or has no controller."""
+    """No broker responds, or none can handle the request: the addresses are wrong, the cluster is down, or it has no
+    controller.
+    """
 
     code = ErrorCode.BROKER_NOT_AVAILABLE
     retriable = True
 
 
+class OtherClusterError(ClientError):
+    """A test has replaced the cluster that the client is connected to."""
+
+    code = ErrorCode.INVALID_REQUEST
+
+
 class DeliveryTimeoutError(ClientError):
-    """A record was not acknowledged within `delivery_timeout_s`; the cause says what stood in the way."""
+    """A record was not acknowledged within `delivery_timeout_s`. The cause describes the last problem."""
 
     code = ErrorCode.REQUEST_TIMED_OUT
 
 
 class UndeliveredError(ClientError):
-    """Records were not delivered, and nobody had awaited them; the cause is the first one's."""
+    """Records whose futures were not awaited have failed. The cause is the first error."""
 
     code = ErrorCode.UNKNOWN_SERVER_ERROR
 
 
 class RecordTooLargeError(ClientError):
-    """A record is above the topic's `max.message.bytes`: it was not handed over."""
+    """A record is larger than the topic's `max.message.bytes`. It was not sent."""
 
     code = ErrorCode.MESSAGE_TOO_LARGE
 
 
 class NoPartitionError(ClientError):
-    """A topic has no partition of that number."""
+    """The topic has no partition with that number."""
 
     code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 class BufferFullError(ClientError):
-    """`buffer_memory` was full for `max_block_s`: records come faster than the cluster takes them."""
+    """`buffer_memory` was full for `max_block_s`: the program sends records faster than the cluster accepts them."""
 
     code = ErrorCode.REQUEST_TIMED_OUT
     retriable = True
 
 
 class NoOffsetError(ClientError):
-    """The group has no position in a partition, and `auto_offset_reset` is "error"."""
+    """The group has no committed offset for a partition, and `auto_offset_reset` is "error"."""
 
     code = ErrorCode.OFFSET_OUT_OF_RANGE
 
 
 class UnreadableRecordsError(ClientError):
-    """Records of a partition cannot be decoded: whoever sent them has packed them wrongly. The consumer stays where it
-    is and says so again, until it is told to `seek` elsewhere: `next_offset` is behind them.
+    """Records of a partition cannot be decoded, because their producer has encoded them incorrectly. The consumer stays
+    at this position and raises the error again until the program calls `seek`; `next_offset` is the first offset after
+    them.
     """
 
     code = ErrorCode.INVALID_RECORD
@@ -122,7 +131,7 @@ class UnreadableRecordsError(ClientError):
     def __init__(self, topic: str, partition: int, offset: int, next_offset: int, why: str) -> None:
         super().__init__(
             f"{topic}-{partition} cannot be read from offset {offset} to {next_offset - 1}: {why}; seek to "
-            f"{next_offset} to go on behind it"
+            f"{next_offset} to skip them"
         )
         self.topic = topic
         self.partition = partition
@@ -131,13 +140,13 @@ class UnreadableRecordsError(ClientError):
 
 
 class NotMemberError(ClientError):
-    """The consumer is no member of its group at the moment; the next poll joins again."""
+    """The consumer is not a member of its group at the moment. The next poll rejoins it."""
 
     code = ErrorCode.UNKNOWN_MEMBER_ID
 
 
 class ForkedError(ClientError):
-    """The process was forked from one that had used Ottla."""
+    """The process was forked after Ottla had been used."""
 
     code = ErrorCode.INVALID_REQUEST
 
@@ -149,12 +158,12 @@ class ClosedError(ClientError):
 
 
 def is_refusal(error: grpc.aio.AioRpcError) -> bool:
-    """Whether a broker said so, not the way to it: brokers give google.rpc details."""
+    """Return whether a broker rejected the call, as opposed to a network error: brokers add google.rpc details."""
     return from_call(cast("Any", error)) is not None
 
 
 def code_name(code: int) -> str:
-    """Kafka's name of an error number."""
+    """Return Kafka's name for an error code."""
     try:
         return ErrorCode(code).name
     except ValueError:

@@ -1,4 +1,4 @@
-"""Tells a forked process that it cannot use Ottla, where it would wait for ever."""
+"""Raises an error in forked processes, in which gRPC would block forever."""
 
 import os
 from weakref import WeakSet
@@ -9,7 +9,9 @@ from ottla.client.errors import ForkedError
 
 
 class _Process:
-    """The gRPC channels of this process, or of the one that it was forked from: their threads are not here."""
+    """The gRPC channels of this process. After a fork, those of the parent are unusable: their threads do not exist
+    here.
+    """
 
     def __init__(self) -> None:
         self._channels: WeakSet[grpc.aio.Channel] = WeakSet()
@@ -17,21 +19,21 @@ class _Process:
         self._inherited: list[grpc.aio.Channel] | None = None
 
     def check(self) -> None:
-        """Raises ForkedError."""
+        """Raise ForkedError if the process was forked after gRPC was used."""
         if self._inherited is not None:
             raise ForkedError(
-                "this process was forked from one that had used Ottla already, and gRPC does not survive that: make "
+                "this process was forked after Ottla had been used, which gRPC does not support: create "
                 "clients only after the fork (gunicorn's post_fork, Celery's worker_process_init), or start processes "
                 "with 'spawn'"
             )
 
     def opened(self, channel: grpc.aio.Channel) -> None:
-        """A fork would break it."""
+        """Remember an open channel, which a fork would break."""
         self._has_used = True
         self._channels.add(channel)
 
     def forked(self) -> None:
-        """This is the child. gRPC ends a process that closes what it has inherited, so it is kept."""
+        """Mark the process as forked. Keep inherited channels, because closing them makes gRPC end the process."""
         if self._has_used:
             self._inherited = list(self._channels)
 

@@ -1,4 +1,4 @@
-"""The administrator's view of consumer groups."""
+"""Administration of consumer groups."""
 
 import asyncio
 import random
@@ -14,22 +14,24 @@ from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.v1 import admin_pb2, common_pb2
 from ottla.v1 import groups_pb2 as pb
 
-PATIENCE_S = 15.0
+MAX_WAIT_S = 15.0
 PAUSE_S = 0.05
 ABSENT_S = 3.0
-"""A broker that is gone is fenced well within it."""
+"""How long to wait for a broker; a dead one is fenced well before."""
 
 
 class GroupAdmin:
-    """Methods of `Admin`. Each raises BrokerError when it is refused, NoBrokerError when nobody answers."""
+    """Methods of `Admin` for groups. Each raises BrokerError if the cluster rejects the request, and NoBrokerError if
+    no node responds.
+    """
 
     _view: ClusterView
 
     async def coordinator(self, group_id: str) -> int:
-        """The node that coordinates a group."""
+        """Return the node that coordinates a group."""
         request = pb.FindCoordinatorRequest(group_ids=[group_id])
         loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + PATIENCE_S
+        deadline_s = loop.time() + MAX_WAIT_S
         while True:
             try:
                 reply = await self._view.ask_groups(
@@ -46,11 +48,9 @@ class GroupAdmin:
                 raise BrokerError.of_call(error) from error
             await asyncio.sleep(PAUSE_S)
 
-    async def groups(
-        self, states: Sequence[str] = (), types: Sequence[str] = ()
-    ) -> list[pb.ListedGroup]:
-        """All groups, by name. What a fenced broker coordinated others do by then; raises NoBrokerError while one that
-        is not fenced does not answer: nobody else knows its groups.
+    async def groups(self, states: Sequence[str] = (), types: Sequence[str] = ()) -> list[pb.ListedGroup]:
+        """Return all groups, by name. The groups of a fenced broker have moved to other coordinators. Raises
+        NoBrokerError if a broker that is not fenced does not respond, because only it knows its groups.
         """
         request = pb.ListGroupsRequest(states=states, types=types)
         loop = asyncio.get_running_loop()
@@ -58,9 +58,7 @@ class GroupAdmin:
         while True:
             await self._view.refresh([])
             cluster = await self._view.ask(
-                lambda stub, timeout: stub.DescribeCluster(
-                    admin_pb2.DescribeClusterRequest(), timeout=timeout
-                )
+                lambda stub, timeout: stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), timeout=timeout)
             )
             found: dict[str, pb.ListedGroup] = {}
             absent: list[str] = []
@@ -75,21 +73,18 @@ class GroupAdmin:
                 return [found[group_id] for group_id in sorted(found)]
             if loop.time() > deadline_s:
                 raise NoBrokerError(
-                    f"the groups of {', '.join(absent)} are not known: it does not answer, and no controller has given "
-                    "them to others; `ottla quorum describe` tells who is missing"
+                    f"the groups of {', '.join(absent)} are unknown: it does not respond, and no controller has moved "
+                    "them to other nodes; `ottla quorum describe` shows the missing voters"
                 )
             await asyncio.sleep(PAUSE_S)
 
-    async def _groups_of(
-        self, node_id: int, request: pb.ListGroupsRequest
-    ) -> pb.ListGroupsResponse:
+    async def _groups_of(self, node_id: int, request: pb.ListGroupsRequest) -> pb.ListGroupsResponse:
         loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + PATIENCE_S
+        deadline_s = loop.time() + MAX_WAIT_S
         while True:
             try:
                 reply = await self._view.ask_groups(
-                    lambda stub, timeout: stub.ListGroups(request, timeout=timeout),
-                    node_id=node_id,
+                    lambda stub, timeout: stub.ListGroups(request, timeout=timeout), node_id=node_id
                 )
             except grpc.aio.AioRpcError as error:
                 raise BrokerError.of_call(error) from error
@@ -101,68 +96,61 @@ class GroupAdmin:
             await asyncio.sleep(PAUSE_S)
 
     async def describe_group(self, group_id: str) -> pb.DescribedGroup:
-        """State, assignor, members. Raises BrokerError GROUP_ID_NOT_FOUND."""
+        """Return state, assignor and members. Raises BrokerError GROUP_ID_NOT_FOUND."""
         request = pb.DescribeGroupsRequest(group_ids=[group_id])
         reply = await self._link(group_id).ask(
             lambda stub, timeout: stub.DescribeGroups(request, timeout=timeout),
             lambda answer: refused(answer.groups[0]),
-            patience_s=PATIENCE_S,
+            max_wait_s=MAX_WAIT_S,
         )
         return reply.groups[0]
 
     async def delete_group(self, group_id: str) -> None:
-        """A group without members, and its positions."""
+        """Delete a group without members, with its offsets."""
         request = pb.DeleteGroupsRequest(group_ids=[group_id])
         await self._link(group_id).ask(
             lambda stub, timeout: stub.DeleteGroups(request, timeout=timeout),
             lambda answer: refused(answer.groups[0]),
-            patience_s=PATIENCE_S,
+            max_wait_s=MAX_WAIT_S,
         )
 
     async def group_offsets(
         self, group_id: str, partitions: Collection[TopicPartition] | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
-        """What a group has committed: all, or of the given partitions."""
+        """Return a group's committed offsets, for all or the given partitions."""
         offsets = GroupOffsets(self._link(group_id), group_id)
-        return await offsets.committed(partitions, PATIENCE_S)
+        return await offsets.committed(partitions, MAX_WAIT_S)
 
     async def alter_group_offsets(
         self, group_id: str, offsets: Mapping[tuple[str, int], int | OffsetAndMetadata]
     ) -> None:
-        """Commit for a group that has no members. Raises BrokerError UNKNOWN_MEMBER_ID for one that has."""
+        """Commit offsets for a group without members. Raises BrokerError UNKNOWN_MEMBER_ID if it has any."""
         wanted = {
-            TopicPartition(*where): each
-            if isinstance(each, OffsetAndMetadata)
-            else OffsetAndMetadata(each)
+            TopicPartition(*where): each if isinstance(each, OffsetAndMetadata) else OffsetAndMetadata(each)
             for where, each in offsets.items()
         }
-        await GroupOffsets(self._link(group_id), group_id).commit(wanted, CommitAs(), PATIENCE_S)
+        await GroupOffsets(self._link(group_id), group_id).commit(wanted, CommitAs(), MAX_WAIT_S)
 
     async def delete_group_offsets(
         self, group_id: str, partitions: Sequence[tuple[str, int]]
     ) -> dict[TopicPartition, BrokerError | None]:
-        """Forget positions, each taken or refused by itself: GROUP_SUBSCRIBED_TO_TOPIC while a member reads it."""
+        """Delete committed offsets. Each fails independently, with GROUP_SUBSCRIBED_TO_TOPIC while a member reads the
+        partition.
+        """
         request = pb.DeleteOffsetsRequest(
             group_id=group_id,
-            partitions=[
-                common_pb2.TopicPartition(topic=topic, partition=partition)
-                for topic, partition in partitions
-            ],
+            partitions=[common_pb2.TopicPartition(topic=topic, partition=partition) for topic, partition in partitions],
         )
         reply = await self._link(group_id).ask(
-            lambda stub, timeout: stub.DeleteOffsets(request, timeout=timeout),
-            refused,
-            patience_s=PATIENCE_S,
+            lambda stub, timeout: stub.DeleteOffsets(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
         )
         return {TopicPartition(each.topic, each.partition): refused(each) for each in reply.offsets}
 
     async def remove_members(self, group_id: str, members: Sequence[pb.LeavingMember]) -> None:
-        """Make members leave, static ones by their instance id. Raises BrokerError with the first refusal."""
+        """Remove members, static ones by their instance id. Raises BrokerError for the first failure."""
         request = pb.LeaveGroupRequest(group_id=group_id, members=members)
         reply = await self._link(group_id).ask(
-            lambda stub, timeout: stub.LeaveGroup(request, timeout=timeout),
-            refused,
-            patience_s=PATIENCE_S,
+            lambda stub, timeout: stub.LeaveGroup(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
         )
         for each in reply.members:
             refusal = refused(each)

@@ -1,4 +1,4 @@
-"""Why a group is not moving, in sentences. Pure: facts in, words out, the most important first."""
+"""Explains in sentences why a group makes no progress, the most important reason first. Pure."""
 
 from collections.abc import Callable, Iterable, Sequence
 
@@ -9,16 +9,17 @@ REBALANCING = ("PreparingRebalance", "CompletingRebalance")
 NAMES_SHOWN = 3
 OLD_COMMIT_MS = 60_000
 COMMITS_EVERY_S = 5
-"""Every client's default auto.commit.interval.ms: who looks for a shorter time may see no commit of one that reads."""
+"""The default auto.commit.interval.ms of Kafka clients. A shorter measurement may see no commit of an active member."""
 
 
 def diagnose(now: GroupFacts, earlier: GroupFacts | None = None) -> list[str]:
-    """At least one sentence. `earlier`: the same group a little before, for what moves."""
+    """Return at least one sentence. `earlier`: a previous state of the group, to measure its progress."""
     rules: list[Callable[[], Iterable[str]]] = [
         lambda: _nobody(now),
         lambda: _rebalancing(now),
         lambda: _assigning(now),
         lambda: _reconciling(now),
+        lambda: _retrying(now),
         lambda: _gone_topics(now),
         lambda: _leaderless(now),
         lambda: _beyond_end(now),
@@ -38,14 +39,14 @@ def _nobody(now: GroupFacts) -> Iterable[str]:
         return
     since = _since(now)
     if not any(each.committed >= 0 for each in now.partitions):
-        yield f"Nobody reads{since}, and no position was ever committed: the group has a name and nothing else."
+        yield f"The group has no members{since} and no committed offsets."
     elif now.lag:
         yield (
-            f"Nobody reads{since}: the group has no members, and {_records(now.lag)} wait. Start a consumer with "
+            f"The group has no members{since}, and its lag is {_records(now.lag)}. Start a consumer with "
             f"group id {now.group_id}."
         )
     else:
-        yield f"Nobody reads{since}: the group has no members. No record waits for it either."
+        yield f"The group has no members{since}, and no lag."
 
 
 def _rebalancing(now: GroupFacts) -> Iterable[str]:
@@ -54,70 +55,86 @@ def _rebalancing(now: GroupFacts) -> Iterable[str]:
     since, alone = _since(now), len(now.members) == 1
     if now.state == "CompletingRebalance":
         joined = (
-            "its only member has joined, and has to assign"
+            "its only member has joined and must send the assignment"
             if alone
-            else f"all {_members(len(now.members))} have joined, and wait for the leading one to assign"
+            else f"all {_members(len(now.members))} have joined and wait for the group leader's assignment"
         )
         yield f"The group is rebalancing{since}: {joined}."
     else:
         awaited = "its only member" if alone else f"every one of {_members(len(now.members))}"
         yield (
-            f"The group is rebalancing{since}: it waits for {awaited} to join again; one that does not poll holds the "
-            f"others up until its max.poll.interval.ms is over, one that ended without leaving until its "
-            f"session.timeout.ms is."
+            f"The group is rebalancing{since}: it waits for {awaited} to rejoin. One that does not poll blocks the "
+            f"others until its max.poll.interval.ms is over; one that died, until its "
+            f"session.timeout.ms is over."
         )
 
 
 def _assigning(now: GroupFacts) -> Iterable[str]:
     if now.state == "Assigning":
         yield (
-            f"The group is at epoch {now.epoch}, its targets at {now.assignment_epoch}: they are made with the next "
-            f"heartbeat of a member."
+            f"The group epoch is {now.epoch}, the assignment epoch {now.assignment_epoch}: the next heartbeat "
+            f"of a member updates the assignment."
         )
 
 
 def _reconciling(now: GroupFacts) -> Iterable[str]:
     if now.state != "Reconciling":
         return
-    holding = [
-        (each, sorted(set(each.partitions) - set(each.target or ()))) for each in now.members
-    ]
+    holding = [(each, sorted(set(each.partitions) - set(each.target or ()))) for each in now.members]
     for member, extra in holding:
         if extra:
             yield (
-                f"Member {member.instance_id or member.member_id} at {member.host.lstrip('/')} has to let go "
+                f"Member {member.instance_id or member.member_id} at {member.host.lstrip('/')} must revoke "
                 f"{_listed([_name(each) for each in extra])} before others get them."
             )
     behind = [each for each in now.members if each.epoch < now.assignment_epoch]
     if behind and not any(extra for _, extra in holding):
         names = _listed([each.instance_id or each.member_id for each in behind])
-        yield f"{names} {_has(behind)} not heard of epoch {now.assignment_epoch} yet."
+        yield f"{names} {_has(behind)} not received epoch {now.assignment_epoch} yet."
+
+
+def _retrying(now: GroupFacts) -> Iterable[str]:
+    waiting, due_ms, is_outage = now.retries
+    if not waiting:
+        return
+    when = f", the next in {_span(due_ms - now.now_ms)}" if due_ms > now.now_ms else ""
+    yield (
+        f"{_records(waiting)} {'is' if waiting == 1 else 'are'} waiting for a retry{when}: "
+        f"`ottla retries list {now.group_id}` says why."
+    )
+    if is_outage:
+        yield "Its handlers fail for most keys. This is treated as an outage: they pause, and no record is given up."
 
 
 def _gone_topics(now: GroupFacts) -> Iterable[str]:
     topics = sorted({each.where.topic for each in now.partitions if not each.exists})
     if topics:
         yield (
-            f"{_listed(topics)} {_is(topics)} gone, positions are left: `ottla groups delete-offsets` forgets them."
+            f"{_listed(topics)} {_is(topics)} deleted, but offsets remain: `ottla groups delete-offsets {now.group_id} "
+            f"{_options(topics)}` deletes them."
         )
+
+
+def _options(topics: Sequence[str]) -> str:
+    return " ".join(f"--topic {topic}" for topic in topics)
 
 
 def _leaderless(now: GroupFacts) -> Iterable[str]:
     found = [each for each in now.partitions if each.exists and each.leader < 0]
     if found:
         yield (
-            f"{_named(found)} {_has(found)} no leader, so that nothing can be read there: see "
-            f"`ottla topics describe --unavailable`."
+            f"{_named(found)} {_has(found)} no leader and cannot be read: see `ottla topics describe --unavailable`."
         )
 
 
 def _beyond_end(now: GroupFacts) -> Iterable[str]:
     found = [each for each in now.partitions if 0 <= each.end < each.committed]
+    topics = sorted({each.where.topic for each in found})
     if found:
         yield (
             f"{_named(found)}: the committed offset {found[0].committed} is beyond the end {found[0].end}. The topic "
-            f"was made anew or records were lost; consumers go on by their auto.offset.reset, or after "
-            f"`ottla groups reset-offsets`."
+            f"was recreated or records were lost. Consumers continue by their auto.offset.reset or, if all were "
+            f"stopped, after `ottla groups reset-offsets {now.group_id} {_options(topics)} --to-earliest --execute`."
         )
 
 
@@ -127,7 +144,7 @@ def _before_start(now: GroupFacts) -> Iterable[str]:
         lost = sum(each.start - each.committed for each in found)
         yield (
             f"{_named(found)}: the committed offset {found[0].committed} is before the start {found[0].start}: "
-            f"{_records(lost)} went by retention before they were read. Consumers go on by their auto.offset.reset."
+            f"retention has deleted {_records(lost)} before they were read. Consumers use their auto.offset.reset."
         )
 
 
@@ -138,8 +155,8 @@ def _unread(now: GroupFacts) -> Iterable[str]:
     if found:
         waiting = _records(sum(each.lag or 0 for each in found))
         yield (
-            f"No member reads {_named(found)}, where {waiting} wait: the topic is no longer "
-            f"subscribed to, or its positions are from before."
+            f"No member reads {_named(found)}, where {waiting} wait: the group has "
+            f"committed offsets there, but is no longer subscribed."
         )
 
 
@@ -153,8 +170,8 @@ def _never_committed(now: GroupFacts) -> Iterable[str]:
     ]
     if found:
         yield (
-            f"{_named(found)} {_has(found)} a reader and records, but nothing was committed: the members do not commit "
-            f"(enable.auto.commit off?), are paused, or have not finished with a first record."
+            f"{_named(found)} {_has(found)} a member and records, but no committed offset: the members do not commit "
+            f"(check enable.auto.commit), are paused, or are still processing their first record."
         )
 
 
@@ -177,7 +194,7 @@ def _movement(now: GroupFacts, earlier: GroupFacts | None) -> Iterable[str]:
 
 
 def _rates(now: GroupFacts, earlier: GroupFacts, *, told: bool) -> Iterable[str]:
-    """told: why nothing is committed is said by another sentence."""
+    """told: another sentence already explains why nothing is committed."""
     seconds = (now.now_ms - earlier.now_ms) / 1000
     before = {each.where: each for each in earlier.partitions}
     pairs = [
@@ -192,29 +209,27 @@ def _rates(now: GroupFacts, earlier: GroupFacts, *, told: bool) -> Iterable[str]
             yield _unmoved(now, seconds, came / seconds)
     elif came > read:
         yield (
-            f"The lag of {_records(now.lag)} grows: {came / seconds:.0f} records a second come, "
-            f"{read / seconds:.0f} are committed. More members help as long as there are partitions for "
-            f"them ({len(now.partitions)})."
+            f"The lag of {_records(now.lag)} grows: {came / seconds:.0f} records per second arrive, "
+            f"{read / seconds:.0f} are committed. You can add members up to the number of "
+            f"partitions ({len(now.partitions)})."
         )
     elif read > came:
         left_s = now.lag / ((read - came) / seconds)
         yield (
-            f"The group catches up: {_records(now.lag)} wait, {read / seconds:.0f} a second are committed, "
-            f"{came / seconds:.0f} come; about {_span(int(left_s * 1000))} left."
+            f"The group is catching up: the lag is {_records(now.lag)}, {read / seconds:.0f} per second are committed, "
+            f"{came / seconds:.0f} arrive; about {_span(int(left_s * 1000))} left."
         )
 
 
 def _unmoved(now: GroupFacts, seconds: float, came: float) -> str:
-    """Looked at twice, and nothing was committed between."""
-    found = (
-        f"{_waits(now)}, {came:.0f} a second come, and nothing was committed within {seconds:.0f} s"
-    )
-    why = "busy with what they were given, paused, or do not commit"
+    """Explain why nothing was committed between two measurements."""
+    found = f"{_waits(now)}, {came:.0f} per second arrive, and nothing was committed within {seconds:.0f} s"
+    why = "processing their records, paused, or do not commit"
     if seconds > COMMITS_EVERY_S:
         return f"{found}: the members are {why}."
     return (
-        f"{found}, which says little: members commit every {COMMITS_EVERY_S} s by default. If --sample-s "
-        f"{2 * COMMITS_EVERY_S} sees no commit either, they are {why}."
+        f"{found}, but members commit only every {COMMITS_EVERY_S} s by default. If --sample-s "
+        f"{2 * COMMITS_EVERY_S} shows no commit either, the members are {why}."
     )
 
 
@@ -224,7 +239,7 @@ def _idle_members(now: GroupFacts) -> Iterable[str]:
         read = sum(each.member is not None for each in now.partitions)
         names = _listed([each.instance_id or each.member_id for each in idle])
         yield (
-            f"{names} {_has(idle)} no partition: {_members(len(now.members))} share {read}. More partitions, or fewer "
+            f"{names} {_has(idle)} no partition: {_members(len(now.members))} share {read}. Add partitions or remove "
             f"members."
         )
 
@@ -232,7 +247,7 @@ def _idle_members(now: GroupFacts) -> Iterable[str]:
 def _at_the_end(now: GroupFacts) -> Iterable[str]:
     known = [each for each in now.partitions if each.lag is not None]
     if now.state == "Stable" and known and len(known) == len(now.partitions) and not now.lag:
-        yield "The group is at the end of all it reads: no record waits."
+        yield "The group has no lag."
 
 
 def _waits(now: GroupFacts) -> str:
@@ -246,8 +261,7 @@ def _plain(now: GroupFacts) -> str:
         return f"The group is {now.state}."
     if not now.partitions:
         return (
-            f"{_members(len(now.members))}, and no partition: what they subscribe to does not exist, or is empty of "
-            f"partitions."
+            f"{_members(len(now.members))}, but no partition: the subscribed topics do not exist or have no partitions."
         )
     return f"The group reads: {_waits(now)}."
 
@@ -255,7 +269,7 @@ def _plain(now: GroupFacts) -> str:
 def _since(now: GroupFacts) -> str:
     if now.since_ms < 0 or now.now_ms < now.since_ms:
         return ""
-    return f" since {_span(now.now_ms - now.since_ms)}"
+    return f" (for {_span(now.now_ms - now.since_ms)})"
 
 
 def _span(milliseconds: int) -> str:

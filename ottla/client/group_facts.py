@@ -1,14 +1,15 @@
-"""What can be known of a group: who is in it, what each reads, how far, and what there is to read. Pure."""
+"""The state of a group: its members, offsets and partitions. Pure."""
 
 from typing import NamedTuple
 
 from ottla.client.records import TopicPartition
+from ottla.retries.core.retry_summary import RetrySummary, total
 
 
 class MemberFacts(NamedTuple):
-    """One member. instance_id "": a dynamic one. protocol: "classic" or "consumer".
+    """A member. instance_id "": a dynamic one. protocol: "classic" or "consumer".
 
-    epoch, target (what it shall have): of members of KIP-848 groups; -1 and None of others.
+    epoch, target (the target assignment): only for members of KIP-848 groups, otherwise -1 and None.
     """
 
     member_id: str
@@ -22,10 +23,10 @@ class MemberFacts(NamedTuple):
 
 
 class PartitionFacts(NamedTuple):
-    """One partition that the group reads or has read.
+    """A partition that the group reads or has read.
 
-    committed, committed_ms (milliseconds since the epoch), start, end: -1 when there is none or it is not known. end
-    is the offset of the next record. leader -1: none at the moment. exists: False when the topic is gone.
+    committed, committed_ms (milliseconds since the epoch), start, end: -1 if missing or unknown. end is the offset of
+    the next record. leader -1: none at the moment. exists: False if the topic was deleted.
     """
 
     where: TopicPartition
@@ -37,19 +38,20 @@ class PartitionFacts(NamedTuple):
     exists: bool = True
     member: MemberFacts | None = None
     leader_epoch: int = -1
+    retries: RetrySummary = RetrySummary()
 
     @property
     def lag(self) -> int | None:
-        """Records between the position and the end; None while one of them is not known."""
+        """Return the records between the committed offset and the end, or None if one of them is unknown."""
         if self.committed < 0 or self.end < 0:
             return None
         return max(self.end - self.committed, 0)
 
 
 class GroupFacts(NamedTuple):
-    """A group at a time. state: Kafka's word; since_ms, now_ms: milliseconds since the epoch.
+    """The state of a group at one time. state: Kafka's name. since_ms, now_ms: milliseconds since the epoch.
 
-    epoch, assignment_epoch: of KIP-848 groups; -1 of others.
+    epoch, assignment_epoch: only for KIP-848 groups, otherwise -1.
     """
 
     group_id: str
@@ -66,10 +68,15 @@ class GroupFacts(NamedTuple):
 
     @property
     def is_consumer(self) -> bool:
-        """Whether it is a KIP-848 group."""
+        """Return whether it is a KIP-848 group."""
         return self.kind == "consumer"
 
     @property
+    def retries(self) -> RetrySummary:
+        """Return what waits for a retry in all partitions. It is not part of the lag."""
+        return total(each.retries for each in self.partitions)
+
+    @property
     def lag(self) -> int:
-        """Over all partitions of which it is known."""
+        """Return the total lag of all partitions where it is known."""
         return sum(each.lag or 0 for each in self.partitions)

@@ -1,4 +1,4 @@
-"""A group's positions: committed and looked up at its coordinator."""
+"""Commits and looks up a group's offsets at its coordinator."""
 
 import asyncio
 from collections.abc import Collection, Mapping
@@ -11,19 +11,19 @@ from ottla.v1 import common_pb2
 from ottla.v1 import groups_pb2 as pb
 
 COMMIT_ATTEMPT_S = 6.0
-"""A little longer than a broker waits for its replicas."""
+"""Slightly longer than a broker waits for its replicas."""
 
 
 class CommitAs(NamedTuple):
-    """Who commits. generation -1: somebody who uses a group without members."""
+    """The committing member. epoch -1: a commit without membership."""
 
-    generation: int = -1
+    epoch: int = -1
     member_id: str = ""
     instance_id: str | None = None
 
 
 class GroupOffsets:
-    """One commit at a time, so that none overtakes another."""
+    """Sends one commit at a time, so that none overtakes another."""
 
     def __init__(self, link: CoordinatorLink, group_id: str) -> None:
         self._link = link
@@ -33,26 +33,24 @@ class GroupOffsets:
         self._done = 0
 
     def begin(self) -> int:
-        """A number for a commit of what is known now; one begun earlier and sent later says nothing new."""
+        """Return a sequence number for a commit of the current offsets. Commits with lower numbers are then no longer
+        sent.
+        """
         self._begun += 1
         return self._begun
 
     async def commit(
-        self,
-        offsets: Mapping[TopicPartition, OffsetAndMetadata],
-        who: CommitAs,
-        patience_s: float,
-        number: int = 0,
+        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], who: CommitAs, max_wait_s: float, number: int = 0
     ) -> bool:
-        """Durable when this returns True. `number`: of `begin`; False: a later one was done already, which makes this
-        one void.
+        """Commit offsets durably. `number`: from `begin`. Returns False, without a commit, if a later number was
+        already committed.
 
-        Raises BrokerError with the first refusal, NoBrokerError.
+        Raises BrokerError for the first failure, NoBrokerError.
         """
         number = number or self.begin()
         request = pb.CommitOffsetsRequest(
             group_id=self._group_id,
-            generation_id=who.generation if who.generation >= 0 else None,
+            member_epoch=who.epoch if who.epoch >= 0 else None,
             member_id=who.member_id,
             group_instance_id=who.instance_id,
             offsets=[
@@ -73,27 +71,26 @@ class GroupOffsets:
                 lambda stub, timeout: stub.CommitOffsets(request, timeout=timeout),
                 _first_refusal,
                 timeout_s=COMMIT_ATTEMPT_S,
-                patience_s=patience_s,
+                max_wait_s=max_wait_s,
             )
             self._done = number
             return True
 
     async def committed(
-        self, partitions: Collection[TopicPartition] | None, patience_s: float
+        self, partitions: Collection[TopicPartition] | None, max_wait_s: float
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
-        """None where nothing is committed. `partitions` None: all that the group has. Raises BrokerError."""
+        """Return the committed offsets, None for partitions without one. `partitions` None: all of the group. Raises
+        BrokerError.
+        """
         request = pb.FetchOffsetsRequest(
             group_id=self._group_id,
             all=partitions is None,
             partitions=[
-                common_pb2.TopicPartition(topic=topic, partition=partition)
-                for topic, partition in partitions or ()
+                common_pb2.TopicPartition(topic=topic, partition=partition) for topic, partition in partitions or ()
             ],
         )
         reply = await self._link.ask(
-            lambda stub, timeout: stub.FetchOffsets(request, timeout=timeout),
-            refused,
-            patience_s=patience_s,
+            lambda stub, timeout: stub.FetchOffsets(request, timeout=timeout), refused, max_wait_s=max_wait_s
         )
         return {
             TopicPartition(each.topic, each.partition): OffsetAndMetadata(

@@ -1,40 +1,59 @@
-"""What a consumer does for its group between two polls: rebalances, the listener's calls, commits.
+"""The work that a consumer does for its group within `poll`: rebalances, listener callbacks and commits.
 
-Everything that the program can notice happens inside `poll`, so that nothing is taken away from it, and no position
-committed, while it deals with records that an earlier poll has handed out.
+All changes that the program can notice happen within `poll`. No partition is revoked and no position is committed while
+the program processes the records of an earlier poll.
 """
 
 import asyncio
 import inspect
 import re
-from collections.abc import Awaitable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, Protocol
+
+import grpc.aio
 
 from ottla.client.background import Background
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import BrokerError, ClientError, NoBrokerError, NotMemberError
+from ottla.client.errors import BrokerError, ClientError, NotMemberError
 from ottla.client.fetching.partition_reader import PartitionReader
-from ottla.client.group_member import GroupMembership, Joined, MembershipLostError
+from ottla.client.group_member import GroupMembership
 from ottla.client.group_offsets import CommitAs, GroupOffsets
 from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.errors import ErrorCode
 
-CLOSE_PATIENCE_S = 5.0
-COMMIT_PATIENCE_S = 30.0
+CLOSE_MAX_WAIT_S = 5.0
+COMMIT_MAX_WAIT_S = 30.0
 NEW_TOPIC_S = 1.0
 
 
 class RebalanceListener(Protocol):
-    """Told of what is read, within `poll`, `commit` allowed. The methods may be coroutines; either may be left out."""
+    """Is notified of assigned and revoked partitions, within `poll`.
+
+    All methods are optional. They may be coroutines, and may call `commit`.
+    """
 
     def on_assigned(self, partitions: Sequence[TopicPartition], /) -> Awaitable[None] | None:
-        """New partitions, before their first record; `seek` and `pause` are allowed."""
+        """Handle new partitions, before their first record is returned. `seek` and `pause` are allowed."""
 
     def on_revoked(self, partitions: Sequence[TopicPartition], /) -> Awaitable[None] | None:
-        """Partitions that others will read; called before they do, unless the membership was lost."""
+        """Handle revoked partitions. Other members get them afterwards."""
+
+    def on_lost(self, partitions: Sequence[TopicPartition], /) -> Awaitable[None] | None:
+        """Handle partitions that other members may have already, because the membership was lost. Without this method
+        `on_revoked` is called.
+        """
+
+    async def drain(self, partition: TopicPartition, /) -> None:
+        """Finish the work on a revoked partition. Other members get it afterwards.
+
+        If a listener has this method, it is called once for each partition, instead of `on_revoked`. Polls continue
+        meanwhile and return the records of other partitions.
+        """
 
 
 class GroupSession:
-    """`subscription`: names, or a pattern that whole names match."""
+    """A consumer's subscription: joins the group, applies assignments, and commits positions."""
 
     def __init__(
         self,
@@ -56,168 +75,162 @@ class GroupSession:
         self._max_age_s = metadata_max_age_s
         self._next_commit_s = 0.0
         self._told: dict[TopicPartition, int] = {}
-        self._topics: tuple[str, ...] = ()
         self._pattern: re.Pattern[str] | None = None
         self._listener: Any = None
         self._subscribed = False
-        self._owned: tuple[TopicPartition, ...] = ()
-        self._joining: asyncio.Future[Joined] | None = None
-        self._counts: Mapping[str, int] | None = None
+        self._draining: dict[TopicPartition, asyncio.Task[None]] = {}
         self._look_now = asyncio.Event()
 
     @property
     def subscribed(self) -> bool:
-        """Whether partitions come from the group."""
+        """Return whether the group assigns the partitions."""
         return self._subscribed
 
     @property
     def topics(self) -> tuple[str, ...]:
-        """What is subscribed to; of a pattern, the topics that match it."""
-        return self._topics
+        """Return the subscribed topics. For a pattern, these are the topics that match it."""
+        return self.membership.state.topics
 
-    async def subscribe(
-        self, wanted: Sequence[str] | re.Pattern[str], listener: object | None
-    ) -> None:
-        """Join with the next poll, or join again with other topics."""
+    async def subscribe(self, wanted: Sequence[str] | re.Pattern[str], listener: object | None) -> None:
+        """Subscribe to topics, or to a pattern that must match whole names. A new member joins with the next poll."""
         self._listener = listener
-        if isinstance(wanted, re.Pattern):
-            self._pattern = wanted
-            self._topics = await self._matching(wanted)
-        else:
-            self._pattern, self._topics = None, tuple(sorted(set(wanted)))
+        self._pattern = wanted if isinstance(wanted, re.Pattern) else None
+        topics = await self._matching(wanted) if isinstance(wanted, re.Pattern) else wanted
+        self.membership.state.subscribe(topics)
         self._subscribed = True
-        self.membership.fatal = None
+        self.membership.refusal = None
         self._look_now.set()
-        self.membership.ask_to_join()
+        self.membership.beat_now()
+        self._reader.arrived.set()
 
     async def unsubscribe(self) -> None:
-        """Leave the group; what was read is committed first, if that is done by itself."""
+        """Leave the group. With auto commit, commit the positions first."""
         await self._give_up(commit=True)
-        self._subscribed, self._topics, self._pattern = False, (), None
-        self.membership.needs_join = False
+        self._subscribed, self._pattern = False, None
+        self.membership.state.subscribe(())
 
     async def close(self, *, commit: bool) -> None:
-        """Leave; without `commit` the records of the last poll are read again by whoever comes next."""
+        """Leave the group. Without `commit`, the next member reads the records of the last poll again."""
         await self._give_up(commit=commit)
 
     async def _give_up(self, *, commit: bool) -> None:
         if commit:
-            await self._last_commit()
-        owned, self._owned = self._owned, ()
-        self._joining = None
+            await self._auto_commit(CLOSE_MAX_WAIT_S)
+        state = self.membership.state
         try:
-            if owned:
-                # As in a rebalance, it may commit where it is: the positions are still there.
-                await self._tell("on_revoked", owned)
+            if self._drains:
+                await self._drain_all()
+            elif state.owned:
+                # The listener may commit here, as in a rebalance: the positions still exist.
+                await self._tell("on_revoked", sorted(state.owned))
         finally:
+            state.released(state.owned)
             if self._subscribed:
                 self._reader.assign((), "committed")
             await self.membership.leave()
 
-    async def _last_commit(self) -> None:
-        await self._auto_commit(CLOSE_PATIENCE_S)
-        if self._commit_every_s is not None and self._joining is not None and self._untold():
-            # Refused as of a generation that is over: the one that is being joined may commit what is still owned.
-            await asyncio.wait({self._joining}, timeout=CLOSE_PATIENCE_S)
-            await self._auto_commit(CLOSE_PATIENCE_S)
-
     def due(self, now_s: float) -> bool:
-        """Whether `step` has something to do."""
+        """Return whether `step` has something to do."""
         member = self.membership
-        joined = self._joining is not None and self._joining.done()
-        joins = member.needs_join and self._joining is None and self._subscribed
-        return joins or joined or member.fatal is not None or self._commit_due(now_s)
+        changes = self._subscribed and (not member.state.member_id or member.state.has_change)
+        return changes or member.refusal is not None or self._commit_due(now_s)
 
     def _commit_due(self, now_s: float) -> bool:
         return self._commit_every_s is not None and now_s >= self._next_commit_s
 
     async def step(self, now_s: float) -> None:
-        """What is to be done before records are handed out. Raises BrokerError for what ends the membership."""
+        """Do what is due before records are returned. Raises the BrokerError that ended the membership."""
         member = self.membership
-        if member.fatal is not None:
-            if member.lost:
-                await self._drop_lost()
-            raise member.fatal
-        if self._commit_due(now_s) and not member.needs_join:
+        refusal = member.take_refusal()
+        if refusal is not None:
+            await self._release()
+            raise refusal
+        if self._commit_due(now_s):
             self._commit_in_background(now_s)
-        while self._subscribed:
-            if self._joining is None:
-                if not member.needs_join:
-                    return
-                await self._prepare()
-                self._begin_to_join()
-            if self._joining is None or not self._joining.done():
+        if not self._subscribed:
+            return
+        await self._release()
+        if member.state.member_id:
+            await self._take()
+        else:
+            member.join()
+
+    async def _release(self) -> None:
+        """Release partitions that were revoked, or all of them after the membership was lost."""
+        state = self.membership.state
+        while gone := state.to_release:
+            if not state.member_id:
+                await self._lose(gone)
+            elif self._drains:
+                self._drain(gone)
                 return
-            joined, self._joining = self._joining, None
-            try:
-                await self._take(joined.result())
-            except MembershipLostError:
-                member.lost = member.needs_join = True
+            else:
+                await self._auto_commit(CLOSE_MAX_WAIT_S)
+                try:
+                    await self._tell("on_revoked", gone)
+                finally:
+                    self._released(gone)
 
-    async def _prepare(self) -> None:
-        member = self.membership
-        if member.lost:
-            await self._drop_lost()
-            return
-        if not self._owned:
-            return
-        await self._auto_commit(CLOSE_PATIENCE_S)
-        if member.settings.cooperative:
-            gone = [each for each in self._owned if each.topic not in self._topics]
-        else:
-            gone = list(self._owned)
-        if gone:
-            await self._revoke(gone)
-
-    async def _drop_lost(self) -> None:
-        """Others read these partitions already, so nothing of them is committed."""
-        self.membership.lost = False
-        if self._owned:
-            await self._revoke(list(self._owned))
-
-    async def _revoke(self, gone: Sequence[TopicPartition]) -> None:
+    async def _lose(self, gone: Sequence[TopicPartition]) -> None:
+        """Release all partitions, because other members may have them already."""
         try:
-            await self._tell("on_revoked", gone)
+            await self._tell("on_lost" if hasattr(self._listener, "on_lost") else "on_revoked", gone)
+            if self._draining:
+                await asyncio.wait(self._draining.values())
         finally:
-            self._owned = tuple(each for each in self._owned if each not in set(gone))
-            self._reader.assign(self._owned, "committed")
+            self._released(gone)
 
-    def _begin_to_join(self) -> None:
-        future: asyncio.Future[Joined] = asyncio.get_running_loop().create_future()
-        # Its error is looked at by the next poll, and there may be none.
-        future.add_done_callback(lambda done: done.cancelled() or done.exception())
-        self._joining = future
-        self._background.spawn(self._join(future, self.membership.begin()))
+    def _released(self, gone: Sequence[TopicPartition]) -> None:
+        state = self.membership.state
+        state.released(gone)
+        self._reader.assign(sorted(state.owned), "committed")
+        self.membership.beat_now()
 
-    async def _join(self, future: "asyncio.Future[Joined]", stays: int) -> None:
-        try:
-            joined = await self.membership.join(self._topics, self._owned, stays)
-        except (ClientError, MembershipLostError) as error:
-            if isinstance(error, ClientError):
-                self.membership.needs_join = True
-            future.set_exception(error)
-        else:
-            future.set_result(joined)
+    @property
+    def _drains(self) -> bool:
+        return hasattr(self._listener, "drain")
+
+    def _drain(self, gone: Iterable[TopicPartition]) -> None:
+        """Let the listener finish its work on partitions in the background, and release each as soon as possible."""
+        for where in gone:
+            if where not in self._draining:
+                self._reader.pause(where)
+                task = self._draining[where] = asyncio.get_running_loop().create_task(self._listener.drain(where))
+                task.add_done_callback(partial(self._drained, where))
+
+    def _drained(self, where: TopicPartition, task: asyncio.Task[None]) -> None:
+        del self._draining[where]
+        self._released([where])
+        error = None if task.cancelled() else task.exception()
+        if isinstance(error, Exception):
+            self._reader.fail(error)
         self._reader.arrived.set()
 
-    async def _take(self, joined: Joined) -> None:
-        if joined.generation != self.membership.generation:
-            # Lost again before anybody has polled.
+    async def _drain_all(self) -> None:
+        """Release all partitions, each as soon as the listener has finished its work on it."""
+        state = self.membership.state
+        # The coordinator then gives them to others one by one.
+        self._pattern = None
+        state.subscribe(())
+        self.membership.beat_now()
+        try:
+            while state.owned:
+                self._reader.arrived.clear()
+                await self._release()
+                if self._draining:
+                    await self._reader.arrived.wait()
+        finally:
+            for task in self._draining.values():
+                task.cancel()
+
+    async def _take(self) -> None:
+        state = self.membership.state
+        new = state.take()
+        if new is None:
             return
-        self._counts = joined.counts
-        self._look_now.set()
-        wanted = set(joined.partitions)
-        gone = [each for each in self._owned if each not in wanted]
-        if gone:
-            await self._auto_commit(CLOSE_PATIENCE_S)
-            await self._revoke(gone)
-            # Now that they are free somebody may have them.
-            self.membership.ask_to_join()
-        new = [each for each in joined.partitions if each not in set(self._owned)]
-        self._owned = joined.partitions
         for each in new:
             self._told.pop(each, None)
-        self._reader.assign(self._owned, "committed")
+        self._reader.assign(sorted(state.owned), "committed")
         await self._tell("on_assigned", new)
 
     async def _tell(self, what: str, partitions: Sequence[TopicPartition]) -> None:
@@ -229,7 +242,7 @@ class GroupSession:
             await result
 
     def positions(self) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Where the program is in what it reads."""
+        """Return the current position in each assigned partition."""
         return {
             where: OffsetAndMetadata(position.next_offset)
             for where, position in self._reader.positions.items()
@@ -237,105 +250,101 @@ class GroupSession:
         }
 
     async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
-        """Raises BrokerError with the first refusal, NoBrokerError."""
-        await self._commit(offsets, COMMIT_PATIENCE_S, self.offsets.begin())
+        """Commit offsets. Raises the first BrokerError, NotMemberError, or NoBrokerError."""
+        await self._commit(offsets, COMMIT_MAX_WAIT_S, self.offsets.begin())
 
     async def committed(
-        self, partitions: Collection[TopicPartition], patience_s: float = COMMIT_PATIENCE_S
+        self, partitions: Collection[TopicPartition], max_wait_s: float = COMMIT_MAX_WAIT_S
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
-        """Raises BrokerError, NoBrokerError."""
-        return await self.offsets.committed(partitions, patience_s)
+        """Return the committed offsets of partitions. Raises BrokerError, NoBrokerError."""
+        return await self.offsets.committed(partitions, max_wait_s)
 
     async def _commit(
-        self,
-        offsets: Mapping[TopicPartition, OffsetAndMetadata],
-        patience_s: float,
-        number: int,
+        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], max_wait_s: float, number: int
     ) -> None:
         if not offsets:
             return
-        member = self.membership
-        who = (
-            CommitAs(member.generation, member.member_id, member.settings.instance_id)
-            if self._subscribed
-            else CommitAs()
-        )
-        if self._subscribed and member.generation < 0:
+        if not self._may_commit:
             raise NotMemberError(
-                f"this consumer is no member of group {member.settings.group_id} at the moment, so others may read "
-                f"its partitions: poll first"
+                f"this consumer is not a member of group {self.membership.settings.group_id} at the moment, so other "
+                f"members may read its partitions; call poll first"
             )
-        try:
-            told = await self.offsets.commit(offsets, who, patience_s, number)
-        except BrokerError as error:
-            if self._subscribed and member.generation == who.generation:
-                member.refused(error)
-            raise
+        told = await self._commit_as_member(offsets, max_wait_s, number)
         if told:
             self._told |= {where: each.offset for where, each in offsets.items()}
 
-    def _untold(self) -> dict[TopicPartition, OffsetAndMetadata]:
-        return {
-            where: each
-            for where, each in self.positions().items()
-            if self._told.get(where) != each.offset
-        }
+    async def _commit_as_member(
+        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], max_wait_s: float, number: int
+    ) -> bool:
+        member = self.membership
+        state, instance_id = member.state, member.settings.instance_id
+        while True:
+            who = CommitAs(state.epoch, state.member_id, instance_id) if self._subscribed else CommitAs()
+            try:
+                return await self.offsets.commit(offsets, who, max_wait_s, number)
+            except BrokerError as error:
+                if not self._subscribed:
+                    raise
+                # The coordinator may have just moved this member to its next epoch. Offsets of partitions that were
+                # released since must not be committed: their new owner may have committed higher ones.
+                if (
+                    error.code != ErrorCode.STALE_MEMBER_EPOCH
+                    or not await member.learns_epoch_after(who.member_id, who.epoch, max_wait_s)
+                    or not state.owned.issuperset(offsets)
+                ):
+                    member.beat_now()
+                    raise
 
-    async def _auto_commit(self, patience_s: float) -> None:
-        if self._commit_every_s is None or self.membership.lost:
+    def _uncommitted(self) -> dict[TopicPartition, OffsetAndMetadata]:
+        return {where: each for where, each in self.positions().items() if self._told.get(where) != each.offset}
+
+    @property
+    def _may_commit(self) -> bool:
+        return not self._subscribed or self.membership.state.is_member
+
+    async def _auto_commit(self, max_wait_s: float) -> None:
+        if self._commit_every_s is None or not self._may_commit:
             return
-        if self._subscribed and self.membership.generation < 0:
-            return
-        await self._quietly(self._untold(), patience_s, self.offsets.begin())
+        await self._quietly(self._uncommitted(), max_wait_s, self.offsets.begin())
 
     def _commit_in_background(self, now_s: float) -> None:
         assert self._commit_every_s is not None
         self._next_commit_s = now_s + self._commit_every_s
-        offsets = self._untold()
-        if offsets and not (self._subscribed and self.membership.generation < 0):
+        offsets = self._uncommitted()
+        if offsets and self._may_commit:
             work = self._quietly(offsets, self._commit_every_s, self.offsets.begin())
             self._background.spawn(work)
 
     async def _quietly(
-        self,
-        offsets: Mapping[TopicPartition, OffsetAndMetadata],
-        patience_s: float,
-        number: int,
+        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], max_wait_s: float, number: int
     ) -> None:
         try:
-            await self._commit(offsets, patience_s, number)
+            await self._commit(offsets, max_wait_s, number)
         except ClientError as error:
-            # The next one says it again.
+            # The next commit includes these offsets.
             self.membership.last_error = error
 
     async def watch(self) -> None:
-        """Join again when topics come, go or grow: the leader for the group, everybody for its own pattern."""
+        """Update the subscription when the topics that match its pattern change."""
         while True:
-            unknown = not self._topics or 0 in (self._counts or {}).values()
-            pause_s = min(self._max_age_s, NEW_TOPIC_S) if unknown else self._max_age_s
+            pause_s = self._max_age_s if self.topics else min(self._max_age_s, NEW_TOPIC_S)
             try:
-                async with asyncio.timeout(pause_s):
+                async with asyncio.timeout(pause_s if self._pattern is not None else None):
                     await self._look_now.wait()
             except TimeoutError:
                 pass
             self._look_now.clear()
+            pattern = self._pattern
+            if pattern is None:
+                continue
             try:
-                await self._look()
-            except (NoBrokerError, BrokerError) as error:
+                found = await self._matching(pattern)
+            except (ClientError, grpc.aio.AioRpcError) as error:
                 self.membership.last_error = error
-
-    async def _look(self) -> None:
-        pattern, counts = self._pattern, self._counts
-        if pattern is not None:
-            found = await self._matching(pattern)
-            if found != self._topics and pattern is self._pattern:
-                self._topics = found
-                self.membership.ask_to_join()
-        if counts and self._subscribed:
-            now = await self.membership.partition_counts(sorted(counts))
-            if now != counts and counts is self._counts:
-                self._counts = now
-                self.membership.ask_to_join()
+                continue
+            if pattern is self._pattern and found != self.topics:
+                self.membership.state.subscribe(found)
+                self.membership.beat_now()
 
     async def _matching(self, pattern: re.Pattern[str]) -> tuple[str, ...]:
         return tuple(name for name in await self._view.topic_names() if pattern.fullmatch(name))

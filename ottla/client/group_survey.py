@@ -1,4 +1,4 @@
-"""Gathers the facts of a group from its coordinator and the leaders of its partitions."""
+"""Collects the state of a group from its coordinator and the leaders of its partitions."""
 
 from collections.abc import Collection, Mapping, Sequence
 
@@ -9,14 +9,15 @@ from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts
 from ottla.client.offsets import OffsetSpec
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
+from ottla.retries.core import retry_summary
 from ottla.v1 import admin_pb2, groups_pb2
 
 KIP_848 = "consumer"
-"""The type of groups with the protocol of KIP-848."""
+"""The type name of KIP-848 groups."""
 
 
 async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupFacts:
-    """Ask coordinator and leaders; now_ms: since the epoch. Raises BrokerError GROUP_ID_NOT_FOUND, NoBrokerError."""
+    """Return the state of a group. now_ms: since the epoch. Raises BrokerError GROUP_ID_NOT_FOUND, NoBrokerError."""
     described = await admin.describe_group(group_id)
     members = tuple(_member(described, each) for each in described.members)
     committed = await admin.group_offsets(group_id)
@@ -43,12 +44,10 @@ async def partitions(
     committed: Mapping[TopicPartition, OffsetAndMetadata | None],
     readers: Mapping[TopicPartition, MemberFacts],
 ) -> tuple[PartitionFacts, ...]:
-    """The facts of partitions, those without a leader or topic included."""
+    """Return the state of partitions, including those without a leader or topic."""
     topics = await _topics(admin, {each.topic for each in wanted})
     leaders = {
-        TopicPartition(topic.name, each.partition): each.leader_id
-        for topic in topics
-        for each in topic.partitions
+        TopicPartition(topic.name, each.partition): each.leader_id for topic in topics for each in topic.partitions
     }
     reachable = [each for each in wanted if leaders.get(each, -1) >= 0]
     begins, ends = await bounds(admin, reachable)
@@ -66,6 +65,7 @@ async def partitions(
                 where in leaders,
                 readers.get(where),
                 -1 if position is None else position.leader_epoch,
+                retry_summary.read("" if position is None else position.metadata),
             )
         )
     return tuple(found)
@@ -74,7 +74,7 @@ async def partitions(
 async def bounds(
     admin: Admin, wanted: Collection[TopicPartition]
 ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
-    """First offsets and ends of partitions that have leaders."""
+    """Return the start and end offsets of partitions with a leader."""
     found = []
     for spec in (OffsetSpec.EARLIEST, OffsetSpec.LATEST):
         answers = await admin.offsets(dict.fromkeys(wanted, spec)) if wanted else {}
@@ -95,13 +95,9 @@ async def _topics(admin: Admin, names: Collection[str]) -> list[admin_pb2.Topic]
 
 def _member(group: groups_pb2.DescribedGroup, member: groups_pb2.DescribedMember) -> MemberFacts:
     found = read_partitions(group.protocol_type, member.assignment)
-    facts = MemberFacts(
-        member.member_id, member.group_instance_id, member.client_id, member.host, found
-    )
+    facts = MemberFacts(member.member_id, member.group_instance_id, member.client_id, member.host, found)
     if group.type != KIP_848:
         return facts
     return facts._replace(
-        protocol=member.type,
-        epoch=member.member_epoch,
-        target=decode_assignment(member.target_assignment),
+        protocol=member.type, epoch=member.member_epoch, target=decode_assignment(member.target_assignment)
     )

@@ -1,4 +1,4 @@
-"""Records as lines of JSON: what `ottla consume --json` prints, and what tests are seeded with."""
+"""Records as JSON lines: the format of `ottla consume --json` and of test data."""
 
 import base64
 import binascii
@@ -11,8 +11,8 @@ from ottla.client.records import ConsumerRecord
 from ottla.records.record import Header
 
 
-class NewRecord(NamedTuple):
-    """A record to send. partition, timestamp_ms: None leaves them to the producer."""
+class JsonRecord(NamedTuple):
+    """A record to send. partition, timestamp_ms: None if the producer chooses them."""
 
     topic: str
     value: bytes | None
@@ -23,7 +23,7 @@ class NewRecord(NamedTuple):
 
 
 def encode(record: ConsumerRecord) -> bytes:
-    """One line, without its end. What is not UTF-8 stands as {"base64": ...}."""
+    """Encode a record as a line, without the line ending. Values that are not UTF-8 become {"base64": ...}."""
     return msgspec.json.encode(
         {
             "topic": record.topic,
@@ -37,17 +37,17 @@ def encode(record: ConsumerRecord) -> bytes:
     )
 
 
-def decode(line: bytes | str, topic: str | None = None) -> NewRecord:
-    """Read a line. topic: where its records go, None as the line says. An offset is not looked at.
+def decode(line: bytes | str, topic: str | None = None) -> JsonRecord:
+    """Decode a line. topic: the target topic; None: the line's own. Offsets are ignored.
 
-    A value may be any JSON: what is not text is the record's value as JSON. Raises ClientError naming what is wrong.
+    A value may be any JSON; anything but a string is sent as JSON. Raises ClientError for an invalid line.
     """
     try:
-        found = msgspec.json.decode(line, type=_Line)
+        found = msgspec.json.decode(line, type=_JsonLine)
         name = topic or found.topic
         if not name:
             raise ClientError(f"the line {_short(line)} has no topic")
-        return NewRecord(
+        return JsonRecord(
             name,
             _bytes(found.value),
             _bytes(found.key),
@@ -56,10 +56,10 @@ def decode(line: bytes | str, topic: str | None = None) -> NewRecord:
             tuple((key, _bytes(value)) for key, value in found.headers),
         )
     except (msgspec.DecodeError, binascii.Error) as error:
-        raise ClientError(f"the line {_short(line)} is no record: {error}") from None
+        raise ClientError(f"the line {_short(line)} is not a record: {error}") from None
 
 
-class _Line(msgspec.Struct, forbid_unknown_fields=True):
+class _JsonLine(msgspec.Struct, forbid_unknown_fields=True):
     value: Any
     key: Any = None
     topic: str = ""
@@ -74,7 +74,7 @@ def _short(line: bytes | str) -> str:
 
 
 def plain(data: bytes | None) -> Any:
-    """Bytes as they stand in JSON: text, or {"base64": ...}."""
+    """Convert bytes to JSON: text, or {"base64": ...}."""
     if data is None:
         return None
     try:

@@ -1,4 +1,4 @@
-"""Where a group's positions would be moved to: the scenarios of kafka-consumer-groups --reset-offsets. Pure."""
+"""Plans offset resets, with the scenarios of kafka-consumer-groups --reset-offsets. Pure."""
 
 import csv
 import io
@@ -17,7 +17,7 @@ _DURATION = re.compile(
 
 
 class Scenario(Enum):
-    """What the positions are moved to."""
+    """The target of a reset."""
 
     EARLIEST = "to-earliest"
     LATEST = "to-latest"
@@ -29,7 +29,9 @@ class Scenario(Enum):
 
 
 class Move(NamedTuple):
-    """One position. before -1: none. note: "" or why it is not exactly what was asked for."""
+    """The reset of one partition. before -1: no committed offset. note: why the result differs from the
+    request, or "".
+    """
 
     group_id: str
     where: TopicPartition
@@ -39,7 +41,9 @@ class Move(NamedTuple):
 
 
 class Known(NamedTuple):
-    """A partition: committed -1 for nothing; by_time: the first offset at or after the asked time, -1 for none."""
+    """The offsets of a partition. committed: -1 for none. by_time: the first offset at or after the requested time, -1
+    for none.
+    """
 
     committed: int
     start: int
@@ -55,7 +59,9 @@ def planned(
     number: int = 0,
     offsets: Mapping[TopicPartition, int] | None = None,
 ) -> list[Move]:
-    """`number`: the offset, or by how much; `offsets`: of the file. Raises ClientError for what cannot be shifted."""
+    """Plan a reset. `number`: the offset, or the shift; `offsets`: those of the file. Raises ClientError if a partition
+    has no offset to shift.
+    """
     moves = []
     for where in sorted(known):
         found = known[where]
@@ -71,8 +77,8 @@ def planned(
             case Scenario.SHIFT:
                 if found.committed < 0:
                     raise ClientError(
-                        f"{where.topic}-{where.partition} has no committed offset to shift: use another scenario, or "
-                        f"leave this partition out with --topic"
+                        f"{where.topic}-{where.partition} has no committed offset to shift: use another option, or "
+                        f"exclude this partition with --topic"
                     )
                 after = found.committed + number
             case Scenario.TIME:
@@ -85,19 +91,17 @@ def planned(
 
 
 def _within(move: Move, known: Known) -> Move:
-    """No position lies outside of the log."""
+    """Limit an offset to the log's range."""
     if move.after < known.start:
-        note = f"{move.after} is before the start: {known.start} instead"
+        note = f"{move.after} is before the start; using {known.start}"
         return move._replace(after=known.start, note=note)
     if move.after > known.end:
-        return move._replace(
-            after=known.end, note=f"{move.after} is beyond the end: {known.end} instead"
-        )
+        return move._replace(after=known.end, note=f"{move.after} is beyond the end; using {known.end}")
     return move
 
 
 def duration_ms(text: str) -> int:
-    """ISO 8601: P1DT2H3M4S. Raises ValueError."""
+    """Parse an ISO 8601 duration such as P1DT2H3M4S. Raises ValueError."""
     match = _DURATION.fullmatch(text)
     if match is None or not any(match.groups()):
         raise ValueError(f"{text!r} is not like P7D, PT1H30M or P1DT12H (ISO 8601)")
@@ -106,7 +110,7 @@ def duration_ms(text: str) -> int:
 
 
 def datetime_ms(text: str) -> int:
-    """ISO 8601, UTC without a zone, as Kafka's tool takes it. Raises ValueError."""
+    """Parse an ISO 8601 time, in UTC unless it has a time zone, like Kafka's tool. Raises ValueError."""
     try:
         found = datetime.fromisoformat(text)
     except ValueError:
@@ -117,7 +121,7 @@ def datetime_ms(text: str) -> int:
 
 
 def exported(moves: Iterable[Move], *, with_group: bool) -> str:
-    """CSV without a heading, as Kafka's tool writes it: [group,]topic,partition,offset."""
+    """Format a plan as CSV without headings, like Kafka's tool: [group,]topic,partition,offset."""
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
     for each in moves:
@@ -127,9 +131,9 @@ def exported(moves: Iterable[Move], *, with_group: bool) -> str:
 
 
 def imported(text: str, group_ids: list[str]) -> dict[str, dict[TopicPartition, int]]:
-    """What `exported` has written, or Kafka's tool; without a group's name it is the only one of `group_ids`.
+    """Parse the output of `exported` or Kafka's tool. Without a group column, `group_ids` must have one entry.
 
-    Raises ClientError for a line that is none.
+    Raises ClientError for an invalid line.
     """
     found: dict[str, dict[TopicPartition, int]] = {}
     for number, row in enumerate(csv.reader(io.StringIO(text)), 1):
@@ -150,7 +154,7 @@ def imported(text: str, group_ids: list[str]) -> dict[str, dict[TopicPartition, 
 
 
 def chosen(text: str) -> tuple[str, list[int] | None]:
-    """`topic`, or `topic:0,1,2`. Raises ValueError."""
+    """Parse `topic` or `topic:0,1,2`. Raises ValueError."""
     topic, colon, numbers = text.rpartition(":")
     if not colon:
         return text, None

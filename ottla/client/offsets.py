@@ -1,4 +1,4 @@
-"""Looking up offsets: by name or by time, at the partitions' leaders."""
+"""Looks up offsets by name or time, at the partition leaders."""
 
 from collections.abc import Mapping
 from enum import Enum
@@ -6,12 +6,12 @@ from typing import NamedTuple
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, NoBrokerError
-from ottla.client.patience import patiently
+from ottla.client.retrying import retry_while_unavailable
 from ottla.v1 import log_pb2 as pb
 
 
 class OffsetSpec(Enum):
-    """Offsets with a name."""
+    """Named offsets."""
 
     EARLIEST = "earliest"
     LATEST = "latest"
@@ -19,7 +19,7 @@ class OffsetSpec(Enum):
 
 
 class OffsetAndTime(NamedTuple):
-    """What was found for one question. offset -1: no record matches. timestamp_ms -1: not asked for by time."""
+    """The result of a lookup. offset -1: no record matches. timestamp_ms -1: not a lookup by time."""
 
     offset: int
     timestamp_ms: int
@@ -35,12 +35,12 @@ _SPECS = {
 async def find_offsets(
     view: ClusterView, queries: Mapping[tuple[str, int], OffsetSpec | int]
 ) -> dict[tuple[str, int], OffsetAndTime]:
-    """One look-up at each leader concerned, and again while leaders are changing.
+    """Look up offsets at each leader, and retry while leaders change.
 
-    Raises BrokerError with the first refusal, NoBrokerError.
+    Raises BrokerError for the first failure, NoBrokerError.
     """
     topics = sorted({topic for topic, _ in queries})
-    return await patiently(view, topics, lambda: _find_once(view, queries))
+    return await retry_while_unavailable(view, topics, lambda: _find_once(view, queries))
 
 
 async def _find_once(
@@ -50,9 +50,7 @@ async def _find_once(
     for (topic, partition), wanted in queries.items():
         leader = view.leader(topic, partition)
         if leader.node_id < 0:
-            raise view.errors.get(topic) or NoBrokerError(
-                f"{topic}-{partition} has no leader at the moment"
-            )
+            raise view.errors.get(topic) or NoBrokerError(f"{topic}-{partition} has no leader at the moment")
         request = by_node.setdefault(leader.node_id, pb.ListOffsetsRequest())
         query = request.queries.add(topic=topic, partition=partition)
         if isinstance(wanted, OffsetSpec):
@@ -69,9 +67,5 @@ async def _find_once(
     return found
 
 
-async def _ask(
-    view: ClusterView, node_id: int, request: pb.ListOffsetsRequest
-) -> pb.ListOffsetsResponse:
-    return await view.ask_log(
-        lambda stub, timeout: stub.ListOffsets(request, timeout=timeout), node_id=node_id
-    )
+async def _ask(view: ClusterView, node_id: int, request: pb.ListOffsetsRequest) -> pb.ListOffsetsResponse:
+    return await view.ask_log(lambda stub, timeout: stub.ListOffsets(request, timeout=timeout), node_id=node_id)

@@ -1,4 +1,4 @@
-"""Which partition a record without a key goes to: each gets its share (KIP-794)."""
+"""Chooses partitions for records without a key, in equal shares (KIP-794)."""
 
 import random
 from typing import Protocol
@@ -9,14 +9,14 @@ SHARE_BYTES = 16 << 10
 
 
 class Queues(Protocol):
-    """What waits to be sent."""
+    """The batches that wait to be sent."""
 
     def waiting(self, topic: str, partition: int) -> int:
-        """Batches of a partition."""
+        """Return the number of waiting batches of a partition."""
 
 
 class _Share:
-    """What a partition has got in its turn."""
+    """The bytes that the current partition has received."""
 
     __slots__ = ("partition", "size")
 
@@ -26,35 +26,35 @@ class _Share:
 
 
 class StickyPartitioner:
-    """Gives records without a key to one partition until that has got its share, then to another by chance: the more
-    waits for a partition, the seldomer (KIP-794).
+    """Sends records without a key to one partition until it has received its share, then to another random one. A
+    partition with more waiting batches is chosen less often (KIP-794).
 
-    A share is a full batch, or SHARE_BYTES where records come too slowly to fill one.
+    A share is a full batch, or SHARE_BYTES if records arrive too slowly to fill one.
     """
 
     def __init__(self, queues: Queues, rng: random.Random) -> None:
         self._queues = queues
         self._rng = rng
-        self._shares: dict[str, _Share] = {}
+        self._workers: dict[str, _Share] = {}
 
     def partition(self, topic: str, view: TopicView) -> int:
-        """The partition of the next record, one that has a leader if any has."""
-        share = self._shares.get(topic)
+        """Return the partition for the next record, if possible one with a leader."""
+        share = self._workers.get(topic)
         if share is None or self._is_over(topic, share, view):
-            share = self._shares[topic] = _Share(self._choice(topic, view.available))
+            share = self._workers[topic] = _Share(self._choice(topic, view.available))
         return share.partition
 
     def took(self, topic: str, size: int, *, full: bool) -> None:
-        """The partition of the moment has got a record of so many bytes, and maybe a full batch."""
+        """Count a record for the current partition, and whether it filled a batch."""
         if full:
-            self._shares.pop(topic, None)
+            self._workers.pop(topic, None)
         else:
-            self._shares[topic].size += size
+            self._workers[topic].size += size
 
     def _is_over(self, topic: str, share: _Share, view: TopicView) -> bool:
         if share.partition >= len(view.leaders) or view.leaders[share.partition].node_id < 0:
             return True
-        # In the middle of a batch another partition would only make a second small one.
+        # A switch in the middle of a batch would only create a second small batch.
         return share.size >= SHARE_BYTES and not self._queues.waiting(topic, share.partition)
 
     def _choice(self, topic: str, available: list[int]) -> int:

@@ -1,17 +1,18 @@
-"""The producer: records in, futures out; batched, keyed as in Kafka, idempotent unless told otherwise."""
+"""The producer: batches records, partitions by key like Kafka, and is idempotent by default."""
 
 import asyncio
 import random
 import time
 from collections.abc import Callable, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 from types import TracebackType
 from typing import Literal, Self
 
 from ottla.client.background import Background
 from ottla.client.batches import Batch, Delivery, RecordMetadata
+from ottla.client.channels import BrokerChannels, process_channels
 from ottla.client.cluster_view import ClusterView
-from ottla.client.delayed.due import Due
+from ottla.client.delayed.due import DeliveryTime
 from ottla.client.delayed.sender import DelayedSender, NewDelayed
 from ottla.client.errors import (
     BrokerError,
@@ -25,7 +26,9 @@ from ottla.client.errors import (
 from ottla.client.forks import process
 from ottla.client.partitioner import StickyPartitioner
 from ottla.client.sender import Sender, SenderSettings
-from ottla.client.unheard import Unheard
+from ottla.client.tracing.context import RECEIVED, tracing
+from ottla.client.unreported_failures import UnreportedFailures
+from ottla.durations import Duration
 from ottla.records.batch import HEADER_BYTES
 from ottla.records.compression import Compression
 from ottla.records.key_partition import partition_for_key
@@ -35,10 +38,12 @@ from ottla.v1 import log_pb2 as pb
 CompressionName = Literal["none", "gzip", "snappy", "lz4", "zstd"]
 METADATA_PAUSE_S = 0.05
 HEADER_OVERHEAD = 10
-"""Bytes of lengths around a header, at most."""
+"""The maximum overhead of a header in bytes."""
+LIMIT_RAISED_TO = 15 << 20
+"""The maximum value of a topic's max.message.bytes."""
 
 OUTDATED = (NoPartitionError, RecordTooLargeError)
-"""What need not be true any more: a topic may have got partitions, or a higher limit."""
+"""Errors that may be based on old metadata: the topic may have more partitions or a higher limit by now."""
 
 _ACKS = {"all": pb.ACKS_ALL, "leader": pb.ACKS_LEADER, "none": pb.ACKS_NONE}
 _CODECS = {each.name.lower(): each for each in Compression}
@@ -46,9 +51,9 @@ _BYTES = (bytes, bytearray, memoryview)
 
 
 class Producer:
-    """Sends records, with acks from all in-sync replicas by default.
+    """Sends records, by default with acknowledgement by all in-sync replicas.
 
-    Use it as `async with Producer("host:port") as producer`, or `start` and `stop` it.
+    Use it as `async with Producer("host:port") as producer`, or call `start` and `stop`.
     """
 
     def __init__(
@@ -67,16 +72,14 @@ class Producer:
         partitioner: Callable[[bytes, int], int] = partition_for_key,
         rng: random.Random | None = None,
     ) -> None:
-        """`idempotent`: by default with acks "all". `linger_ms`: how long a batch waits for company. `batch_size`,
-        `buffer_memory`: bytes. `partitioner`: (key, number of partitions) -> partition. Raises ClientError for
-        settings that cannot be.
+        """`idempotent`: on by default with acks "all". `linger_ms`: how long to wait for a full batch. `batch_size`,
+        `buffer_memory`: in bytes. `partitioner`: (key, number of partitions) -> partition. Raises ClientError for
+        invalid settings.
         """
         if acks not in _ACKS:
-            raise ClientError(f"there is no acks={acks!r}; there are {', '.join(_ACKS)}")
+            raise ClientError(f"acks={acks!r} is invalid; use one of {', '.join(_ACKS)}")
         if compression not in _CODECS:
-            raise ClientError(
-                f"there is no compression={compression!r}; there are {', '.join(_CODECS)}"
-            )
+            raise ClientError(f"compression={compression!r} is invalid; use one of {', '.join(_CODECS)}")
         if idempotent and acks != "all":
             raise ClientError(f"an idempotent producer needs acks='all', not {acks!r}")
         rng = rng or random.Random()
@@ -84,7 +87,7 @@ class Producer:
         self._background = Background("ottla producer", self._died)
         self._batch_size = batch_size
         self._partitioner = partitioner
-        self.unheard = Unheard()
+        self.unreported = UnreportedFailures()
         self.buffer_memory = buffer_memory
         self.max_block_s = max_block_s
         self.used_memory = 0
@@ -102,18 +105,28 @@ class Producer:
             idempotent=acks == "all" if idempotent is None else idempotent,
         )
         self._plain = settings.compression is Compression.NONE
-        self._sender = Sender(
-            self._view, settings, self._background, self._finished, self.unheard, rng
-        )
-        self._delayed = DelayedSender(
-            self._view, self._background, self.unheard, delivery_timeout_s
-        )
+        self._sender = Sender(self._view, settings, self._background, self._finished, self.unreported, rng)
+        self._delayed = DelayedSender(self._view, self._background, self.unreported, delivery_timeout_s)
         self._delayed.on_finished.add(self._finished)
         self._sticky = StickyPartitioner(self._sender, rng)
+        self.is_traced = True
+        """Whether `send` adds the current trace context."""
+
+    @property
+    def channels(self) -> BrokerChannels | None:
+        """Return what the producer is connected with."""
+        return self._view.channels
+
+    @property
+    def idle(self) -> bool:
+        """Return whether every record was delivered or has failed."""
+        return self._sender.idle and self._delayed.idle
 
     async def start(self) -> Self:
-        """Find the cluster. Raises NoBrokerError when none of the bootstrap addresses answers in `max_block_s`."""
+        """Connect to the cluster. Raises NoBrokerError if no bootstrap address responds within `max_block_s`."""
+        tracing.start()
         await self._background.start()
+        process_channels.started(self)
         try:
             await self._until_answered(lambda: self._view.refresh([]))
             await self._until_answered(self._sender.start)
@@ -123,32 +136,30 @@ class Producer:
         return self
 
     async def stop(self) -> None:
-        """Deliver what was sent, within the delivery timeout, and close. Raises UndeliveredError, as `flush` does.
+        """Deliver pending records within the delivery timeout, and close. Raises UndeliveredError, as `flush` does.
 
-        Records that are not delivered yet when this is cancelled fail with ClosedError.
+        If this is cancelled, undelivered records fail with ClosedError.
         """
         try:
             if not self._closed:
                 await self.flush()
         finally:
             self._closed = True
+            process_channels.stopped(self)
             await self._background.stop()
-            # Else whoever awaits them would wait for ever.
-            self._abandon(ClosedError("this producer was stopped before that was known"))
+            # Otherwise tasks that await them would wait forever.
+            self._abandon(ClosedError("this producer was stopped before the record was acknowledged"))
             await self._view.close()
 
     async def __aenter__(self) -> Self:
         return await self.start()
 
     async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if error is not None:
-            # It says what went wrong, and must not be hidden by what went wrong after it.
-            self.unheard.end()
+            # The exception in the block is the cause; an error of `stop` must not replace it.
+            self.unreported.end()
         await self.stop()
 
     async def send(
@@ -161,18 +172,22 @@ class Producer:
         headers: Sequence[Header] = (),
         timestamp_ms: int | None = None,
         deliver_at: datetime | None = None,
-        delay: timedelta | float | None = None,
+        delay: Duration | None = None,
     ) -> Delivery:
-        """Hand a record over and get its future; waits only for the topic's metadata and for room in the buffer.
+        """Queue a record and return its future. Waits only for the topic's metadata and for buffer space.
 
-        `deliver_at`, a time with its zone, or `delay`, seconds or a timedelta: nobody sees the record before. Its
-        future is done when the cluster keeps it, and has the offset -1.
+        `deliver_at`, a time with a time zone, or `delay`, in seconds, a timedelta or text such as "5m": no consumer
+        sees the record before then. Its future completes when the cluster has stored the record, with the offset -1.
 
-        Raises BrokerError (unknown topic), BufferFullError, RecordTooLargeError, NoPartitionError, ClosedError,
-        and TypeError for what is not bytes: then nothing was handed over, and others are not held up.
+        Raises BrokerError (unknown topic), BufferFullError, RecordTooLargeError, NoPartitionError, ClosedError, and
+        TypeError for anything but bytes. The record is then not queued, and others are not affected.
         """
-        due = Due.of(deliver_at, delay)
+        due = DeliveryTime.of(deliver_at, delay)
         size = self.checked_size(key, value, headers)
+        # This is `is_active` without a call.
+        if self.is_traced and (tracing.spans is not None or RECEIVED.get()):
+            headers = tracing.headers(topic, headers)
+            size = self.checked_size(key, value, headers)
         if topic not in self._view.topics:
             await self.learn_of(topic)
         try:
@@ -193,20 +208,21 @@ class Producer:
         partition: int | None,
         headers: Sequence[Header],
         timestamp_ms: int | None,
-        due: Due | None,
+        due: DeliveryTime | None,
     ) -> Delivery:
-        """`send` for who has waited already, for the topic with `partitions_for` and for room in the buffer. size: of
-        `checked_size`. Raises as `send`.
+        """Queue a record without waiting. The caller has already waited for the topic (`partitions_for`) and for buffer
+        space. size: from `checked_size`. Raises the same errors as `send`.
         """
         self._check_open()
         self.check_fits(topic, partition, size)
         return self._append(topic, size, key, value, partition, headers, timestamp_ms, due)
 
-    def checked_size(
-        self, key: bytes | None, value: bytes | None, headers: Sequence[Header]
-    ) -> int:
-        """The bytes of a record. Raises TypeError, ForkedError, and ClosedError or what a broken producer died of."""
+    def checked_size(self, key: bytes | None, value: bytes | None, headers: Sequence[Header]) -> int:
+        """Return the size of a record in bytes. Raises TypeError, ForkedError, and ClosedError or the error that
+        stopped the producer.
+        """
         process.check()
+        self._view.check_cluster()
         if not (value is None or isinstance(value, _BYTES)):
             raise _no_bytes("value", value)
         if not (key is None or isinstance(key, _BYTES)):
@@ -223,12 +239,12 @@ class Producer:
         self._background.check()
 
     def check_fits(self, topic: str, partition: int | None, size: int) -> None:
-        """By what was last heard of the topic. Raises NoPartitionError, RecordTooLargeError, and ClientError when it is
-        gone.
+        """Check a record against the last known state of the topic. Raises NoPartitionError, RecordTooLargeError, and
+        ClientError if the topic was deleted.
         """
         view = self._view.topics.get(topic)
         if view is None:
-            raise self._view.errors.get(topic) or NoBrokerError(f"topic {topic} is gone")
+            raise self._view.errors.get(topic) or NoBrokerError(f"topic {topic} was deleted")
         if partition is not None and not 0 <= partition < len(view.leaders):
             raise NoPartitionError(
                 f"{topic} has partitions 0 to {len(view.leaders) - 1}; there is no partition {partition}"
@@ -236,8 +252,8 @@ class Producer:
         limit = view.max_message_bytes
         if limit and self._plain and size + HEADER_BYTES > limit:
             raise RecordTooLargeError(
-                f"a record of {size} bytes is above the {limit} that {topic} takes: make it smaller, compress it, or "
-                f"raise the limit with `ottla topics alter {topic} --config max.message.bytes=...`"
+                f"a record of {size} bytes is larger than {limit}, the limit of {topic}: make it smaller or compress it"
+                + _raised_limit(topic, size)
             )
 
     def _append(
@@ -249,15 +265,13 @@ class Producer:
         partition: int | None,
         headers: Sequence[Header],
         timestamp_ms: int | None,
-        due: Due | None,
+        due: DeliveryTime | None,
     ) -> Delivery:
         view = self._view.topics[topic]
         if due is not None:
             if partition is None and key is not None and self._partitioner is not partition_for_key:
                 partition = self._partitioner(key, len(view.leaders))
-            delivery = self._delayed.send(
-                NewDelayed(topic, key, value, partition, headers, timestamp_ms, due)
-            )
+            delivery = self._delayed.send(NewDelayed(topic, key, value, partition, headers, timestamp_ms, due))
             self.used_memory += delivery.batch.memory
             return delivery
         sticky = partition is None and key is None
@@ -296,7 +310,7 @@ class Producer:
         headers: Sequence[Header] = (),
         timestamp_ms: int | None = None,
         deliver_at: datetime | None = None,
-        delay: timedelta | float | None = None,
+        delay: Duration | None = None,
     ) -> RecordMetadata:
         """Send a record and wait for its acknowledgement."""
         delivery = await self.send(
@@ -314,39 +328,36 @@ class Producer:
     async def flush(self) -> None:
         """Wait until every record sent so far is delivered or has failed.
 
-        Raises UndeliveredError when some have failed of which nobody else would hear: what `send` returned for them was
-        thrown away.
+        Raises UndeliveredError for failed records whose futures were discarded.
         """
-        while not (self._sender.idle and self._delayed.idle):
+        while not self.idle:
             self._background.check()
             self._settled.clear()
             await self._settled.wait()
-        self.unheard.tell()
+        self.unreported.tell()
 
     @property
     def trouble(self) -> Exception | None:
-        """Why records are not acknowledged at the moment; None when nothing stands in the way."""
+        """The reason why records are not being acknowledged, or None."""
         return self._sender.trouble
 
     def knows(self, topic: str) -> bool:
-        """Whether `send` need not ask for the topic's metadata."""
+        """Return whether the topic's metadata is known."""
         return topic in self._view.topics
 
     async def partitions_for(self, topic: str) -> int:
-        """How many partitions a topic has. Raises BrokerError when there is no such topic."""
+        """Return the number of partitions of a topic. Raises BrokerError if the topic does not exist."""
         if topic not in self._view.topics:
             await self.learn_of(topic)
         return len(self._view.topics[topic].leaders)
 
     async def learn_of(self, topic: str) -> None:
-        """Ask how things stand with a topic. Raises BrokerError when there is none, NoBrokerError."""
+        """Update the metadata of a topic. Raises BrokerError if it does not exist, NoBrokerError."""
 
         async def refresh() -> None:
             await self._view.refresh([topic])
             if topic not in self._view.topics:
-                raise self._view.errors.get(topic) or NoBrokerError(
-                    f"nothing is known of topic {topic} yet"
-                )
+                raise self._view.errors.get(topic) or NoBrokerError(f"the metadata of topic {topic} is not known yet")
 
         await self._until_answered(refresh)
 
@@ -374,10 +385,10 @@ class Producer:
             raise self.buffer_full() from None
 
     def buffer_full(self) -> BufferFullError:
-        """Why a record is not taken."""
+        """Return the error for a full buffer."""
         return BufferFullError(
-            f"{self.used_memory} bytes wait for acknowledgements and buffer_memory is {self.buffer_memory}: records "
-            f"come faster than the cluster takes them"
+            f"{self.used_memory} bytes await acknowledgement, and buffer_memory is {self.buffer_memory}: the program "
+            f"sends records faster than the cluster accepts them"
         )
 
     def _finished(self, batch: Batch) -> None:
@@ -396,8 +407,16 @@ class Producer:
         self._room.set()
 
 
+def _raised_limit(topic: str, size: int) -> str:
+    """Return a command that raises the limit for a record, in whole KiB: a batch adds lengths, a header and a time."""
+    if size > LIMIT_RAISED_TO:
+        return ""
+    needed = (size // 1024 + 2) * 1024
+    return f", or raise the limit with `ottla topics alter {topic} --config max.message.bytes={needed}`"
+
+
 def _no_bytes(what: str, found: object) -> TypeError:
-    hint = "; encode() makes bytes of a str" if isinstance(found, str) else ""
+    hint = "; use encode() to convert a str" if isinstance(found, str) else ""
     return TypeError(f"the {what} {found!r:.60} is {type(found).__name__}, not bytes or None{hint}")
 
 
@@ -405,9 +424,7 @@ def _checked_size(headers: Sequence[Header]) -> int:
     size = 0
     for each in headers:
         if not (isinstance(each, tuple | list) and len(each) == 2 and isinstance(each[0], str)):
-            raise TypeError(
-                f"the header {each!r:.60} is no pair of a name (str) and a value (bytes or None)"
-            )
+            raise TypeError(f"the header {each!r:.60} is not a pair of a name (str) and a value (bytes or None)")
         if not (each[1] is None or isinstance(each[1], _BYTES)):
             raise _no_bytes(f"value of the header {each[0]}:", each[1])
         size += len(each[0]) + len(each[1] or b"") + HEADER_OVERHEAD

@@ -1,8 +1,8 @@
-"""Sends batches to the leaders of their partitions, and again after a failover, in order and once.
+"""Sends batches to partition leaders, and retries them after a failover, in order and exactly once.
 
-A partition's batches are numbered when first sent; after a failure they are sent again with the same numbers, so that
-the broker can tell what it has already (KIP-98). Only when a broker definitely lacks what came before does a partition
-go on under a new producer id.
+A batch gets its sequence number when it is first sent, and keeps it in retries, so that the broker can detect
+duplicates (KIP-98). A partition moves to the next producer epoch only when the broker definitely lacks earlier batches
+(KIP-360). The broker then refuses late arrivals from an earlier epoch.
 """
 
 import asyncio
@@ -14,15 +14,15 @@ import msgspec
 
 from ottla.client.background import Background
 from ottla.client.batches import Batch, PartitionQueue
-from ottla.client.broker_link import BrokerLink, Request, Sent
+from ottla.client.broker_link import BrokerLink, InFlightBatch, InFlightRequest
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, ClientError, DeliveryTimeoutError, NoBrokerError
-from ottla.client.unheard import Unheard
+from ottla.client.unreported_failures import UnreportedFailures
 from ottla.errors import ErrorCode
 from ottla.records.compression import Compression
 from ottla.v1 import log_pb2 as pb
 
-# An answer that takes longer makes us ask whether the partition has a new leader.
+# After this time without a response, check whether the partition has a new leader.
 STALL_S = 0.5
 REFRESH_PAUSE_S = 0.025
 REFRESH_PAUSE_MAX_S = 0.25
@@ -30,7 +30,7 @@ RETRY_PAUSE_S = 0.02
 RETRY_PAUSE_MAX_S = 0.5
 TICK_S = 0.1
 NO_ANSWER = (NoBrokerError, grpc.aio.AioRpcError)
-"""What a node or a proxy before it may say in passing; the delivery timeout says when it is enough."""
+"""Transient errors of a node or of a proxy in front of it. They are retried until the delivery timeout."""
 
 _NEW_IDENTITY_NEEDED = {
     ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
@@ -40,7 +40,7 @@ _NEW_IDENTITY_NEEDED = {
 
 
 class SenderSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """What a producer's settings mean for sending. Sizes in bytes before compression, times in seconds."""
+    """The producer's settings for sending. Sizes are in bytes before compression, times in seconds."""
 
     linger_s: float
     batch_size: int
@@ -53,9 +53,9 @@ class SenderSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Sender:
-    """Sends batches to their leaders, in order, and again when they are not acknowledged.
+    """Sends batches to partition leaders in order, and retries those that are not acknowledged.
 
-    `finished` is told of every batch that is done with, so that its memory can be given to others.
+    `finished` is called for every batch that was acknowledged or has failed, so that its memory can be reused.
     """
 
     def __init__(
@@ -64,11 +64,11 @@ class Sender:
         settings: SenderSettings,
         background: Background,
         finished: Callable[[Batch], None],
-        unheard: Unheard,
+        unreported: UnreportedFailures,
         rng: random.Random,
     ) -> None:
         self._view = view
-        self._unheard = unheard
+        self._unreported = unreported
         self._settings = settings
         self._background = background
         self._finished = finished
@@ -81,31 +81,31 @@ class Sender:
         self._identity: tuple[int, int] | None = None
 
     def queue(self, topic: str, partition: int) -> PartitionQueue:
-        """The queue of a partition."""
+        """Return the queue of a partition, and create it when needed."""
         key = (topic, partition)
         found = self._queues.get(key)
         if found is None:
-            found = self._queues[key] = PartitionQueue(topic, partition, self._unheard)
+            found = self._queues[key] = PartitionQueue(topic, partition, self._unreported)
             found.identity = self._identity
         return found
 
     def waiting(self, topic: str, partition: int) -> int:
-        """Batches of a partition that are not sent yet."""
+        """Return the number of batches of a partition that are not sent yet."""
         found = self._queues.get((topic, partition))
         return len(found.waiting) if found is not None else 0
 
     def notify(self, queue: PartitionQueue) -> None:
-        """There is something to send."""
+        """Wake the sender: the queue has records to send."""
         self._busy[queue] = None
         self._wake.set()
 
     @property
     def idle(self) -> bool:
-        """Whether every record is accounted for."""
+        """Return whether every record was acknowledged or has failed."""
         return not self._busy
 
     def abandon(self, error: Exception) -> None:
-        """Fail everything that is not delivered yet."""
+        """Fail all records that are not acknowledged yet."""
         for queue in tuple(self._busy):
             for batch in (*queue.in_flight, *queue.waiting):
                 batch.failed(error)
@@ -113,7 +113,7 @@ class Sender:
 
     @property
     def trouble(self) -> Exception | None:
-        """Why records are not acknowledged at the moment; None when nothing stands in the way."""
+        """Return why records are not acknowledged at the moment, or None when there is no obstacle."""
         for queue in self._busy:
             for batch in (*queue.in_flight, *queue.waiting):
                 if batch.cause is not None:
@@ -123,7 +123,7 @@ class Sender:
         return None
 
     async def start(self) -> None:
-        """Get a producer id, then send for ever."""
+        """Get a producer id, and start to send in the background."""
         if self._settings.idempotent:
             self._identity = await self._new_identity()
         self._background.spawn(self._send())
@@ -143,7 +143,7 @@ class Sender:
                 timer.cancel()
 
     def _send_ready(self, now_s: float) -> float | None:
-        """Send all that may be sent. Returns when to look again, None for not before something happens."""
+        """Send all batches that are ready. Returns when the next one is ready, or None to wait for an event."""
         next_s: float | None = None
         by_node: dict[int, list[PartitionQueue]] = {}
         for queue in self._busy:
@@ -165,12 +165,12 @@ class Sender:
         return next_s
 
     def _send_to(self, node_id: int, queues: Sequence[PartitionQueue]) -> None:
-        """One request after another until none of these partitions has anything that may go now."""
+        """Send requests to a node until none of these partitions has a batch that is ready."""
         link = self._link(node_id)
         now_s = asyncio.get_running_loop().time()
         pending = list(queues)
         while pending:
-            parts: list[Sent] = []
+            parts: list[InFlightBatch] = []
             size = 0
             again = []
             for queue in pending:
@@ -181,7 +181,7 @@ class Sender:
                     again.append(queue)
                     continue
                 batch = queue.take()
-                parts.append(Sent(queue, batch))
+                parts.append(InFlightBatch(queue, batch))
                 size += batch.size
                 again.append(queue)
             if parts:
@@ -193,6 +193,7 @@ class Sender:
         if link is None:
             link = BrokerLink(
                 node_id,
+                self._view.address_of(node_id),
                 self._view.channel_to(node_id),
                 self._settings.acks,
                 self._settings.request_timeout_s,
@@ -203,7 +204,7 @@ class Sender:
             self._background.spawn(link.run())
         return link
 
-    def _answered(self, request: Request, response: pb.ProduceResponse) -> None:
+    def _answered(self, request: InFlightRequest, response: pb.ProduceResponse) -> None:
         for sent, outcome in zip(request.parts, response.partitions, strict=True):
             queue, batch = sent
             if not outcome.HasField("error"):
@@ -216,16 +217,17 @@ class Sender:
             if self._view.learn(queue.topic, queue.partition, error):
                 self._wake.set()
             if error.code == ErrorCode.MESSAGE_TOO_LARGE:
-                # The topic's limit is lower than it was: the next batches are to keep to it.
+                # The topic's size limit was lowered. Refresh it for the next batches.
                 self._stale.set()
             self._refused(queue, batch, error)
         self._wake.set()
 
-    def _broken(self, link: BrokerLink, requests: Sequence[Request], error: Exception) -> None:
+    def _broken(self, link: BrokerLink, requests: Sequence[InFlightRequest], error: Exception) -> None:
         if self._links.get(link.node_id) is link:
             del self._links[link.node_id]
         for request in requests:
             for queue, batch in request.parts:
+                batch.unanswered = True
                 self._refused(queue, batch, error)
         self._stale.set()
         self._wake.set()
@@ -244,7 +246,7 @@ class Sender:
             self._busy.pop(queue, None)
 
     def _refused(self, queue: PartitionQueue, batch: Batch, error: Exception) -> None:
-        """An attempt failed. Hopeless batches end here; the rest wait until all in flight is answered."""
+        """Handle a failed attempt. Fail the batch if the error is final, or retry once all in flight are answered."""
         if batch.done.done():
             self._done(queue, batch)
             return
@@ -269,7 +271,7 @@ class Sender:
         self._busy[queue] = None
         cause = first.cause
         if isinstance(cause, BrokerError) and cause.code in _NEW_IDENTITY_NEEDED:
-            # Nothing before it is in flight, so the broker cannot have it, nor anything after it.
+            # No earlier batch is in flight, so the broker has neither this batch nor any later one.
             queue.on_hold = True
             self._background.spawn(self._start_over(queue))
         else:
@@ -277,9 +279,18 @@ class Sender:
         self._wake.set()
 
     async def _start_over(self, queue: PartitionQueue) -> None:
+        for batch in queue.ambiguous:
+            batch.failed(
+                DeliveryTimeoutError(
+                    f"{batch.count} record{'s' * (batch.count > 1)} for {queue.topic}-{queue.partition} may or may not "
+                    f"be in the log: earlier records timed out after {self._settings.delivery_timeout_s:g} s, "
+                    f"and sending these again could append them twice"
+                )
+            )
+            self._done(queue, batch)
         while True:
             try:
-                identity = await self._new_identity()
+                identity = queue.next_epoch or await self._new_identity()
             except NO_ANSWER:
                 await asyncio.sleep(RETRY_PAUSE_MAX_S)
                 continue
@@ -295,7 +306,7 @@ class Sender:
         return reply.producer_id, reply.producer_epoch
 
     async def _refresh(self) -> None:
-        """Ask for news while there is a partition whose leader is unknown or has just failed."""
+        """Refresh the metadata while a partition has no known leader, or its leader has just failed."""
         pause_s = REFRESH_PAUSE_S
         while True:
             await self._stale.wait()
@@ -317,7 +328,7 @@ class Sender:
         return leader.node_id < 0 or (queue.failures > 0 and leader.epoch <= queue.sent_epoch)
 
     async def _tick(self) -> None:
-        """Give up what is too old; ask for news when answers are slow; leave brokers that lost their leadership."""
+        """Expire old batches, refresh metadata when responses are slow, and close streams to deposed leaders."""
         loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(TICK_S)
@@ -335,9 +346,7 @@ class Sender:
             if now_s - batch.created_s <= self._settings.delivery_timeout_s or batch.done.done():
                 continue
             cause = batch.cause or self._view.errors.get(queue.topic)
-            why = (
-                cause or f"partition {queue.partition} had no leader, or its leader did not answer"
-            )
+            why = cause or f"partition {queue.partition} had no leader, or its leader did not answer"
             batch.failed(
                 DeliveryTimeoutError(
                     f"{batch.count} record{'s' * (batch.count > 1)} for {queue.topic}-{queue.partition} not "
@@ -349,9 +358,7 @@ class Sender:
 
     def _leave_if_deposed(self, link: BrokerLink, waited_s: float) -> None:
         if waited_s > self._settings.request_timeout_s + STALL_S:
-            link.break_off(
-                NoBrokerError(f"node {link.node_id} has not answered for {waited_s:.1f} s")
-            )
+            link.break_off(NoBrokerError(f"node {link.node_id} has not answered for {waited_s:.1f} s"))
             return
         for request in link.outstanding:
             for queue, _ in request.parts:

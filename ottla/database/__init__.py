@@ -1,11 +1,11 @@
-"""Effects that happen once, records that leave with a transaction, dead letters to look up: beside a database."""
+"""Database integration: effects that happen once (Inbox), records that are sent with a transaction (Outbox), and a
+queryable copy of the dead letters.
+"""
 
 try:
     import sqlalchemy.ext.asyncio as _  # noqa: F401
 except ImportError as error:
-    raise ImportError(
-        f"ottla.database needs SQLAlchemy: pip install 'ottla[database]' ({error})"
-    ) from None
+    raise ImportError(f"ottla.database needs SQLAlchemy: pip install 'ottla[database]' ({error})") from None
 
 from ottla.database.database import Database
 from ottla.database.dead_letters import DeadLetterTable

@@ -1,4 +1,4 @@
-"""The database that Ottla's tables are in."""
+"""Access to the database with Ottla's tables."""
 
 import asyncio
 from collections.abc import Callable
@@ -16,45 +16,41 @@ T = TypeVar("T")
 
 KNOWN = ("postgresql", "sqlite")
 CREATION = 0x6F74746C61
-"""The advisory lock under which PostgreSQL's tables are made."""
+"""The advisory lock that is held while PostgreSQL's tables are created."""
 
 
 class Database:
-    """Reaches Ottla's tables in an SQLite or PostgreSQL database, beside the event loop."""
+    """Accesses Ottla's tables in an SQLite or PostgreSQL database without blocking the event loop."""
 
     metadata = tables.metadata
     """The tables, for migrations: in Alembic's env.py, target_metadata = [Base.metadata, Database.metadata]."""
 
     def __init__(self, where: str | URL | Engine | AsyncEngine) -> None:
-        """where: SQLAlchemy's URL, or an engine of yours. Connects when it is first needed. Raises DatabaseError."""
+        """where: an SQLAlchemy URL, or your own engine. The connection is opened on first use. Raises DatabaseError."""
         self._made = isinstance(where, str | URL)
         self._engine = _engine(where) if isinstance(where, str | URL) else where
         self._has_tables = False
         _check(self._engine.url)
 
     def __str__(self) -> str:
-        """Its URL without the password."""
+        """Return the URL without the password."""
         return self._engine.url.render_as_string(hide_password=True)
 
     async def create_tables(self) -> None:
-        """Make the tables that are missing; several processes may do so at once.
+        """Create the missing tables; several processes may do so at once.
 
-        What Ottla does itself makes them when it is first needed, and so need not wait for this.
+        Ottla's own operations create the tables on first use, so they do not depend on this call.
         """
         await self._run(_create_tables)
         self._has_tables = True
 
-    async def run(
-        self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs
-    ) -> T:
-        """Do something in a transaction of its own. Raises what it raises, and SQLAlchemyError or OSError."""
+    async def run(self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Run a function in its own transaction. Raises the errors of the function, and SQLAlchemyError or OSError."""
         if not self._has_tables:
             await self.create_tables()
         return await self._run(work, *args, **kwargs)
 
-    async def _run(
-        self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs
-    ) -> T:
+    async def _run(self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
         engine = self._engine
         if isinstance(engine, AsyncEngine):
             async with engine.begin() as connection:
@@ -67,7 +63,7 @@ class Database:
         return await asyncio.to_thread(transaction)
 
     async def close(self) -> None:
-        """Close its connections; an engine of yours stays as it is."""
+        """Close the connections; an engine that was passed in is left open."""
         if not self._made:
             return
         if isinstance(self._engine, AsyncEngine):
@@ -82,7 +78,7 @@ def _engine(where: str | URL) -> Engine | AsyncEngine:
         return create_async_engine(url) if url.get_dialect().is_async else create_engine(url)
     except ArgumentError as error:
         raise DatabaseError(
-            f"the database's URL is not like sqlite:///orders.db or postgresql://user@host/name: {error}"
+            f"the database's URL must look like sqlite:///orders.db or postgresql://user@host/name: {error}"
         ) from None
     except ImportError as error:
         raise DatabaseError(
@@ -95,16 +91,14 @@ def _check(url: URL) -> None:
     backend = url.get_backend_name()
     if backend not in KNOWN:
         raise DatabaseError(f"Ottla's tables can be in {' or '.join(KNOWN)}, not in {backend}")
-    if backend == "sqlite" and (
-        url.database in (None, "", ":memory:") or "memory" in str(url.query.get("mode"))
-    ):
+    if backend == "sqlite" and (url.database in (None, "", ":memory:") or "memory" in str(url.query.get("mode"))):
         raise DatabaseError(
-            f"{url} is in the memory of one connection, and Ottla has several; name a file: sqlite:///orders.db"
+            f"{url} is in the memory of one connection, but Ottla uses several; name a file: sqlite:///orders.db"
         )
 
 
 def _create_tables(connection: Connection) -> None:
-    # Else two processes find the same table missing, and the second one fails.
+    # Otherwise two processes could find the same table missing, and the second one would fail.
     if connection.dialect.name == "postgresql":
         connection.execute(select(func.pg_advisory_xact_lock(CREATION)))
     elif not getattr(connection.connection.driver_connection, "in_transaction", False):

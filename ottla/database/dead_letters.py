@@ -1,4 +1,4 @@
-"""A copy of the topics of dead letters that can be asked: which of them wait, of whom, since when, and why."""
+"""A queryable copy of the dead-letter topics: which dead letters wait, of which group, since when, and why."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
@@ -10,27 +10,33 @@ from sqlalchemy import ColumnElement, Connection, Row, delete, or_, select, upda
 from ottla.database.database import Database
 from ottla.database.errors import DatabaseError
 from ottla.database.tables import add_new, copied, dead_letters
-from ottla.parking.book import Status
-from ottla.parking.letters import Decision, Letter, Origin, Reason, Verdict
 from ottla.records.record import Header
+from ottla.retries.core.dead_letter_index import DeadLetterStatus
+from ottla.retries.core.dead_letter_records import (
+    DeadLetterDecision,
+    DeadLetterRecord,
+    DeadLetterVerdict,
+    FailureReason,
+    RecordOrigin,
+)
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 LATEST_MS = 253_402_300_799_999
-"""The last moment that a datetime can be."""
+"""The latest time that a datetime can represent."""
 INTEGER_MAX = 2**31 - 1
 
 
-class KeptLetter(NamedTuple):
-    """A letter as it is by the latest decision about it. id: for the next page."""
+class StoredDeadLetter(NamedTuple):
+    """A dead letter with its present status. id: for the argument `after` of `find`."""
 
     id: int
     group: str
-    status: Status
-    letter: Letter
+    status: DeadLetterStatus
+    dead_letter: DeadLetterRecord
 
 
 class DeadLetterTable:
-    """Finds dead letters, and keeps the copy of their topics in which it looks."""
+    """Finds dead letters in the copy of their topics, and maintains this copy."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -39,7 +45,7 @@ class DeadLetterTable:
         self,
         *,
         group: str | None = None,
-        status: Status | None = Status.WAITING,
+        status: DeadLetterStatus | None = DeadLetterStatus.WAITING,
         topic: str | None = None,
         key: bytes | str | None = None,
         exception: str = "",
@@ -48,12 +54,12 @@ class DeadLetterTable:
         after: int | None = None,
         newest_first: bool = False,
         limit: int = 100,
-    ) -> list[KeptLetter]:
-        """Letters in the order in which they were copied. What is not given is not looked at.
+    ) -> list[StoredDeadLetter]:
+        """Return the dead letters that match all given filters, in the order in which they were copied.
 
-        status: those that wait, unless it says otherwise; None: all. topic: where the record stood. exception: a part
-        of its name or of its message, in capitals or not. since, until: when it died, `until` itself not included.
-        after: the last id of the page before. Raises SQLAlchemyError or OSError.
+        status: by default those that wait; None: all. topic: the record's original topic. exception: a part of the
+        exception's name or message, case-insensitive. since, until: when the record was given up, excluding `until`.
+        after: the last id of the previous page. Raises SQLAlchemyError or OSError.
         """
         row = dead_letters.c
         wanted: list[ColumnElement[bool]] = [
@@ -79,29 +85,28 @@ class DeadLetterTable:
         return await self._database.run(_find, wanted, order, limit)
 
     async def position(self, group: str) -> int:
-        """How far the topic of a group is copied: the offset of the next record."""
+        """Return the next offset to copy from a group's dead-letter topic."""
         return await self._database.run(_position, group)
 
     async def take(
-        self, group: str, start: int, entries: Sequence[Letter | Decision], end: int
+        self, group: str, start: int, entries: Sequence[DeadLetterRecord | DeadLetterDecision], end: int
     ) -> None:
-        """Copy what a group's topic says from one position to another; what is copied already is passed over.
+        """Copy the records of a group's topic from one position to another, except those that were copied before.
 
         Raises DatabaseError when something before `start` is not copied.
         """
         await self._database.run(_take, group, start, entries, end)
 
     async def forget(self, group: str, position: int) -> None:
-        """Begin anew with the topic of a group, unless somebody else has done so: then its position is another one."""
+        """Delete the copy of a group's topic, unless its position has changed: another process has then deleted the
+        copy.
+        """
         await self._database.run(_forget, group, position)
 
 
 def _find(
-    connection: Connection,
-    wanted: Sequence[ColumnElement[bool]],
-    order: ColumnElement[int],
-    limit: int,
-) -> list[KeptLetter]:
+    connection: Connection, wanted: Sequence[ColumnElement[bool]], order: ColumnElement[int], limit: int
+) -> list[StoredDeadLetter]:
     found = select(dead_letters).where(*wanted).order_by(order).limit(limit)
     return [_kept(row) for row in connection.execute(found)]
 
@@ -112,21 +117,17 @@ def _position(connection: Connection, group: str) -> int:
 
 
 def _take(
-    connection: Connection,
-    group: str,
-    start: int,
-    entries: Sequence[Letter | Decision],
-    end: int,
+    connection: Connection, group: str, start: int, entries: Sequence[DeadLetterRecord | DeadLetterDecision], end: int
 ) -> None:
     done = _locked_position(connection, group)
     if done < start:
         raise DatabaseError(
-            f"the dead letters of {group} are copied up to {done}: what comes next begins there, not at {start}"
+            f"the dead letters of {group} are copied up to {done}: the next ones must begin there, not at {start}"
         )
     for entry in entries:
         if entry.number < done:
             continue
-        if isinstance(entry, Letter):
+        if isinstance(entry, DeadLetterRecord):
             add_new(connection, dead_letters, group_id=group, **_columns(entry))
         else:
             _decide(connection, group, entry)
@@ -136,18 +137,18 @@ def _take(
 
 
 def _locked_position(connection: Connection, group: str) -> int:
-    """Others who copy the same wait until the transaction ends, and then see what was done."""
+    """Return the position and lock it: other processes that copy the same topic wait until the transaction ends."""
     add_new(connection, copied, group_id=group, position=0)
     found = select(copied.c.position).where(copied.c.group_id == group).with_for_update()
     position: int = connection.execute(found).scalar_one()
     return position
 
 
-def _decide(connection: Connection, group: str, decision: Decision) -> None:
-    if decision.verdict is Verdict.EDITED:
-        changed = {"status": Status.WAITING, **_payload(decision)}
+def _decide(connection: Connection, group: str, decision: DeadLetterDecision) -> None:
+    if decision.verdict is DeadLetterVerdict.EDITED:
+        changed = {"status": DeadLetterStatus.WAITING, **_payload(decision)}
     else:
-        changed = {"status": Status(decision.verdict)}
+        changed = {"status": DeadLetterStatus(decision.verdict)}
     for number in decision.about:
         about = (dead_letters.c.group_id == group, dead_letters.c.number == number)
         connection.execute(update(dead_letters).where(*about).values(changed))
@@ -160,12 +161,12 @@ def _forget(connection: Connection, group: str, position: int) -> None:
         connection.execute(delete(table).where(table.c.group_id == group))
 
 
-def _columns(letter: Letter) -> dict[str, Any]:
-    origin, reason = letter.origin, letter.reason
+def _columns(dead_letter: DeadLetterRecord) -> dict[str, Any]:
+    origin, reason = dead_letter.origin, dead_letter.reason
     return {
-        "number": letter.number,
-        "status": Status.WAITING,
-        "died_at": EPOCH + timedelta(milliseconds=min(max(letter.died_ms, 0), LATEST_MS)),
+        "number": dead_letter.number,
+        "status": DeadLetterStatus.WAITING,
+        "died_at": EPOCH + timedelta(milliseconds=min(max(dead_letter.died_ms, 0), LATEST_MS)),
         "exception": _plain(reason.exception),
         "message": _plain(reason.message),
         "trace": _plain(reason.trace),
@@ -175,11 +176,11 @@ def _columns(letter: Letter) -> dict[str, Any]:
         "record_offset": origin.offset,
         "timestamp_ms": origin.timestamp_ms,
         "origin_group": _plain(origin.group),
-        **_payload(letter),
+        **_payload(dead_letter),
     }
 
 
-def _payload(entry: Letter | Decision) -> dict[str, Any]:
+def _payload(entry: DeadLetterRecord | DeadLetterDecision) -> dict[str, Any]:
     return {
         "key": entry.key,
         "key_text": _text(entry.key),
@@ -189,28 +190,28 @@ def _payload(entry: Letter | Decision) -> dict[str, Any]:
     }
 
 
-def _kept(row: Row[Any]) -> KeptLetter:
-    # SQLite forgets that it was UTC.
+def _kept(row: Row[Any]) -> StoredDeadLetter:
+    # SQLite does not store the time zone.
     died_at = row.died_at.replace(tzinfo=UTC) if row.died_at.tzinfo is None else row.died_at
-    letter = Letter(
+    dead_letter = DeadLetterRecord(
         row.number,
-        Origin(row.topic, row.partition, row.record_offset, row.timestamp_ms, row.origin_group),
-        Reason(row.exception, row.message, row.trace, row.attempts),
+        RecordOrigin(row.topic, row.partition, row.record_offset, row.timestamp_ms, row.origin_group),
+        FailureReason(row.exception, row.message, row.trace, row.attempts),
         row.key,
         row.value,
         msgspec.json.decode(row.headers, type=tuple[Header, ...]),
         (died_at - EPOCH) // timedelta(milliseconds=1),
     )
-    return KeptLetter(row.id, row.group_id, Status(row.status), letter)
+    return StoredDeadLetter(row.id, row.group_id, DeadLetterStatus(row.status), dead_letter)
 
 
 def _plain(text: str) -> str:
-    """PostgreSQL's text has no zero bytes."""
+    """Replace zero bytes, which PostgreSQL's text cannot contain."""
     return text.replace("\0", "\ufffd")
 
 
 def _text(data: bytes | None) -> str | None:
-    """For people; None for what is no text."""
+    """Return the text of a key or value for display; None if it is not text."""
     if data is None or b"\0" in data:
         return None
     try:

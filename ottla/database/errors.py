@@ -1,9 +1,9 @@
-"""What is wrong with a database, or with how it is used."""
+"""Errors of the database integration."""
 
 from ottla.errors import ErrorCode, OttlaError
 
 
 class DatabaseError(OttlaError):
-    """A database cannot be used as it is told."""
+    """The database is unsuitable, or is used incorrectly."""
 
     code = ErrorCode.INVALID_REQUEST

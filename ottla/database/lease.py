@@ -1,4 +1,4 @@
-"""Who of several processes does something: the one whose row in the database keeps changing."""
+"""A lease in the database, with which only one of several processes does some work."""
 
 from uuid import uuid4
 
@@ -7,14 +7,14 @@ from sqlalchemy import Connection, delete, select, update
 from ottla.database.tables import add_new, leases
 
 LASTS_S = 10.0
-"""After so long without a sign of life somebody else takes over."""
+"""Another process takes over after this long without an update."""
 BEAT_S = 2.0
 
 
 class Lease:
-    """Is ours from the first `take` that says so, for LASTS_S after the last one that did.
+    """The lease is held from the first `take` that returns True until LASTS_S after the last one.
 
-    No clocks are compared: who waits measures by its own how long the row stays the same.
+    No clocks are compared: a waiting process measures with its own clock how long the row stays unchanged.
     """
 
     def __init__(self, name: str) -> None:
@@ -24,9 +24,9 @@ class Lease:
         self._seen_s = 0.0
 
     def take(self, connection: Connection, now_s: float) -> bool:
-        """Take it, or keep it. Returns whether it is ours. now_s: of a clock that never goes back."""
-        mine = leases.c.name == self._name
-        row = connection.execute(select(leases.c.owner, leases.c.beat).where(mine)).first()
+        """Acquire or renew the lease. Returns whether it is held. now_s: from a monotonic clock."""
+        this_lease = leases.c.name == self._name
+        row = connection.execute(select(leases.c.owner, leases.c.beat).where(this_lease)).first()
         if row is None:
             return add_new(connection, leases, name=self._name, owner=self._owner, beat=0)
         seen = (row.owner, row.beat)
@@ -35,12 +35,12 @@ class Lease:
                 self._seen, self._seen_s = seen, now_s
             if now_s - self._seen_s < LASTS_S:
                 return False
-        # Somebody else may be as quick.
-        same = (mine, leases.c.owner == row.owner, leases.c.beat == row.beat)
+        # Another process may update the row first.
+        same = (this_lease, leases.c.owner == row.owner, leases.c.beat == row.beat)
         changed = update(leases).where(*same).values(owner=self._owner, beat=row.beat + 1)
         return connection.execute(changed).rowcount == 1
 
     def release(self, connection: Connection) -> None:
-        """Let somebody else have it at once; nothing happens when it is not ours."""
+        """Release the lease, so that another process can take it at once; does nothing if it is not held."""
         ours = (leases.c.name == self._name, leases.c.owner == self._owner)
         connection.execute(delete(leases).where(*ours))

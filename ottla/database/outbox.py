@@ -1,6 +1,7 @@
-"""Records that leave with a transaction: written into it, and sent once it is committed."""
+"""Transactional outbox: records are written in a database transaction, and sent once it is committed."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
@@ -12,22 +13,22 @@ from sqlalchemy import Connection, insert
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session
 from sqlalchemy.orm import registry
 
+from ottla.client.tracing.context import tracing
 from ottla.database import tables
 from ottla.database.database import Database
 from ottla.database.errors import DatabaseError
 from ottla.database.sessions import Blocking
+from ottla.durations import Duration
 from ottla.payloads.encoding import encode
 from ottla.records.record import Header
+from ottla.retries.core.message_id import OUTBOX_ID
 
 if TYPE_CHECKING:
     from ottla.database.relay import Relay
 
-ID = "ottla-outbox-id"
-"""The header that tells a record which was sent twice: no other record anywhere has the same."""
-
 
 class Outbox:
-    """Sends records if a transaction is committed, and only then: at least once, and in order for each key.
+    """Sends records if, and only if, a transaction is committed: at least once, and in order for each key.
 
     outbox = Outbox(Database("sqlite:///orders.db"))
 
@@ -35,11 +36,13 @@ class Outbox:
         session.add(order)
         outbox.add(session, "orders", {"article": "apple"}, key="anna")
 
-    `outbox.run` sends them, in this process or in another one.
+    `outbox.run` sends them, in this process or another one.
     """
 
     def __init__(self, database: Database, bootstrap: str | Sequence[str] | None = None) -> None:
-        """database: where the sessions write to. bootstrap: of the cluster, as for `ottla.Producer`."""
+        """database: the one that the sessions write to. bootstrap: addresses of the cluster, as for
+        `ottla.Producer`.
+        """
         self._database = database
         self._bootstrap = bootstrap
 
@@ -51,38 +54,44 @@ class Outbox:
         *,
         key: bytes | str | None = None,
         headers: Sequence[Header] = (),
+        delay: Duration | None = None,
+        deliver_at: datetime | None = None,
     ) -> None:
-        """Have a record sent when the session's transaction is committed.
+        """Add a record that is sent when the session's transaction is committed.
 
-        value: bytes, text, None, or an object that is written as JSON. An AsyncConnection has its own way here:
-        `await connection.run_sync(outbox.add, topic, value)`. Raises PayloadError, DatabaseError.
+        value: bytes, text, None, or an object that is written as JSON. delay, as "5m", or deliver_at, a time with a
+        time zone: no consumer gets the record before then. The delay begins with this call. With an AsyncConnection,
+        call `await connection.run_sync(outbox.add, topic, value)`. Raises PayloadError, DatabaseError, DurationError.
         """
+        if tracing.is_active:
+            headers = tracing.headers(topic, headers)
         row = {
             "topic": topic,
             "key": encode(key),
             "value": encode(value),
-            "headers": msgspec.json.encode([*headers, (ID, uuid4().hex.encode())]).decode(),
+            "headers": msgspec.json.encode([*headers, (OUTBOX_ID, uuid4().hex.encode())]).decode(),
             "added_at": datetime.now(UTC),
+            "deliver_at_ms": _deliver_at_ms(deliver_at, delay),
         }
         if isinstance(session, AsyncConnection):
-            raise DatabaseError(
-                "an AsyncConnection takes records so: `await connection.run_sync(outbox.add, topic, value)`"
-            )
+            raise DatabaseError("with an AsyncConnection, write `await connection.run_sync(outbox.add, topic, value)`")
         if isinstance(session, Connection):
             session.execute(insert(tables.outbox).values(row))
         else:
             session.add(_Row(**row))
 
     async def run(self) -> None:
-        """Send what is committed, until this is cancelled. Of several that run, one sends and the others stand by."""
+        """Send committed records until cancelled. If several processes run this, one sends and the others stand by."""
         await self._relay().run()
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """`run` beside a block: `async with outbox.running():`, or `ottla.App("billing", lifespan=outbox.running)`."""
+        """Run `run` during a block: `async with outbox.running():`, or `ottla.App("billing",
+        lifespan=outbox.running)`.
+        """
         from ottla.database.outage import AWAY
 
-        # Handlers that begin in the block find the tables, unless the database is away: `run` says so.
+        # Handlers that start in the block need the tables. During an outage of the database, `run` logs it.
         with suppress(*AWAY):
             await self._database.create_tables()
         task = asyncio.get_running_loop().create_task(self.run())
@@ -95,18 +104,29 @@ class Outbox:
             task.result()
 
     async def drain(self) -> None:
-        """Send what is committed now; returns when nothing waits any more."""
+        """Send the committed records; returns when none are left."""
         await self._relay().drain()
 
     def _relay(self) -> "Relay":
-        # Who only adds records needs no client of the cluster.
+        # Programs that only add records do not need a client of the cluster.
         from ottla.database.relay import Relay
 
         return Relay(self._database, self._bootstrap)
 
 
+def _deliver_at_ms(deliver_at: datetime | None, delay: Duration | None) -> int | None:
+    if deliver_at is None and delay is None:
+        return None
+    # As above.
+    from ottla.client.delayed.due import DeliveryTime
+
+    due = DeliveryTime.of(deliver_at, delay)
+    assert due is not None
+    return due.wall_ms(time.time_ns() // 1_000_000)
+
+
 class _Row:
-    """Gets into the database with the session's other objects."""
+    """An outbox row that is written with the session's other objects."""
 
     def __init__(self, **columns: Any) -> None:
         for name, value in columns.items():

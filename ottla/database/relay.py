@@ -1,28 +1,33 @@
-"""Sends what stands in the outbox of a database, and deletes it there once the cluster has it."""
+"""Sends the records in a database's outbox, and deletes them there once the cluster has them."""
 
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 
 from ottla.client.producer import Producer
+from ottla.concurrency import run_until_first_ends
 from ottla.database import lease
 from ottla.database.database import Database
-from ottla.database.outage import AWAY, Outage
+from ottla.database.outage import AWAY
 from ottla.database.shipment import ClosedTopics, Shipment
 from ottla.database.waiting import is_empty, next_rows, settle
-from ottla.together import until_first_ends
+from ottla.retries.outage import Outage
 
 BATCH_SIZE = 1024 * 1024
-"""Has room for all rows that are sent at once, and for what is around them."""
+"""Large enough for all rows that are sent at once, with the batch's overhead."""
 PAUSE_S, PAUSE_MAX_S = 0.005, 0.08
-"""Between two looks into an empty outbox."""
+"""The delays between two reads of an empty outbox."""
 GRACE_S = 1.0
-"""What is on its way in the end may arrive: else it would be sent twice."""
-PATIENCE_S = 30.0
+"""How long to wait at the end for records in flight, which would otherwise be sent twice."""
+MAX_WAIT_S = 30.0
+
+
+running: dict["Relay", asyncio.AbstractEventLoop] = {}
+"""The relays of this process with their event loops. `ottla.testing` waits for them."""
 
 
 class Relay:
-    """Sends committed rows in the order of their ids, if no other relay of this database does so."""
+    """Sends committed rows in the order of their ids, unless another relay of this database does so."""
 
     def __init__(self, database: Database, bootstrap: str | Sequence[str] | None) -> None:
         self._database = database
@@ -30,27 +35,32 @@ class Relay:
         self._lease = lease.Lease("outbox")
 
     async def run(self) -> None:
-        """Until this is cancelled; a database or cluster that is away is waited for."""
+        """Send records until cancelled. Retries during an outage of the database or the cluster."""
         outage = Outage(f"the outbox in {self._database} cannot be sent")
-        while True:
-            try:
-                await self._turn()
-            except AWAY as error:
-                now_s = asyncio.get_running_loop().time()
-                await asyncio.sleep(outage.failed(error, now_s))
+        running[self] = asyncio.get_running_loop()
+        try:
+            while True:
+                try:
+                    await self._turn()
+                except AWAY as error:
+                    now_s = asyncio.get_running_loop().time()
+                    await asyncio.sleep(outage.failed(error, now_s))
+        finally:
+            del running[self]
 
     async def drain(self) -> None:
-        """Until nothing waits any more. Raises SQLAlchemyError or OSError when the database is away."""
-        await until_first_ends(self.run(), self._until_empty())
+        """Send records until none wait. Raises SQLAlchemyError or OSError when the database is unavailable."""
+        await run_until_first_ends(self.run(), self.until_empty())
 
-    async def _until_empty(self) -> None:
+    async def until_empty(self) -> None:
+        """Wait until no record waits, whoever sends them."""
         while True:
             if await self._database.run(is_empty):
                 return
             await asyncio.sleep(PAUSE_S)
 
     async def _turn(self) -> None:
-        """From getting the lease to losing it."""
+        """Acquire the lease, and send records until it is lost."""
         loop = asyncio.get_running_loop()
         while True:
             asked_s = loop.time()
@@ -58,17 +68,18 @@ class Relay:
                 break
             await asyncio.sleep(lease.BEAT_S)
         try:
-            await until_first_ends(self._keep_lease(asked_s), self._send())
+            await run_until_first_ends(self._keep_lease(asked_s), self._send())
         finally:
-            # Nobody need wait until it runs out.
+            # Release it, so that other processes need not wait until it expires.
             with suppress(*AWAY):
                 async with asyncio.timeout(GRACE_S):
                     await self._database.run(self._lease.release)
 
     async def _keep_lease(self, kept_s: float) -> None:
-        """Returns when somebody else has it. Raises TimeoutError before somebody else can have it.
+        """Renew the lease. Returns when another process has it, and raises TimeoutError before another process could
+        take it.
 
-        kept_s: when we last asked for it and got it.
+        kept_s: when the last successful request for it began.
         """
         loop = asyncio.get_running_loop()
         while True:
@@ -80,14 +91,12 @@ class Relay:
             kept_s = asked_s
 
     async def _send(self) -> None:
-        """What waits, round after round."""
+        """Send waiting rows repeatedly."""
         producer = Producer(
-            self._bootstrap,
-            linger_ms=0,
-            batch_size=BATCH_SIZE,
-            max_block_s=PATIENCE_S,
-            delivery_timeout_s=PATIENCE_S,
+            self._bootstrap, linger_ms=0, batch_size=BATCH_SIZE, max_block_s=MAX_WAIT_S, delivery_timeout_s=MAX_WAIT_S
         )
+        # `add` has done this.
+        producer.is_traced = False
         await producer.start()
         loop = asyncio.get_running_loop()
         closed = ClosedTopics()
@@ -108,7 +117,7 @@ class Relay:
             await _abandon(producer)
 
     async def _send_next(self, producer: Producer, closed: ClosedTopics) -> bool:
-        """Returns whether there was anything. Raises ClientError when the cluster is away."""
+        """Send the next rows. Returns whether there were any. Raises ClientError when the cluster is unavailable."""
         rows = await self._database.run(next_rows, closed.names())
         if not rows:
             return False
@@ -121,8 +130,8 @@ class Relay:
 
 
 async def _abandon(producer: Producer) -> None:
-    """Without waiting for what is not delivered: it still stands in the outbox."""
-    producer.unheard.end()
+    """Stop the producer without waiting for undelivered records: they are still in the outbox."""
+    producer.unreported.end()
     with suppress(*AWAY):
         async with asyncio.timeout(GRACE_S):
             await producer.stop()

@@ -1,4 +1,4 @@
-"""What programs have transactions in: SQLAlchemy's sessions, those of a thread or request, and connections."""
+"""The types of transactions that can be passed in: SQLAlchemy's sessions, scoped sessions, and connections."""
 
 from typing import Any
 
@@ -10,10 +10,10 @@ Blocking = Session | scoped_session[Any] | Connection
 Asynchronous = AsyncSession | async_scoped_session[Any] | AsyncConnection
 
 
-def present(
-    session: Blocking | Asynchronous,
-) -> Session | Connection | AsyncSession | AsyncConnection:
-    """The session itself where there is a scoped one: Flask-SQLAlchemy's `db.session`, for example."""
+def present(session: Blocking | Asynchronous) -> Session | Connection | AsyncSession | AsyncConnection:
+    """Return the current session of a scoped session, such as Flask-SQLAlchemy's `db.session`; other objects are
+    returned unchanged.
+    """
     if isinstance(session, scoped_session | async_scoped_session):
         found: Session | AsyncSession = session()
         return found

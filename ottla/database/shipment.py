@@ -1,19 +1,20 @@
-"""Rows of the outbox on their way to the cluster, and what has become of each."""
+"""Sends rows of the outbox to the cluster, and tracks the result of each."""
 
 import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Sequence
+from datetime import UTC, datetime
 
 import msgspec
 
 from ottla.client.errors import BrokerError, ClientError, RecordTooLargeError
 from ottla.client.producer import Producer
 from ottla.database.errors import DatabaseError
-from ottla.database.outage import Outage
 from ottla.database.waiting import Waiting
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Header
+from ottla.retries.outage import Outage
 
 log = logging.getLogger("ottla")
 
@@ -23,36 +24,36 @@ OF_THE_TOPIC = (
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
 )
-"""Refusals that any other record would get, too."""
+"""Errors that affect every record of the topic."""
 
 REFUSALS = (BrokerError, RecordTooLargeError, DatabaseError)
-"""Where they are not `retriable`."""
+"""Errors that refuse a record, unless they are `retriable`."""
 
 
 class Shipment:
-    """Sends some rows, none before an earlier one of its key. What is neither sent nor refused then still waits."""
+    """Sends some rows, none before an earlier one of its key. Rows that are neither sent nor refused keep waiting."""
 
     def __init__(self, producer: Producer, closed: "ClosedTopics") -> None:
-        """producer: one batch of it has room for all rows, so what goes to one partition arrives together."""
+        """producer: its batches are large enough for all rows, so rows for the same partition arrive together."""
         self._producer = producer
         self._closed = closed
         self.sent: list[int] = []
-        """Ids."""
+        """The ids of sent rows."""
         self.refused: dict[int, str] = {}
-        """By id, why the topic does not take this record."""
+        """Row id -> why the topic refuses this record."""
         self.trouble: OttlaError | None = None
-        """Why the cluster takes nothing at the moment."""
+        """Why the cluster accepts nothing at the moment."""
 
     async def send(self, rows: Sequence[Waiting]) -> None:
-        """Ends when the fate of each is known. Raises ClientError when the cluster is away."""
+        """Send the rows; returns when the result of each is known. Raises ClientError when the cluster is
+        unavailable.
+        """
         for topic in dict.fromkeys(row.topic for row in rows):
             await self._look_at(topic)
         ready = [row for row in rows if row.topic not in self._closed]
-        # A batch is refused as a whole, though it may be for the sake of one record.
+        # A batch is refused as a whole, even if only one record is the reason.
         doubtful = [
-            row
-            for row, error in zip(ready, await self._deliver(*ready), strict=True)
-            if self._is_refused(row, error)
+            row for row, error in zip(ready, await self._deliver(*ready), strict=True) if self._is_refused(row, error)
         ]
         for row in doubtful:
             if self.trouble is not None or row.topic in self._closed:
@@ -61,13 +62,14 @@ class Shipment:
             if self._is_refused(row, error):
                 self.refused[row.id] = str(error)
                 log.error(
-                    "record %d of ottla_outbox is refused and stays there; set its error to NULL to have it sent "
-                    "again: %s",
+                    "record %d of ottla_outbox was refused and stays there; set its error to NULL to send it again: %s",
                     *(row.id, error),
                 )
 
     async def _look_at(self, topic: str) -> None:
-        """Whether it is there; `send` need not ask then, and is done with all rows before the first batch leaves."""
+        """Check that a topic exists. `send` then need not look it up, and has queued all rows before the first batch
+        leaves.
+        """
         try:
             await self._producer.partitions_for(topic)
         except BrokerError as error:
@@ -81,16 +83,20 @@ class Shipment:
     async def _deliver_one(self, row: Waiting) -> OttlaError | None:
         try:
             headers = msgspec.json.decode(row.headers, type=list[Header])
-            await self._producer.send_and_wait(row.topic, row.value, key=row.key, headers=headers)
+            at_ms = row.deliver_at_ms
+            deliver_at = None if at_ms is None else datetime.fromtimestamp(at_ms / 1000, UTC)
+            await self._producer.send_and_wait(
+                row.topic, row.value, key=row.key, headers=headers, deliver_at=deliver_at
+            )
         except msgspec.DecodeError as error:
-            # Somebody has repaired it.
-            return DatabaseError(f'its headers are not like [["name", "dmFsdWU="]]: {error}')
+            # A user has edited the row.
+            return DatabaseError(f'its headers must look like [["name", "dmFsdWU="]]: {error}')
         except ClientError as error:
             return error
         return None
 
     def _is_refused(self, row: Waiting, error: OttlaError | None) -> bool:
-        """Whether the error is about the record or others of its batch. Notes what else has happened."""
+        """Return whether the error is about this record or others of its batch. Other results are recorded here."""
         if error is None:
             self.sent.append(row.id)
         elif error.retriable or not isinstance(error, REFUSALS):
@@ -103,24 +109,24 @@ class Shipment:
 
 
 class ClosedTopics:
-    """Remembers which topics take nothing, and for how long they are left alone."""
+    """Tracks the topics that accept nothing at the moment, and how long to wait for each."""
 
     def __init__(self) -> None:
         self._until_s: dict[str, float] = {}
         self._outages: defaultdict[str, Outage] = defaultdict(
-            lambda: Outage("what ottla_outbox has for a topic cannot be sent")
+            lambda: Outage("records in ottla_outbox cannot be sent to a topic")
         )
 
     def __contains__(self, topic: str) -> bool:
         return topic in self._until_s
 
     def add(self, topic: str, error: Exception) -> None:
-        """It refuses everything."""
+        """Note that a topic refuses all records."""
         now_s = asyncio.get_running_loop().time()
         self._until_s[topic] = now_s + self._outages[topic].failed(error, now_s)
 
     def names(self) -> Sequence[str]:
-        """Those that are still left alone."""
+        """Return the topics that accept nothing yet."""
         now_s = asyncio.get_running_loop().time()
         self._until_s = {name: until for name, until in self._until_s.items() if until > now_s}
         return tuple(self._until_s)

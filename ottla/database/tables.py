@@ -1,4 +1,4 @@
-"""The tables that Ottla keeps in a database of yours, with types that migrations can name without Ottla."""
+"""Ottla's tables in a user's database, with column types that migrations can name without importing Ottla."""
 
 from sqlalchemy import (
     BigInteger,
@@ -19,18 +19,17 @@ from sqlalchemy.dialects import postgresql, sqlite
 metadata = MetaData()
 
 Number = BigInteger().with_variant(Integer, "sqlite")
-"""SQLite counts up in columns of this type only."""
+"""SQLite generates ids only in columns of this type."""
 
 inbox = Table(
     "ottla_inbox",
     metadata,
     Column("group_id", String(255), primary_key=True),
-    Column("topic", String(255), primary_key=True),
-    Column("partition", Integer, primary_key=True),
-    Column("record_offset", BigInteger, primary_key=True),
+    Column("message_id", String(400), primary_key=True),
     Column("seen_at", DateTime(timezone=True), nullable=False),
     Index("ottla_inbox_by_age", "group_id", "seen_at"),
 )
+"""message_id: `ottla.Message.id`, which begins with the topic."""
 
 outbox = Table(
     "ottla_outbox",
@@ -41,9 +40,13 @@ outbox = Table(
     Column("value", LargeBinary),
     Column("headers", Text, nullable=False),
     Column("added_at", DateTime(timezone=True), nullable=False),
+    Column("deliver_at_ms", BigInteger),
     Column("error", Text),
 )
-"""error: why the topic has refused a record. Who sets it to NULL has it sent again."""
+"""deliver_at_ms: when consumers get the record, in ms since the epoch, NULL for at once.
+
+error: why the topic refused a record. Setting it to NULL sends the record again.
+"""
 
 Index(
     "ottla_outbox_waiting",
@@ -84,8 +87,9 @@ dead_letters = Table(
     Column("headers", Text, nullable=False),
     UniqueConstraint("group_id", "number", name="ottla_dead_letters_number"),
 )
-"""number: the offset in the group's topic of dead letters. key_text, value_text: for people, NULL where
-there is none."""
+"""number: the offset in the group's dead-letter topic. key_text, value_text: readable text, NULL if the data is not
+text.
+"""
 
 copied = Table(
     "ottla_dead_letters_copied",
@@ -93,16 +97,13 @@ copied = Table(
     Column("group_id", String(255), primary_key=True),
     Column("position", BigInteger, nullable=False),
 )
-"""position: of the first record in the topic that is not copied yet."""
+"""position: the offset of the first record in the topic that is not copied yet."""
 
 
 def add_new(connection: Connection, table: Table, **columns: object) -> bool:
-    """Add a row if none has its key. Returns whether it was added; waits for others who add it at the moment."""
+    """Add a row if none has its key. Returns whether it was added; waits for concurrent transactions that add the same
+    key.
+    """
     kind = postgresql if connection.dialect.name == "postgresql" else sqlite
-    added = (
-        kind.insert(table)
-        .values(**columns)
-        .on_conflict_do_nothing()
-        .returning(*table.primary_key.columns)
-    )
+    added = kind.insert(table).values(**columns).on_conflict_do_nothing().returning(*table.primary_key.columns)
     return connection.execute(added).first() is not None

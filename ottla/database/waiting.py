@@ -1,4 +1,4 @@
-"""The rows of the outbox that wait to be sent."""
+"""Queries for the outbox rows that wait to be sent."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -9,15 +9,11 @@ from ottla.database.tables import outbox
 
 ROWS_MAX = 500
 BYTES_MAX = 512 * 1024
-"""Of the rows that are sent at once; a larger one goes alone."""
+"""The maximum size of the rows that are sent at once; a larger row is sent alone."""
 
 WAITS = outbox.c.error.is_(None)
 SIZE = sum(
-    (
-        func.coalesce(func.length(each), 0)
-        for each in (outbox.c.key, outbox.c.value, outbox.c.headers)
-    ),
-    literal(0),
+    (func.coalesce(func.length(each), 0) for each in (outbox.c.key, outbox.c.value, outbox.c.headers)), literal(0)
 )
 NEXT = (
     select(outbox.c.id, SIZE)
@@ -25,15 +21,16 @@ NEXT = (
     .order_by(outbox.c.id)
     .limit(ROWS_MAX)
 )
-"""Made once, as it is asked many times a second."""
+"""The statement is built once, because it runs many times per second."""
 
 Waiting = Row[Any]
 """A row of the outbox."""
 
 
 def next_rows(connection: Connection, closed: Sequence[str]) -> Sequence[Waiting]:
-    """The first that wait, as many as may be sent at once. Late ones with lower ids are found next time: what was sent
-    is gone. closed: topics that are passed over.
+    """Return the first waiting rows, as many as may be sent at once. closed: topics to skip.
+
+    Rows with lower ids that are committed late are found next time, because sent rows are deleted.
     """
     wanted: list[int] = []
     total = 0
@@ -44,18 +41,16 @@ def next_rows(connection: Connection, closed: Sequence[str]) -> Sequence[Waiting
         wanted.append(number)
     if not wanted:
         return ()
-    return connection.execute(
-        select(outbox).where(outbox.c.id.in_(wanted)).order_by(outbox.c.id)
-    ).all()
+    return connection.execute(select(outbox).where(outbox.c.id.in_(wanted)).order_by(outbox.c.id)).all()
 
 
 def is_empty(connection: Connection) -> bool:
-    """Whether nothing waits."""
+    """Return whether no row waits."""
     return connection.execute(select(outbox.c.id).where(WAITS).limit(1)).first() is None
 
 
 def settle(connection: Connection, sent: Sequence[int], refused: Mapping[int, str]) -> None:
-    """Delete what was sent, and keep what was refused, with the reason. Both by id."""
+    """Delete the sent rows, and store the reason in the refused ones. Both are given by id."""
     if sent:
         connection.execute(delete(outbox).where(outbox.c.id.in_(sent)))
     for number, reason in refused.items():

@@ -1,1 +1,1 @@
-"""Dead letters, for people: found, read, changed, sent again or discarded."""
+"""Dead letters for users: find, read, edit, redrive and discard them."""

@@ -1,9 +1,21 @@
-"""What can be wrong with a question about dead letters."""
+"""Errors of requests about dead letters."""
 
 from ottla.errors import ErrorCode, OttlaError
 
 
-class NoLetterError(OttlaError):
-    """There is no such dead letter, or no group that has any."""
+class DeadLetterNotFoundError(OttlaError):
+    """The dead letter does not exist, or the group has none."""
+
+    code = ErrorCode.INVALID_REQUEST
+
+
+class NotRedrivableError(OttlaError):
+    """No handler can get the dead letter."""
+
+    code = ErrorCode.INVALID_REQUEST
+
+
+class RetryNotFoundError(OttlaError):
+    """No such record waits for a retry."""
 
     code = ErrorCode.INVALID_REQUEST

@@ -1,61 +1,66 @@
-"""Has dead letters handled again, or discards them: each once, even if it is killed in the middle and begun anew."""
+"""Redrives or discards dead letters: each once, even if the process is killed and the operation repeated."""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 
+from ottla.client.errors import BrokerError
 from ottla.client.records import TopicPartition
-from ottla.dead_letters.parking_view import ParkingView
-from ottla.dispatch import names
-from ottla.dispatch.letter_box import LetterBox
-from ottla.dispatch.ports import Logs
-from ottla.parking.book import Book, Entry, Status
-from ottla.parking.letters import Verdict, read
-from ottla.parking.redrive import Redrive, Return
+from ottla.dead_letters.errors import NotRedrivableError
+from ottla.dead_letters.retry_log_view import RetryLogView
+from ottla.errors import ErrorCode
+from ottla.retries import topic_names
+from ottla.retries.core.dead_letter_index import DeadLetterEntry, DeadLetterIndex, DeadLetterStatus
+from ottla.retries.core.dead_letter_records import DeadLetterVerdict, read
+from ottla.retries.core.redrive import Redrive, RedrivenRecord
+from ottla.retries.dead_letter_topic import DeadLetterTopic
+from ottla.retries.ports import Logs
 
 Progress = Callable[[int], None]
-"""Told how many letters more are done."""
+"""Called with the number of dead letters that were just processed."""
 
 
 class Redriver:
-    """Reads the dead letters of a group, and writes into the parking logs that they come back."""
+    """Reads a group's dead letters, and writes to the retry logs which ones are redriven or discarded."""
 
     def __init__(self, logs: Logs, group: str) -> None:
         self._logs = logs
         self._group = group
-        self._box = LetterBox(logs, group)
-        self._views: dict[TopicPartition, ParkingView] = {}
+        self._topic = DeadLetterTopic(logs, group)
+        self._views: dict[TopicPartition, RetryLogView] = {}
         self._looked_to = 0
-        self.book = Book()
-        """What was read last."""
+        self.index = DeadLetterIndex()
+        """The dead letters as of the last read."""
 
-    async def read_on(self) -> Book:
-        """All letters that there are, and what has become of them."""
-        at = self.book.read_to or await self._logs.start(self._box.topic, 0)
-        while records := await self._logs.read(self._box.topic, 0, at):
+    async def read_on(self) -> DeadLetterIndex:
+        """Read the new records of the dead-letter topic, and return the index of all dead letters."""
+        at = self.index.read_to or await self._logs.start(self._topic.topic, 0)
+        while records := await self._logs.read(self._topic.topic, 0, at):
             for record in records:
-                self.book.read(record.offset, read(*record))
+                self.index.read(record.offset, read(*record))
             at = records[-1].offset + 1
-        return self.book
+        return self.index
 
     async def redrive(self, numbers: Iterable[int], progress: Progress) -> int:
-        """Those of one key come back in their order, and the key waits for them. Returns how many have come back."""
-        return await self._decide(numbers, Verdict.REDRIVEN, progress)
+        """Redrive dead letters. Those of one key are handled in their order, and the key waits for them. Returns how
+        many were redriven.
+        """
+        return await self._decide(numbers, DeadLetterVerdict.REDRIVEN, progress)
 
     async def discard(self, numbers: Iterable[int], progress: Progress) -> int:
-        """They are not wanted any more; a key that waits for them goes on. Returns how many that are now."""
-        return await self._decide(numbers, Verdict.DISCARDED, progress)
+        """Discard dead letters. Records that wait for them are then processed. Returns how many were discarded."""
+        return await self._decide(numbers, DeadLetterVerdict.DISCARDED, progress)
 
-    async def _decide(self, numbers: Iterable[int], verdict: Verdict, progress: Progress) -> int:
-        if not self.book.read_to:
+    async def _decide(self, numbers: Iterable[int], verdict: DeadLetterVerdict, progress: Progress) -> int:
+        if not self.index.read_to:
             await self.read_on()
-        # Of a key that follows a dead letter, what died after somebody looked comes back without being named.
-        self._looked_to = self.book.read_to
+        # If the later records of a key also went to the dead letters, those after this offset are redriven without
+        # being named.
+        self._looked_to = self.index.read_to
         by_partition: defaultdict[TopicPartition, list[int]] = defaultdict(list)
         for number in sorted(set(numbers)):
-            entry = self.book.entry(number)
+            entry = self.index.entry(number)
             if entry is not None:
-                origin = entry.origin
-                by_partition[TopicPartition(origin.topic, origin.partition)].append(number)
+                by_partition[TopicPartition(*entry.source[:2])].append(number)
         done = 0
         for where, some in by_partition.items():
             while some:
@@ -66,32 +71,42 @@ class Redriver:
         return done
 
     async def _write(
-        self, where: TopicPartition, numbers: Sequence[int], verdict: Verdict
+        self, where: TopicPartition, numbers: Sequence[int], verdict: DeadLetterVerdict
     ) -> tuple[int, list[int]]:
-        """How many were written, and which are to be written again."""
+        """Write the decisions of one partition. Returns how many were written, and which dead letters must be tried
+        again.
+        """
         view = self._views.get(where)
         if view is None:
-            topic = names.parked(self._group, where.topic)
-            view = self._views[where] = ParkingView(self._logs, topic, where.partition)
-        # In this order: what somebody else has decided before the claim that we write under is known to us.
-        await view.read_on()
+            topic = topic_names.retry_log(self._group, where.topic)
+            view = self._views[where] = RetryLogView(self._logs, topic, where.partition)
+        # The order matters: we must know every decision that was made before the claim that we write under.
+        try:
+            await view.read_on()
+        except BrokerError as error:
+            if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise
+            raise NotRedrivableError(
+                f"dead letter {numbers[0]} cannot be redriven, because no app of group {self._group} has read "
+                f"{where.topic}-{where.partition}: start one with a handler for {where.topic}, and repeat the command"
+            ) from error
         await self.read_on()
-        by_key: defaultdict[bytes | int, list[Entry]] = defaultdict(list)
+        by_key: defaultdict[bytes | int, list[DeadLetterEntry]] = defaultdict(list)
         for number in numbers:
-            entry = self.book.entry(number)
-            if entry is not None and entry.status is Status.WAITING:
+            entry = self.index.entry(number)
+            if entry is not None and entry.status is DeadLetterStatus.WAITING:
                 by_key[number if entry.key is None else entry.key].append(entry)
         groups = list(by_key.values())
         wanted = [(some[0].key, self._redrive(some, verdict)) for some in groups]
         count = await view.write(wanted) if wanted else 0
         written = [entry.number for some in groups[:count] for entry in some]
         if written:
-            await self._box.decide(verdict, written)
+            await self._topic.decide(verdict, written)
         return len(written), [entry.number for some in groups[count:] for entry in some]
 
-    def _redrive(self, entries: Sequence[Entry], verdict: Verdict) -> Redrive:
-        if verdict is Verdict.DISCARDED:
-            dropped = [(each.origin.offset, each.number) for each in entries]
+    def _redrive(self, entries: Sequence[DeadLetterEntry], verdict: DeadLetterVerdict) -> Redrive:
+        if verdict is DeadLetterVerdict.DISCARDED:
+            dropped = [(each.source.offset, each.number) for each in entries]
             return Redrive(dropped=dropped, read_to=self._looked_to)
-        back = [Return(each.origin.offset, each.number, each.at) for each in entries]
+        back = [RedrivenRecord(each.source.offset, each.number, each.at) for each in entries]
         return Redrive(back=back, read_to=self._looked_to)

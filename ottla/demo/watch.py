@@ -1,4 +1,4 @@
-"""Looks at the cluster all the time, to tell when a death was noticed and who leads then."""
+"""Watches a partition's leader, to show when a failure is detected and who takes over."""
 
 import asyncio
 
@@ -13,8 +13,8 @@ POLL_S = 0.005
 ASK_TIMEOUT_S = 0.5
 
 
-class Watch:
-    """The leader of one partition as the surviving nodes know it."""
+class LeaderWatch:
+    """The leader of a partition, as reported by the surviving nodes."""
 
     def __init__(self, cluster: LocalCluster, topic: str, timeline: Timeline) -> None:
         self._cluster = cluster
@@ -26,7 +26,7 @@ class Watch:
         self.moved_s: float | None = None
 
     async def look(self) -> None:
-        """Ask once, any node. Keeps what it knew when nobody answers."""
+        """Query any node once. Keeps the last state if none responds."""
         for node in self._cluster.nodes:
             found = await _ask(node.grpc, self._topic)
             if found is not None:
@@ -42,12 +42,8 @@ class Watch:
                 found = await _ask(address, self._topic)
                 if found is None:
                     continue
-                if self.noticed_s is None and any(
-                    broker.node_id == dead and broker.fenced for broker in found.brokers
-                ):
-                    self.noticed_s = self._timeline.tell(
-                        f"node {dead} is fenced: the controller has noticed"
-                    )
+                if self.noticed_s is None and any(broker.node_id == dead and broker.fenced for broker in found.brokers):
+                    self.noticed_s = self._timeline.tell(f"node {dead} is fenced: the controller has noticed")
                 partition = found.topics[0].partitions[0]
                 if partition.leader_id not in (-1, dead):
                     self.leader, self.epoch = partition.leader_id, partition.leader_epoch

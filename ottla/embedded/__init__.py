@@ -1,4 +1,4 @@
-"""Real nodes inside a program: a replicated cluster that starts in a fraction of a second."""
+"""Runs real nodes inside a program: a replicated cluster that starts in a fraction of a second."""
 
 import os
 import sys
@@ -7,9 +7,9 @@ from ottla.embedded.errors import EmbeddedError
 
 if sys.platform == "win32":
     raise EmbeddedError(
-        "Ottla's nodes need Linux or macOS, and this is Windows; run your program in WSL, or give it a cluster "
-        "elsewhere, tests with --ottla-bootstrap. Ottla's clients work here"
+        "Ottla's nodes need Linux or macOS. On Windows, run your program in WSL, or use a cluster "
+        "elsewhere (in tests with --ottla-bootstrap). Ottla's clients support Windows"
     )
 
-# gRPC tells on standard error of every connection that a killed node leaves behind.
+# gRPC would log every broken connection of a killed node to standard error.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")

@@ -1,4 +1,4 @@
-"""`ottla.Embedded`: a cluster that lives as long as a block of a program."""
+"""`ottla.Embedded`, a cluster that runs inside a program."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -31,10 +31,10 @@ class Embedded:
         processes: bool = False,
         name: str = "embedded",
     ) -> None:
-        """folder: where records stay from run to run; without one they are in memory and gone at the end.
+        """folder: a directory that keeps the records between runs; without it they are in memory and lost at the end.
 
-        settings: of every node, with Kafka's keys. processes: whether each node has a process of its own, which can be
-        killed by the system's means and takes a second to start. name: what `topic()` and `group()` begin with.
+        settings: for every node, with Kafka's names. processes: run each node in its own process, which is killed with
+        SIGKILL and takes a second to start. name: the prefix of names from `topic()` and `group()`.
         """
         self._processes = processes
         self._folder = path(folder)
@@ -47,12 +47,12 @@ class Embedded:
 
     @property
     def journal(self) -> Journal:
-        """What the nodes say."""
-        assert self._nodes is not None, "the cluster has not begun"
+        """The nodes' log."""
+        assert self._nodes is not None, "the cluster has not been started"
         return self._nodes.journal
 
     def start(self) -> Cluster:
-        """Returns when all nodes serve. Raises EmbeddedError, ConfigurationError, DataDirectoryError."""
+        """Start the nodes, and wait until they serve. Raises EmbeddedError, ConfigurationError, DataDirectoryError."""
         thread = self._new_thread()
         try:
             return thread.run(self._begin(thread))
@@ -61,7 +61,7 @@ class Embedded:
             raise
 
     def stop(self) -> None:
-        """End all nodes, and the thread."""
+        """Stop all nodes and the thread."""
         if self._thread is not None:
             try:
                 self._thread.run(self._end())
@@ -73,10 +73,7 @@ class Embedded:
         return self.start()
 
     def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self.stop()
 
@@ -89,10 +86,7 @@ class Embedded:
             raise
 
     async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if self._thread is not None:
             try:
@@ -103,9 +97,7 @@ class Embedded:
 
     def _new_thread(self) -> LoopThread:
         if self._thread is not None:
-            raise EmbeddedError(
-                "this cluster runs already; make another `Embedded` for a second one"
-            )
+            raise EmbeddedError("this cluster is already running; create another `Embedded` for a second one")
         check(self._count, self._settings, self._folder)
         self._thread = LoopThread(PausableLoop(), "ottla-cluster")
         return self._thread

@@ -1,9 +1,9 @@
-"""What goes wrong with embedded clusters."""
+"""Errors of embedded clusters."""
 
 from ottla.errors import ErrorCode, OttlaError
 
 
 class EmbeddedError(OttlaError):
-    """An embedded cluster cannot do what it is asked for."""
+    """An embedded cluster cannot carry out a request."""
 
     code = ErrorCode.INVALID_REQUEST

@@ -1,6 +1,5 @@
-"""What embedded nodes say. Nobody sees it unless he asks, or a test fails."""
+"""The logs of embedded nodes, which are shown only on request or when a test fails."""
 
-import time
 from collections import deque
 from collections.abc import Mapping
 from itertools import islice
@@ -9,38 +8,40 @@ from typing import Any, NamedTuple, NoReturn
 import structlog
 from structlog.typing import EventDict, FilteringBoundLogger
 
+from ottla.clock import real_time
+
 LINES_MAX = 10_000
 
 
-class Line(NamedTuple):
-    """One line. at_s: of `time.perf_counter`. node_id: 0 for who does something to the nodes."""
+class LogLine(NamedTuple):
+    """A log line. at_s: from `real_time.perf_counter`. node_id: 0 for injected faults."""
 
     at_s: float
     node_id: int
     level: str
     text: str
 
-    def told(self, since_s: float) -> str:
-        """For people, with the seconds since a moment."""
+    def format(self, since_s: float) -> str:
+        """Format the line, with the seconds since a given time."""
         who = f"node {self.node_id}" if self.node_id else ""
         return f"{self.at_s - since_s:8.3f}  {who:<7}  {self.level:<7}  {self.text}"
 
 
 class Journal:
-    """The last lines of all nodes of a cluster. They may be read from any thread."""
+    """The last log lines of all nodes of a cluster. Thread-safe for readers."""
 
     def __init__(self) -> None:
-        self._lines: deque[Line] = deque(maxlen=LINES_MAX)
+        self._lines: deque[LogLine] = deque(maxlen=LINES_MAX)
         self._written = 0
 
     @property
     def written(self) -> int:
-        """How many there ever were: a place to read from."""
+        """The total number of lines so far, as a position for `since`."""
         self._take_in()
         return self._written
 
     def of(self, node_id: int) -> FilteringBoundLogger:
-        """Where a node writes."""
+        """Return the logger of a node."""
 
         def write(_logger: object, level: str, event: EventDict) -> NoReturn:
             self._write(node_id, level, event)
@@ -54,29 +55,29 @@ class Journal:
         )
         return found
 
-    def since(self, written: int) -> list[Line]:
-        """The lines that came after the first so many, oldest first."""
+    def since(self, written: int) -> list[LogLine]:
+        """Return the lines after a position, oldest first."""
         self._take_in()
         lines = list(self._lines)
         return list(islice(lines, max(0, len(lines) - (self._written - written)), None))
 
     def note(self, text: str) -> None:
-        """A line of whoever does something to the nodes."""
-        self._keep(Line(time.perf_counter(), 0, "info", f"test: {text}"))
+        """Log an injected fault."""
+        self._keep(LogLine(real_time.perf_counter(), 0, "info", f"test: {text}"))
 
     def _write(self, node_id: int, level: str, event: EventDict) -> None:
-        self._keep(Line(time.perf_counter(), node_id, level, told(event)))
+        self._keep(LogLine(real_time.perf_counter(), node_id, level, format_event(event)))
 
-    def _keep(self, line: Line) -> None:
+    def _keep(self, line: LogLine) -> None:
         self._written += 1
         self._lines.append(line)
 
     def _take_in(self) -> None:
-        """Nodes in this process write by themselves."""
+        """Do nothing, because nodes in this process write directly."""
 
 
-def told(event: Mapping[str, Any]) -> str:
-    """A line of a log for people: what happened, its facts, the traceback below."""
+def format_event(event: Mapping[str, Any]) -> str:
+    """Format a log event: its message, its fields, and a traceback below."""
     facts = dict(event)
     traceback = facts.pop("exception", "")
     said = [str(facts.pop("event", "")), *(f"{key}={value!s}" for key, value in facts.items())]

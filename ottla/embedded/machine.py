@@ -1,4 +1,4 @@
-"""The machine that an embedded node believes to run on."""
+"""The platform of an embedded node: its disk and network."""
 
 import asyncio
 import random
@@ -6,10 +6,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from ottla.cluster.clocks.cluster_clock import MachineClock, WallClock
-from ottla.cluster.listeners.kafka.answering import Answering
-from ottla.cluster.listeners.kafka.server import KafkaDoor
-from ottla.cluster.machine import MountedDisk, ThisMachine
+from ottla.cluster.clocks.cluster_clock import LocalSystemClock, SystemClock
+from ottla.cluster.listeners.kafka.responders import RequestResponder
+from ottla.cluster.listeners.kafka.server import KafkaListener
+from ottla.cluster.node.platform import HostPlatform, MountedDisk
 from ottla.cluster.peers.network import PeerNetwork
 from ottla.lab.disk import SimDisk
 from ottla.lab.interceptor import Interceptions
@@ -19,37 +19,35 @@ T = TypeVar("T")
 
 
 class MemoryDisk(SimDisk):
-    """Keeps everything in memory, past the end of the node that uses it."""
+    """An in-memory disk that outlives the node that uses it."""
 
     def close(self) -> None:
-        """The node has ended: its handles are dead, what it wrote is there."""
+        """Invalidate the open files of a node that has ended. Their contents remain."""
         self.kill()
 
     async def work(self, job: Callable[[], T]) -> T:
-        """See Disk.work: the other nodes go on meanwhile."""
+        """Run a job in a thread, so that the other nodes continue."""
         return await asyncio.to_thread(job)
 
 
-class EmbeddedMachine:
-    """A machine of one node. folder: where its disk is, None for one in memory."""
+class EmbeddedPlatform:
+    """The platform of one node. folder: the directory of its disk, None for memory."""
 
-    def __init__(
-        self, node_id: int, links: Links, interceptions: Interceptions, folder: Path | None
-    ) -> None:
-        self.wall_clock: WallClock = MachineClock()
+    def __init__(self, node_id: int, links: Links, interceptions: Interceptions, folder: Path | None) -> None:
+        self.wall_clock: SystemClock = LocalSystemClock()
         self.disk = MemoryDisk(random.Random()) if folder is None else None
         self._node_id = node_id
         self._links = links
         self._interceptions = interceptions
 
     def mount(self, log_dir: str) -> MountedDisk:
-        """See Machine."""
-        return self.disk or ThisMachine().mount(log_dir)
+        """Return the node's disk."""
+        return self.disk or HostPlatform().mount(log_dir)
 
     def wired(self, network: PeerNetwork) -> PeerNetwork:
-        """See Machine."""
+        """Wrap the network, so that faults can be injected."""
         return LinkedNetwork(network, self._node_id, self._links)
 
-    def answering(self, door: KafkaDoor, node: Answering) -> Answering:
-        """See Machine."""
-        return self._interceptions.answering(self._node_id, door, node)
+    def answering(self, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
+        """Wrap the responses of a listener, so that they can be intercepted."""
+        return self._interceptions.answering(self._node_id, listener, node)

@@ -1,38 +1,33 @@
-"""One node of an embedded cluster: it can die and come back."""
+"""A node of an embedded cluster, which can be killed and restarted."""
 
 import asyncio
 import contextvars
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ottla.cluster.node import Node
+from ottla.cluster.node.node import Node
 from ottla.cluster.settings.node_config import load
 from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
-from ottla.embedded.machine import EmbeddedMachine
+from ottla.embedded.machine import EmbeddedPlatform
 from ottla.lab.pausable_loop import NODE
 from ottla.node_log import JOURNAL
 
 
 class Address(NamedTuple):
-    """Where clients reach a node, each as host:port."""
+    """The addresses of a node, each as host:port."""
 
     grpc: str
     kafka: str
 
 
 class EmbeddedNode:
-    """Runs a node in a task. What it has written outlives it."""
+    """Runs a node in a task. Its data outlives it."""
 
     def __init__(
-        self,
-        node_id: int,
-        address: Address,
-        settings: Sequence[str],
-        machine: EmbeddedMachine,
-        journal: Journal,
+        self, node_id: int, address: Address, settings: Sequence[str], machine: EmbeddedPlatform, journal: Journal
     ) -> None:
-        """settings: key=value, as `ottla server --set` takes them. Raises ConfigurationError."""
+        """settings: key=value, like `--set` of `ottla server`. Raises ConfigurationError."""
         self.node_id = node_id
         self.address = address
         self.machine = machine
@@ -43,12 +38,12 @@ class EmbeddedNode:
 
     @property
     def node(self) -> Node | None:
-        """None while it does not run."""
+        """The running node, or None."""
         return self._node
 
     def begin(self) -> None:
-        """Start it."""
-        assert self._task is None, f"node {self.node_id} runs already"
+        """Start the node."""
+        assert self._task is None, f"node {self.node_id} is already running"
         context = contextvars.copy_context()
         context.run(NODE.set, self.node_id)
         context.run(JOURNAL.set, self._journal.of(self.node_id))
@@ -56,7 +51,7 @@ class EmbeddedNode:
         self._task = asyncio.get_running_loop().create_task(node.run(), context=context)
 
     async def serving(self) -> None:
-        """Returns when it serves. Raises EmbeddedError with what it died of."""
+        """Wait until the node serves. Raises EmbeddedError with the reason if it has failed."""
         assert self._node is not None
         assert self._task is not None
         living = self._task
@@ -70,7 +65,7 @@ class EmbeddedNode:
             raise EmbeddedError(f"node {self.node_id} could not start: {_cause(living)}")
 
     async def kill(self) -> None:
-        """End it without a goodbye: its connections break, leaderships are not handed over."""
+        """Kill the node: its connections break, and no leaderships are transferred."""
         if self._task is None:
             return
         if self.machine.disk is not None:
@@ -79,8 +74,8 @@ class EmbeddedNode:
         await self._ended()
 
     async def _ended(self) -> None:
-        """A node that is killed may complain of its disk: that is what dying is."""
-        # Who waits for it to serve may forget it first.
+        """Wait until the node has ended. Errors of its disk are expected after a kill."""
+        # Another task that waits here may clear `_task` first.
         ending = self._task
         assert ending is not None
         await asyncio.wait((ending,))
@@ -91,7 +86,7 @@ class EmbeddedNode:
 
 def _cause(task: "asyncio.Task[None]") -> BaseException | str:
     if task.cancelled():
-        return "it was killed meanwhile"
+        return "it was killed"
     error: BaseException | None = task.exception()
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]

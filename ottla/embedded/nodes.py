@@ -1,4 +1,4 @@
-"""The nodes of an embedded cluster, all on one event loop."""
+"""The nodes of an embedded cluster, which share one event loop."""
 
 import asyncio
 import random
@@ -7,16 +7,16 @@ from pathlib import Path
 
 import grpc.aio
 
-from ottla.client.records import TopicPartition
-from ottla.cluster.broker import Broker
+from ottla.cluster.node.broker import Broker
 from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
-from ottla.embedded.machine import EmbeddedMachine, MemoryDisk
+from ottla.embedded.machine import EmbeddedPlatform, MemoryDisk
 from ottla.embedded.node import Address, EmbeddedNode
 from ottla.lab.interception import Interception
 from ottla.lab.interceptor import Interceptions
+from ottla.lab.known_state import state_of
 from ottla.lab.links import Links
-from ottla.lab.nodes import ClusterState, FaultUnavailableError, PartitionState
+from ottla.lab.nodes import ClusterState, FaultUnavailableError
 from ottla.lab.pausable_loop import PausableLoop
 from ottla.local.layout import HOST, KAFKA_OFFSET, PEER_OFFSET, safe_defaults, voters
 from ottla.local.ports import free_base_port
@@ -30,23 +30,23 @@ QUICK = {
     "offsets.topic.num.partitions": "6",
     "replica.lag.time.max.ms": "3000",
 }
-"""Nodes of one process hear of each other at once, their groups have a member or two, and nobody wants to wait half a
-minute for a replica that a test has cut off.
+"""Defaults for tests: short timeouts, because the nodes are in one process, groups are small, and a test should not
+wait half a minute for a disconnected replica.
 """
 
 
 class EmbeddedNodes:
-    """Implements lab.Nodes. Belongs to the loop that it is made on."""
+    """Implements lab.Nodes. Must be used in the event loop in which it was created."""
 
     def __init__(self, count: int, settings: Mapping[str, str], folder: Path | None) -> None:
-        """settings: of each node, with Kafka's keys. folder: None keeps all in memory.
+        """settings: for each node, with Kafka's names. folder: None keeps all data in memory.
 
-        Raises ConfigurationError, LocalClusterError when no port is free.
+        Raises ConfigurationError, and LocalClusterError if no port is free.
         """
         loop = asyncio.get_running_loop()
         assert isinstance(loop, PausableLoop)
         self._loop = loop
-        # gRPC hears of all nodes through one socket: it must not belong to the first that uses it, which may be paused.
+        # gRPC uses one socket for events of all nodes. It must not belong to the first node, which may be paused.
         grpc.aio.init_grpc_aio()
         self._links = Links()
         self._interceptions = Interceptions()
@@ -71,151 +71,126 @@ class EmbeddedNodes:
                 node,
                 address,
                 [f"{key}={value}" for key, value in told.items()],
-                EmbeddedMachine(
-                    node, self._links, self._interceptions, folder and folder / f"node{node}"
-                ),
+                EmbeddedPlatform(node, self._links, self._interceptions, folder and folder / f"node{node}"),
                 self.journal,
             )
 
     @property
     def ids(self) -> Sequence[int]:
-        """See Nodes."""
+        """Return the ids of all nodes."""
         return tuple(self._nodes)
 
     @property
     def addresses(self) -> list[Address]:
-        """Of all nodes, by id."""
+        """Return the addresses of all nodes by id."""
         return [each.address for each in self._nodes.values()]
 
     @property
     def reachable(self) -> frozenset[int]:
-        """See Nodes."""
+        """Return the nodes that clients can use."""
         return self._heard - self._full
 
     @property
     def _heard(self) -> frozenset[int]:
-        """Those that others hear, whether their disks have room or not."""
+        """Return the nodes that other nodes can reach, even if their disks are full."""
         running = {node for node, each in self._nodes.items() if each.node is not None}
-        return frozenset(
-            node
-            for node in running - self._paused
-            if len(running) == 1
-            or any(self._links.are_open(node, other) for other in running - {node})
-        )
+        return self._links.heard(running) - self._paused
 
     @property
-    def unhindered(self) -> frozenset[int]:
-        """See Nodes."""
-        reachable = self.reachable
-        return frozenset(
-            node
-            for node in reachable
-            if all(self._links.are_open(node, other) for other in reachable - {node})
-        )
+    def without_faults(self) -> frozenset[int]:
+        """Return the nodes that no fault affects."""
+        return self._links.without_faults(self.reachable)
 
     def note(self, text: str) -> None:
-        """See Nodes."""
+        """Log an injected fault."""
         self.journal.note(text)
 
     async def state(self) -> ClusterState:
-        """See Nodes."""
+        """Return the cluster's state, as seen by its nodes."""
         brokers = [broker for node in self._heard if (broker := self._broker(node))]
-        if not brokers:
-            return ClusterState(-1, {})
-        knowing = max(brokers, key=lambda each: (each.image.term, each.image.offset))
-        return ClusterState(
-            knowing.quorum.leader_id(),
-            {
-                TopicPartition(topic.name, number): PartitionState(
-                    found.leader, found.isr, found.replicas
-                )
-                for topic, number, found in knowing.image.partitions()
-            },
-        )
+        return state_of(brokers)
 
     async def kill(self, *nodes: int) -> None:
-        """See Nodes."""
+        """Kill nodes, and wait until they have ended."""
         for node in nodes:
             self.resume(node)
         await asyncio.gather(*(self._nodes[node].kill() for node in nodes))
 
-    async def cut_power(self) -> None:
-        """See Nodes."""
-        disks = [self._disk(node) for node in self._nodes]
+    async def cut_power(self, *nodes: int) -> None:
+        """Kill nodes, and lose the unsynced data of their disks."""
+        disks = [self._disk(node) for node in nodes]
         for disk in disks:
             disk.crash()
-        await self.kill(*self._nodes)
+        await self.kill(*nodes)
 
     async def start(self, *nodes: int) -> None:
-        """See Nodes."""
+        """Start nodes, and wait until they serve."""
         starting = [self._nodes[node] for node in nodes if self._nodes[node].node is None]
         for each in starting:
             each.begin()
         if len(self.reachable) <= len(self._nodes) // 2:
             return
-        # Who is cut off by another fault may not serve before that is over.
-        starting = [each for each in starting if each.node_id in self.unhindered]
+        # A node that another fault disconnects may not serve before that fault ends.
+        starting = [each for each in starting if each.node_id in self.without_faults]
         try:
             async with asyncio.timeout(START_TIMEOUT_S):
                 await asyncio.gather(*(each.serving() for each in starting))
         except TimeoutError:
             raise EmbeddedError(
-                f"node {', '.join(map(str, nodes))} does not serve after {START_TIMEOUT_S:g} s; the last it said: "
+                f"node {', '.join(map(str, nodes))} does not serve after {START_TIMEOUT_S:g} s; its last log lines: "
                 + "; ".join(line.text for line in self.journal.since(self.journal.written - 3))
             ) from None
 
     async def close(self) -> None:
-        """End all nodes; what is in memory is gone."""
+        """Stop all nodes. In-memory data is lost."""
         await self.kill(*self._nodes)
         grpc.aio.shutdown_grpc_aio()
 
     def pause(self, node: int) -> None:
-        """See Nodes."""
+        """Stop a node from sending and receiving."""
         self._paused.add(node)
         self._loop.pause(node)
 
     def resume(self, node: int) -> None:
-        """See Nodes."""
+        """Resume a paused node."""
         self._paused.discard(node)
         self._loop.resume(node)
 
     def cut(self, source: int, target: int) -> None:
-        """See Nodes."""
+        """Drop all messages from one node to another."""
         self._links.cut(source, target)
 
     def heal(self, source: int, target: int) -> None:
-        """See Nodes."""
+        """Deliver messages between the nodes again."""
         self._links.heal(source, target)
 
     def slow_down(self, source: int, target: int, by_s: float) -> None:
-        """See Nodes."""
+        """Delay messages from one node to another."""
         self._links.slow_down(source, target, by_s)
 
     def fill_disk(self, node: int) -> None:
-        """See Nodes."""
+        """Make a node's disk full."""
         disk = self._disk(node)
         disk.capacity = disk.used_bytes()
         self._full.add(node)
 
     def free_disk(self, node: int) -> None:
-        """See Nodes."""
+        """Free the space of a node's disk."""
         self._disk(node).capacity = None
         self._full.discard(node)
 
     def intercept(self, interception: Interception) -> None:
-        """See Nodes."""
+        """Intercept responses to Kafka clients."""
         self._interceptions.begin(interception)
 
     def let_through(self, interception: Interception) -> None:
-        """See Nodes."""
+        """Remove an interception."""
         self._interceptions.end(interception)
 
     def _disk(self, node: int) -> MemoryDisk:
         disk = self._nodes[node].machine.disk
         if disk is None:
-            raise FaultUnavailableError(
-                "this cluster keeps its data in a folder, whose disk does not fail on demand; leave the folder out"
-            )
+            raise FaultUnavailableError("disk faults need a cluster with in-memory data; omit the directory")
         return disk
 
     def _broker(self, node: int) -> Broker | None:

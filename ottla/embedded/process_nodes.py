@@ -1,4 +1,6 @@
-"""Nodes in processes of their own, with the face of those in this one: SIGKILL, own memory, real disks."""
+"""Nodes in separate processes, with the interface of embedded ones: they have their own memory and real disks, and are
+killed with SIGKILL.
+"""
 
 import asyncio
 import random
@@ -6,29 +8,35 @@ from collections.abc import Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ottla.client.errors import NoBrokerError
+import grpc.aio
+
+from ottla.client.records import TopicPartition
 from ottla.embedded.node import Address
 from ottla.embedded.nodes import QUICK
 from ottla.embedded.process_journal import ProcessJournal
-from ottla.lab.nodes import ClusterState
+from ottla.lab.nodes import ClusterState, PartitionState
 from ottla.lab.outside.brokers import Brokers
 from ottla.lab.outside.nodes import OutsideNodes
-from ottla.lab.outside.partitions import states
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.local.processes import ProcessState
+from ottla.v1.admin_pb2 import GetMetadataRequest, GetMetadataResponse
+from ottla.v1.admin_pb2_grpc import AdminServiceStub
+
+ASK_TIMEOUT_S = 10.0
+"""A busy machine may be slow, and without the response of the node with the newest metadata, older metadata would
+count.
+"""
 
 
 class ProcessNodes(OutsideNodes):
-    """Implements lab.Nodes: they can be killed and paused, and are otherwise left in peace."""
+    """Implements lab.Nodes. Supports kill and pause, but no other faults."""
 
-    refusal = (
-        "nodes in processes can be killed and paused; for other faults leave `processes=True` out"
-    )
+    refusal = "nodes in separate processes support only kill and pause; omit `processes=True` for other faults"
 
     def __init__(self, count: int, settings: Mapping[str, str], folder: Path | None) -> None:
-        """folder: None keeps all in a temporary one. Raises LocalClusterError, ConfigurationError."""
+        """folder: None uses a temporary directory. Raises LocalClusterError, ConfigurationError."""
         self._temporary = TemporaryDirectory(prefix="ottla-") if folder is None else None
         home = Path(self._temporary.name) if self._temporary is not None else folder
         assert home is not None
@@ -39,50 +47,41 @@ class ProcessNodes(OutsideNodes):
             port = free_base_port(count, random.Random())
             self._cluster = LocalCluster.init(home, nodes=count, base_port=port, settings=told)
         nodes = self._cluster.nodes
-        addresses = {each.node_id: each.kafka for each in nodes}
-        super().__init__(Brokers(",".join(addresses.values()), addresses), list(addresses))
+        super().__init__(Brokers(",".join(each.kafka for each in nodes)), [each.node_id for each in nodes])
         self._paused: set[int] = set()
         self.journal = ProcessJournal({each.node_id: each.log for each in nodes})
 
     @property
     def addresses(self) -> list[Address]:
-        """Of all nodes, by id."""
+        """Return the addresses of all nodes by id."""
         return [Address(each.grpc, each.kafka) for each in self._cluster.nodes]
 
     @property
     def reachable(self) -> frozenset[int]:
-        """See Nodes."""
-        running = {
-            each.node_id
-            for each in self._cluster.nodes
-            if processes.state(each) is ProcessState.RUNNING
-        }
-        # A process that has been told to stand still may take a moment to do so.
+        """Return the running nodes."""
+        running = {each.node_id for each in self._cluster.nodes if processes.state(each) is ProcessState.RUNNING}
+        # A process may take a moment to stop after SIGSTOP.
         return frozenset(running - self._paused)
 
     def note(self, text: str) -> None:
-        """See Nodes."""
+        """Log an injected fault."""
         self.journal.note(text)
 
     async def state(self) -> ClusterState:
-        """See Nodes. Only who can answer is asked."""
-        for node in sorted(self.reachable):
-            try:
-                found = await self._brokers.metadata_of(node, None)
-            except NoBrokerError:
-                # It has ended meanwhile, or does not serve yet.
-                continue
-            if found.controller_id in self.reachable:
-                return ClusterState(found.controller_id, states(found))
-        return ClusterState(-1, {})
+        """Return the cluster's state, from the nodes that can respond."""
+        reachable = self.reachable
+        nodes = [each for each in self._cluster.nodes if each.node_id in reachable]
+        answers = await asyncio.gather(*(_metadata_of(each.grpc) for each in nodes))
+        known = {node.node_id: found for node, found in zip(nodes, answers, strict=True) if found is not None}
+        return newest_state(known)
 
     async def kill(self, *nodes: int) -> None:
-        """See Nodes."""
+        """Kill nodes with SIGKILL."""
         running = [node for node in nodes if processes.pid(self._cluster.node(node)) is not None]
         await asyncio.gather(*(asyncio.to_thread(self._cluster.kill, node) for node in running))
 
     async def start(self, *nodes: int) -> None:
-        """See Nodes."""
+        """Start nodes, and wait until they serve."""
         for node in nodes:
             if processes.pid(self._cluster.node(node)) is None:
                 self._cluster.start(node)
@@ -90,18 +89,43 @@ class ProcessNodes(OutsideNodes):
             await self._cluster.wait_serving(nodes)
 
     def pause(self, node: int) -> None:
-        """See Nodes."""
+        """Pause a node with SIGSTOP."""
         self._paused.add(node)
         self._cluster.pause(node)
 
     def resume(self, node: int) -> None:
-        """See Nodes."""
+        """Resume a node with SIGCONT."""
         self._cluster.resume(node)
         self._paused.discard(node)
 
     async def close(self) -> None:
-        """End all nodes."""
-        await self._brokers.close()
+        """Stop all nodes."""
         await self.kill(*self.ids)
         if self._temporary is not None:
             self._temporary.cleanup()
+
+
+def newest_state(known: Mapping[int, GetMetadataResponse]) -> ClusterState:
+    """Return the cluster's state from the newest metadata of several nodes. known: their answers by node id."""
+    if not known:
+        return ClusterState(-1, {})
+    # Of nodes with the same offset, prefer one with a lease: others may still name the previous controller.
+    newest = max(known.values(), key=lambda each: (each.metadata_offset, not each.stale))
+    controller = newest.controller_id if newest.controller_id in known else -1
+    partitions = {
+        TopicPartition(topic.name, each.partition): PartitionState(
+            each.leader_id, tuple(each.isr), tuple(each.replicas)
+        )
+        for topic in newest.topics
+        for each in topic.partitions
+    }
+    return ClusterState(controller, partitions, frozenset(node for node, each in known.items() if each.stale))
+
+
+async def _metadata_of(address: str) -> GetMetadataResponse | None:
+    """Return the metadata of one node, or None if it does not answer."""
+    async with grpc.aio.insecure_channel(address) as channel:
+        try:
+            return await AdminServiceStub(channel).GetMetadata(GetMetadataRequest(), timeout=ASK_TIMEOUT_S)
+        except grpc.aio.AioRpcError:
+            return None

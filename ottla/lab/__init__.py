@@ -1,1 +1,1 @@
-"""A world in which nodes run without waiting for anything: virtual time, disks that lose power, a network with cuts."""
+"""Test tools for clusters: faults, conditions to wait for, and a simulator with virtual time, disks and network."""

@@ -1,16 +1,17 @@
-"""What tests do again and again with topics and groups. Runs on the loop of the cluster."""
+"""Topics, records and groups of a test cluster, handled with Ottla's own clients. Runs on the cluster's event loop."""
 
 import asyncio
 import time
 from collections.abc import Collection, Mapping, Sequence
 
 from ottla.client.admin import Admin
+from ottla.client.channels import brokers
 from ottla.client.consumer import Consumer
 from ottla.client.errors import BrokerError
 from ottla.client.group_diagnosis import diagnose
 from ottla.client.group_facts import GroupFacts
 from ottla.client.group_survey import bounds, survey
-from ottla.client.json_records import NewRecord
+from ottla.client.json_records import JsonRecord
 from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.errors import ErrorCode
@@ -20,7 +21,7 @@ POLL_S = 0.1
 
 
 class Clients:
-    """Implements Topics with Ottla's own clients, connected when they are first needed."""
+    """A TopicClient that uses Ottla's own clients. They connect when they are first needed."""
 
     def __init__(self, bootstrap: str) -> None:
         self._bootstrap = bootstrap
@@ -30,28 +31,25 @@ class Clients:
 
     @property
     def admin(self) -> Admin:
-        """For what is not here."""
+        """Return the administration client, for operations that this class does not offer."""
         if self._admin is None:
-            self._admin = Admin(self._bootstrap)
+            with brokers():
+                self._admin = Admin(self._bootstrap)
         return self._admin
 
     async def close(self) -> None:
-        """Forget all connections."""
+        """Close all connections."""
         if self._producer is not None:
             await self._producer.stop()
         if self._admin is not None:
             await self._admin.close()
 
-    async def create_topic(
-        self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]
-    ) -> None:
-        """Raises BrokerError when it is there already, or cannot be so."""
-        await self.admin.create_topic(
-            name, partitions=partitions, replication_factor=replicas, configs=configs
-        )
+    async def create_topic(self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]) -> None:
+        """Create a topic. Raises BrokerError when it exists already or the settings are invalid."""
+        await self.admin.create_topic(name, partitions=partitions, replication_factor=replicas, configs=configs)
 
-    async def send(self, records: Sequence[NewRecord]) -> None:
-        """Returns when all in-sync replicas have them. Raises what the first that failed has failed with."""
+    async def send(self, records: Sequence[JsonRecord]) -> None:
+        """Send records, and wait until all in-sync replicas have them. Raises the error of the first that failed."""
         producer = await self._sending()
         deliveries = [
             await producer.send(
@@ -68,14 +66,16 @@ class Clients:
             await delivery
 
     async def read(self, topic: str, count: int | None, timeout_s: float) -> list[ConsumerRecord]:
-        """The first `count` records of a topic, None for all that it has now, in the order of each partition.
+        """Return the first `count` records of a topic, or all current ones for None, in order within each partition.
 
-        Raises TimedOutError with how many came.
+        Raises TimedOutError, which says how many records arrived.
         """
         found: list[ConsumerRecord] = []
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
-        async with Consumer(self._bootstrap) as consumer:
+        with brokers():
+            reader = Consumer(self._bootstrap)
+        async with reader as consumer:
             partitions = await consumer.partitions_of(topic)
             ends = (await bounds(self.admin, partitions))[1] if count is None else {}
             consumer.assign(partitions)
@@ -91,7 +91,7 @@ class Clients:
         return found
 
     async def group(self, group_id: str) -> GroupFacts | None:
-        """What is known of a group; None while there is none of that name."""
+        """Describe a group. Returns None when no group has that name."""
         try:
             return await survey(self.admin, group_id, time.time_ns() // 1_000_000)
         except BrokerError as error:
@@ -100,7 +100,7 @@ class Clients:
             raise
 
     async def diagnosis(self, named: Collection[str], prefix: str) -> dict[str, list[str]]:
-        """Of the groups with these names, and of those that read a topic whose name begins so."""
+        """Diagnose the named groups, and all groups that read a topic whose name begins with `prefix`."""
         found = {}
         async with asyncio.timeout(DIAGNOSIS_S):
             for listed in await self.admin.groups():
@@ -112,10 +112,8 @@ class Clients:
                     found[facts.group_id] = diagnose(facts)
         return found
 
-    async def move_leader(
-        self, where: TopicPartition, node: int, replicas: Collection[int]
-    ) -> None:
-        """Make a replica the preferred leader, and have it elected. Raises BrokerError."""
+    async def move_leader(self, where: TopicPartition, node: int, replicas: Collection[int]) -> None:
+        """Make a replica the preferred leader and elect it. Raises BrokerError."""
         order = [node, *(each for each in replicas if each != node)]
         await self.admin.reassign(*where, order)
         for elected in await self.admin.elect_leaders([where]):
@@ -126,5 +124,7 @@ class Clients:
     async def _sending(self) -> Producer:
         async with self._starting:
             if self._producer is None:
-                self._producer = await Producer(self._bootstrap, linger_ms=0).start()
+                with brokers():
+                    producer = Producer(self._bootstrap, linger_ms=0)
+                self._producer = await producer.start()
             return self._producer

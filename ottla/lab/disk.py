@@ -1,9 +1,9 @@
-"""A disk in memory that forgets what a real one may forget.
+"""A disk in memory that loses what a real disk may lose.
 
-Bytes that are not synced may be gone after `crash`: of each file a random prefix of the appends and cuts since its last
-sync survives, the next append torn (cut short, or its rest zero or garbage); of each folder a random prefix of the
-names made, renamed and removed since it was synced. A failed sync loses its bytes for good though they can still
-be read, as Linux does it (Rebello et al., ATC'20).
+Data that is not synced may be gone after `crash`. Of each file, a random prefix of the appends and truncations since
+its last sync survives; the next append is torn (cut short, or its rest is zeros or garbage). Of each directory, a
+random prefix of the names created, renamed and removed since its last sync survives. A failed sync loses its bytes for
+good although they can still be read, as on Linux (Rebello et al., ATC'20).
 """
 
 import asyncio
@@ -16,13 +16,13 @@ from ottla.lab.disk_nodes import FileNode, Folder, fresh_root
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError
-from ottla.storage.steps import Steps, in_turn
+from ottla.storage.work_steps import Steps, run_steps_in_turn
 
 T = TypeVar("T")
 
 
 class SimFile:
-    """A handle; dead after a crash."""
+    """A file handle. It is invalid after a crash."""
 
     def __init__(self, disk: "SimDisk", path: str, node: FileNode) -> None:
         self._disk = disk
@@ -33,34 +33,34 @@ class SimFile:
 
     @property
     def path(self) -> str:
-        """As it was opened."""
+        """Return the path that the file was opened with."""
         return self._path
 
     @property
     def size(self) -> int:
-        """Bytes in the file."""
+        """Return the size of the file in bytes."""
         return len(self.node.content)
 
     def append(self, data: Buffer) -> None:
-        """All or none. Raises OSError."""
+        """Append all of the data or none of it. Raises OSError."""
         self._check()
         self._disk.check_write(self._path, len(data))
         self.node.append(bytes(data))
 
     def read(self, position: int, length: int) -> memoryview:
-        """Up to `length` bytes. Raises OSError."""
+        """Return up to `length` bytes. Raises OSError."""
         self._check()
         self._disk.check_read(self._path)
         return memoryview(bytes(self.node.content[position : position + length]))
 
     def truncate(self, size: int) -> None:
-        """Cut the file. Raises OSError."""
+        """Truncate the file. Raises OSError."""
         self._check()
         self._disk.check_write(self._path, 0)
         self.node.truncate(size)
 
     def close(self) -> None:
-        """No more use of this handle."""
+        """Close this handle."""
         self._open = False
 
     def _check(self) -> None:
@@ -78,25 +78,25 @@ class SimLock:
         self._path = path
 
     def close(self) -> None:
-        """Give it back."""
+        """Release the lock."""
         self._disk.locked.discard(self._path)
 
 
 class SimDisk:
-    """Implements storage.disk.Disk. All chance comes from `rng`; `sync_seconds` is the range a sync takes.
+    """Implements storage.disk.Disk. All randomness comes from `rng`; `sync_seconds` is the range of a sync's duration.
 
-    Faults: `capacity` bytes (ENOSPC beyond), `fail_sync_in` n: the n-th sync from now fails with EIO,
-    `fail_every_sync` k: every k-th does, `fail_writes`: an errno for appends, `fail_reads`: an errno for reads,
-    `failing`: the beginning of paths whose every sync fails ("" for all), as on a disk that is dying,
-    `on_step`: called before every durable step with its name, so that a test can crash between any two.
+    Faults:
+
+    - `capacity`: bytes on the disk; a write beyond them raises ENOSPC.
+    - `fail_sync_in`: n makes the n-th sync from now fail with EIO.
+    - `fail_every_sync`: k makes every k-th sync fail.
+    - `fail_writes`, `fail_reads`: the errno that appends or reads raise.
+    - `failing`: a path prefix; every sync of a matching path fails ("" matches all), as on a dying disk.
+    - `on_step`: called with the name of each durable step before it, so that a test can crash between any two.
     """
 
     def __init__(
-        self,
-        rng: random.Random,
-        *,
-        sync_seconds: tuple[float, float] = (0.0, 0.0),
-        capacity: int | None = None,
+        self, rng: random.Random, *, sync_seconds: tuple[float, float] = (0.0, 0.0), capacity: int | None = None
     ) -> None:
         self._rng = rng
         self.sync_seconds = sync_seconds
@@ -115,56 +115,56 @@ class SimDisk:
     # Faults.
 
     def fail_next_sync(self) -> None:
-        """The next sync raises EIO and loses what it was to save."""
+        """Make the next sync raise EIO and lose its data."""
         self.fail_sync_in = 1
 
     def crash(self) -> None:
-        """Power loss: see the module. Handles are dead, locks free, syncs under way raise."""
+        """Simulate a power loss, as the module describes. Invalidates handles, frees locks, fails running syncs."""
         self.life += 1
         self.locked.clear()
         self._root.crash(self._rng)
 
     def kill(self) -> None:
-        """The process dies, the machine does not: handles are dead, nothing written is lost."""
+        """Simulate the death of the process but not of the machine: handles become invalid, written data is kept."""
         self.life += 1
         self.locked.clear()
 
     def flip_bit(self, path: str, position: int, bit: int = 0) -> None:
-        """Damage one bit of a file, for good."""
+        """Flip one bit of a file permanently."""
         node = self._file(path)
         for content in (node.content, node.durable):
             if position < len(content):
                 content[position] ^= 1 << bit
 
     def overwrite(self, path: str, content: bytes) -> None:
-        """Replace a file's bytes behind everyone's back, durably."""
+        """Replace the content of a file durably, without the knowledge of the node."""
         node = self._file(path)
         node.replace(content)
 
     def used_bytes(self) -> int:
-        """Bytes in all files."""
+        """Return the total size of all files."""
         return sum(len(node.content) for node in self._root.files())
 
     def files(self) -> dict[str, bytes]:
-        """Every file by path, as it is read now."""
+        """Return the current content of every file by path."""
         return {path: bytes(node.content) for path, node in sorted(self._root.walk(""))}
 
     def check_write(self, path: str, size: int) -> None:
-        """Raises what a write would."""
+        """Raise the error that a write of `size` bytes would raise."""
         if self.fail_writes:
             raise OSError(self.fail_writes, "simulated write error", path)
         if self.capacity is not None and size and self.used_bytes() + size > self.capacity:
             raise OSError(errno.ENOSPC, "No space left on device", path)
 
     def check_read(self, path: str) -> None:
-        """Raises what a read would."""
+        """Raise the error that a read would raise."""
         if self.fail_reads:
             raise OSError(self.fail_reads, "simulated read error", path)
 
     # Disk.
 
     def open(self, path: str, *, create: bool = False) -> SimFile:
-        """See Disk.open."""
+        """Open a file. With `create`, create it when it does not exist."""
         folder, name = self._folder_of(path)
         node = folder.entries.get(name)
         if node is None and create:
@@ -179,16 +179,16 @@ class SimDisk:
         return SimFile(self, path, node)
 
     def list(self, path: str) -> Sequence[str]:
-        """See Disk.list."""
+        """Return the sorted names in a directory, or nothing when there is no such directory."""
         node = self._root.find(path)
         return sorted(node.entries) if isinstance(node, Folder) else []
 
     def exists(self, path: str) -> bool:
-        """See Disk.exists."""
+        """Return whether a file or directory exists."""
         return self._root.find(path) is not None
 
     def make_folder(self, path: str) -> None:
-        """See Disk.make_folder."""
+        """Create a directory and its missing parents."""
         folder = self._root
         for name in path.split("/"):
             node = folder.entries.get(name)
@@ -202,12 +202,12 @@ class SimDisk:
             folder = node
 
     def read_file(self, path: str) -> bytes:
-        """See Disk.read_file."""
+        """Return the whole content of a file."""
         self.check_read(path)
         return bytes(self._file(path).content)
 
     def rename(self, source: str, target: str) -> None:
-        """See Disk.rename; within one folder."""
+        """Rename a file within its directory."""
         folder, old = self._folder_of(source)
         other, new = self._folder_of(target)
         assert folder is other, "the simulated disk renames within a folder"
@@ -218,7 +218,7 @@ class SimDisk:
         folder.rename(old, new)
 
     async def sync(self, files: Sequence[DiskFile]) -> None:
-        """See Disk.sync."""
+        """Make the files durable, and the directories above them."""
         nodes = []
         for file in files:
             assert isinstance(file, SimFile)
@@ -230,12 +230,12 @@ class SimDisk:
                 folder.saved(names)
 
     async def write_out(self, file: DiskFile) -> None:
-        """See Disk.write_out: it takes time, may fail, and saves nothing."""
+        """Simulate writeback: it takes time and may fail, but makes nothing durable."""
         assert isinstance(file, SimFile)
         await self._platter(f"write_out {file.path}", [file.node])
 
     async def sync_folder(self, path: str) -> None:
-        """See Disk.sync_folder."""
+        """Make the names in a directory durable, and those in the directories above it."""
         folder = self._root.find(path)
         if not isinstance(folder, Folder):
             return
@@ -245,7 +245,7 @@ class SimDisk:
             ancestor.saved(names)
 
     async def write_atomic(self, path: str, data: Buffer) -> None:
-        """See Disk.write_atomic."""
+        """Replace a file atomically and durably. A crash leaves either the old or the new content."""
         self.check_write(path, len(data))
         content, early = bytes(data), self._rng.random() < 0.5
         if not early:
@@ -260,7 +260,7 @@ class SimDisk:
             await self._platter(f"write_atomic {path}", [])
 
     async def remove(self, path: str) -> None:
-        """See Disk.remove."""
+        """Remove a file or directory durably, if it exists."""
         if self._root.find(path) is None:
             return
         await self._platter(f"remove {path}", [])
@@ -271,15 +271,15 @@ class SimDisk:
             ancestor.saved(names)
 
     async def work(self, job: Callable[[], T]) -> T:
-        """See Disk.work; here the loop waits, so that equal seeds make equal runs."""
+        """Run a job on the event loop instead of a thread, so that equal seeds give equal runs."""
         return job()
 
     async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
-        """See Disk.in_background; here every step is followed by a turn of the loop."""
-        return await in_turn(steps, still_good)
+        """Run the steps on the event loop, and yield to it after each of them."""
+        return await run_steps_in_turn(steps, still_good)
 
     def lock(self, path: str) -> DiskLock:
-        """See Disk.lock."""
+        """Lock a path. Raises DataDirectoryError when another simulated process has locked it."""
         if path in self.locked:
             raise DataDirectoryError(f"{path} is in use by another simulated process")
         self.open(path, create=True)
@@ -287,15 +287,15 @@ class SimDisk:
         return SimLock(self, path)
 
     def free_bytes(self) -> int:
-        """See Disk.free_bytes."""
+        """Return the free space; 2**40 for a disk without a capacity."""
         return 2**40 if self.capacity is None else max(0, self.capacity - self.used_bytes())
 
     def total_bytes(self) -> int:
-        """See Disk.total_bytes."""
+        """Return the capacity; 2**40 for a disk without one."""
         return 2**40 if self.capacity is None else self.capacity
 
     async def _platter(self, step: str, nodes: Sequence[FileNode]) -> None:
-        """One durable step: takes its time, may fail, and never ends in another life."""
+        """Simulate one durable step. It takes time, may fail, and raises if the process died meanwhile."""
         life = self.life
         if self.on_step is not None:
             self.on_step(step)
@@ -310,9 +310,7 @@ class SimDisk:
 
     def _is_dying(self, step: str) -> bool:
         paths = step.partition(" ")[2].strip("[]").split(", ")
-        return self.failing is not None and any(
-            path.strip("'").startswith(self.failing) for path in paths
-        )
+        return self.failing is not None and any(path.strip("'").startswith(self.failing) for path in paths)
 
     def _fails(self) -> bool:
         if self.fail_every_sync and self.syncs % self.fail_every_sync == 0:

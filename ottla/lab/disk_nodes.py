@@ -1,14 +1,14 @@
-"""Files and folders of the simulated disk: what they hold, and what of it is durable."""
+"""Files and directories of the simulated disk: their current content, and the part of it that is durable."""
 
 import random
 from collections.abc import Iterator
 
 Op = bytes | int
-"""Since the last sync: bytes appended, or the size the file was cut to."""
+"""A change to a file: the bytes appended, or the size that it was truncated to."""
 
 
 class FileNode:
-    """An inode. `pending` are the changes since `durable`; `lost` ranges were dropped by a failed sync."""
+    """An inode. `pending` has the changes since `durable`; `doomed` has the ranges that a failed sync dropped."""
 
     def __init__(self, folder: "Folder") -> None:
         self.folder = folder
@@ -20,26 +20,26 @@ class FileNode:
 
     @property
     def mark(self) -> int:
-        """How many changes there were ever, for `saved`."""
+        """Return how many changes were ever made, for `saved`."""
         return self.settled_ops + len(self.pending)
 
     def append(self, data: bytes) -> None:
-        """Add bytes at the end."""
+        """Append bytes."""
         self.content += data
         self.pending.append(data)
 
     def truncate(self, size: int) -> None:
-        """Cut to `size`."""
+        """Truncate the file to `size`."""
         del self.content[size:]
         self.pending.append(size)
 
     def replace(self, data: bytes) -> None:
-        """Other content, durably."""
+        """Replace the content durably."""
         self.content[:] = self.durable[:] = data
         self._settle(len(self.pending))
 
     def saved(self, mark: int) -> None:
-        """The changes before `mark` are durable now."""
+        """Make the changes before `mark` durable."""
         count = max(0, mark - self.settled_ops)
         for op in self.pending[:count]:
             _apply(self.durable, op)
@@ -50,7 +50,7 @@ class FileNode:
         del self.pending[:count]
 
     def lose_pending(self) -> None:
-        """A sync failed: the pages count as clean, a later sync saves nothing of them."""
+        """Drop the pending changes after a failed sync. Their pages count as clean: no later sync saves them."""
         for op in self.pending:
             start = len(self.durable)
             _apply(self.durable, op)
@@ -59,7 +59,7 @@ class FileNode:
         self._settle(len(self.pending))
 
     def crash(self, rng: random.Random) -> None:
-        """Only what is durable and a torn prefix of the rest survives."""
+        """Keep what is durable, and a torn prefix of the pending changes."""
         keep = rng.randint(0, len(self.pending))
         for op in self.pending[:keep]:
             _apply(self.durable, op)
@@ -108,7 +108,7 @@ class Folder:
         self.settled_ops = 0
 
     def link(self, name: str, node: "FileNode | Folder") -> None:
-        """Make or replace a name."""
+        """Create or replace a name."""
         self._do(("link", name, node))
 
     def unlink(self, name: str) -> None:
@@ -116,7 +116,7 @@ class Folder:
         self._do(("unlink", name, None))
 
     def rename(self, old: str, new: str) -> None:
-        """One atomic change."""
+        """Rename an entry, as one atomic change."""
         self._do((f"rename {old}", new, self.entries[old]))
 
     def _do(self, op: NameOp) -> None:
@@ -124,7 +124,7 @@ class Folder:
         self.pending.append(op)
 
     def saved(self, mark: int) -> None:
-        """The changes of names before `mark` are durable."""
+        """Make the name changes before `mark` durable."""
         count = max(0, mark - self.settled_ops)
         for op in self.pending[:count]:
             _apply_name(self.durable, op)
@@ -132,7 +132,7 @@ class Folder:
         del self.pending[:count]
 
     def path_marks(self) -> list[tuple["Folder", int]]:
-        """This folder and those above it, each with the number of changes made so far."""
+        """Return this directory and its ancestors, each with the number of changes made so far."""
         marks, folder = [], self
         while True:
             marks.append((folder, folder.settled_ops + len(folder.pending)))
@@ -141,7 +141,7 @@ class Folder:
             folder = folder.parent
 
     def crash(self, rng: random.Random) -> None:
-        """Only a prefix of the changes of names survives, here and below."""
+        """Keep a random prefix of the pending name changes, here and in all subdirectories."""
         self.saved(self.settled_ops + rng.randint(0, len(self.pending)))
         self.settled_ops += len(self.pending)
         self.pending.clear()
@@ -150,14 +150,14 @@ class Folder:
             node.crash(rng)
 
     def find(self, path: str) -> "FileNode | Folder | None":
-        """The node at a path below this folder."""
+        """Return the node at a path below this directory."""
         node: FileNode | Folder | None = self
         for name in filter(None, path.split("/")):
             node = node.entries.get(name) if isinstance(node, Folder) else None
         return node
 
     def walk(self, prefix: str) -> Iterator[tuple[str, FileNode]]:
-        """(path, file) of everything below."""
+        """Yield the path and node of every file below this directory."""
         for name, node in self.entries.items():
             if isinstance(node, Folder):
                 yield from node.walk(f"{prefix}{name}/")
@@ -165,7 +165,7 @@ class Folder:
                 yield f"{prefix}{name}", node
 
     def files(self) -> Iterator[FileNode]:
-        """Every file below."""
+        """Return every file below this directory."""
         return (node for _, node in self.walk(""))
 
 
@@ -180,5 +180,5 @@ def _apply_name(entries: "dict[str, FileNode | Folder]", op: NameOp) -> None:
 
 
 def fresh_root() -> Folder:
-    """An empty disk."""
+    """Return the root directory of an empty disk."""
     return Folder(None)

@@ -1,7 +1,8 @@
-"""What can happen to a cluster.
+"""The faults that can be injected into a cluster.
 
-Each fault has taken effect before its `begin` returns, and is over before its `end` does: as long as a majority of the
-nodes can reach each other. Without one nobody leads, and nothing is waited for.
+`begin` returns when the fault has taken effect, `end` when the cluster has recovered from it. Both need a majority of
+nodes that can reach each other; without one there is no leader, and they return without waiting. `strike` injects a
+fault and does not wait for its effect. The schedules of simulated clusters use it (`schedules.py`).
 """
 
 import asyncio
@@ -10,129 +11,153 @@ from typing import Protocol
 
 from ottla.lab.interception import Interception
 from ottla.lab.nodes import ClusterState, Nodes
-from ottla.lab.waiting import Waiting
+from ottla.lab.waiting import ConditionWait
 
-PATIENCE_S = 60.0
+MAX_WAIT_S = 60.0
 
 
 class Fault(Protocol):
-    """Something that happens to a cluster."""
+    """A fault that can be injected into a cluster."""
+
+    async def strike(self) -> None:
+        """Inject the fault. Raises FaultUnavailableError."""
+        ...
 
     async def begin(self) -> None:
-        """Make it happen. Raises FaultUnavailableError, TimedOutError."""
+        """Inject the fault, and wait until it has taken effect. Raises FaultUnavailableError, TimedOutError."""
         ...
 
     async def end(self) -> None:
-        """Heal it. Raises TimedOutError."""
+        """Heal the fault, and wait until the cluster has recovered. Raises TimedOutError."""
         ...
 
 
 class Kill:
-    """Nodes die."""
+    """Kills nodes."""
 
-    def __init__(self, nodes: Nodes, victims: Sequence[int]) -> None:
+    def __init__(self, nodes: Nodes, *victims: int) -> None:
         self._nodes = nodes
         self._victims = victims
 
-    async def begin(self) -> None:
-        """See Fault."""
+    async def strike(self) -> None:
         await self._nodes.kill(*self._victims)
+
+    async def begin(self) -> None:
+        """Kill the nodes, and wait until other nodes lead their partitions."""
+        await self.strike()
         await led_by_others(self._nodes, self._victims)
 
     async def end(self) -> None:
-        """See Fault."""
+        """Start the nodes again, and wait until they are in sync."""
         await self._nodes.start(*self._victims)
         await in_sync(self._nodes, self._victims)
 
 
 class PowerCut:
-    """The machines of all nodes lose their power: what was not yet safe on their disks is gone."""
+    """Cuts the power of machines. Data that was not yet synced to disk is lost."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: Nodes, *victims: int) -> None:
+        """victims: the affected nodes; all nodes when none is named."""
         self._nodes = nodes
+        self._victims = victims or tuple(nodes.ids)
+
+    async def strike(self) -> None:
+        await self._nodes.cut_power(*self._victims)
 
     async def begin(self) -> None:
-        """See Fault."""
-        await self._nodes.cut_power()
+        """Cut the power."""
+        await self.strike()
 
     async def end(self) -> None:
-        """See Fault."""
-        await self._nodes.start(*self._nodes.ids)
-        await in_sync(self._nodes, self._nodes.ids)
+        """Start the nodes again, and wait until they are in sync."""
+        await self._nodes.start(*self._victims)
+        await in_sync(self._nodes, self._victims)
 
 
 class Pause:
-    """A node stands still, and others take over."""
+    """Freezes a node, so that others take over."""
 
     def __init__(self, nodes: Nodes, victim: int) -> None:
         self._nodes = nodes
         self._victim = victim
 
-    async def begin(self) -> None:
-        """See Fault."""
+    async def strike(self) -> None:
         self._nodes.pause(self._victim)
+
+    async def begin(self) -> None:
+        """Pause the node, and wait until other nodes lead its partitions."""
+        await self.strike()
         await led_by_others(self._nodes, [self._victim])
 
     async def end(self) -> None:
-        """See Fault."""
+        """Resume the node, and wait until it is in sync."""
         self._nodes.resume(self._victim)
         await in_sync(self._nodes, [self._victim])
 
 
 class Isolate:
-    """A node reaches no other, and others take over. Clients still reach it."""
+    """Cuts a node off from all other nodes, so that others take over. Clients can still reach it."""
 
     def __init__(self, nodes: Nodes, victim: int) -> None:
         self._nodes = nodes
         self._victim = victim
         self._ways = both_ways(victim, nodes.ids)
 
-    async def begin(self) -> None:
-        """See Fault."""
+    async def strike(self) -> None:
         for way in self._ways:
             self._nodes.cut(*way)
+
+    async def begin(self) -> None:
+        """Cut the node off, and wait until other nodes lead its partitions."""
+        await self.strike()
         await led_by_others(self._nodes, [self._victim])
 
     async def end(self) -> None:
-        """See Fault."""
+        """Reconnect the node, and wait until it is in sync."""
         for way in self._ways:
             self._nodes.heal(*way)
         await in_sync(self._nodes, [self._victim])
 
 
 class Cut:
-    """Two nodes do not reach each other; both reach the others."""
+    """Cuts the connection between two nodes. Both can still reach the others."""
 
     def __init__(self, nodes: Nodes, one: int, other: int) -> None:
         self._nodes = nodes
         self._ends = (one, other)
 
-    async def begin(self) -> None:
-        """See Fault."""
+    async def strike(self) -> None:
         for way in both_ways(self._ends[0], self._ends):
             self._nodes.cut(*way)
 
+    async def begin(self) -> None:
+        """Cut the connection."""
+        await self.strike()
+
     async def end(self) -> None:
-        """See Fault."""
+        """Restore the connection, and wait until both nodes are in sync."""
         for way in both_ways(self._ends[0], self._ends):
             self._nodes.heal(*way)
         await in_sync(self._nodes, self._ends)
 
 
 class Slow:
-    """All that a node tells others, and they it, takes longer."""
+    """Delays all traffic between a node and the others."""
 
     def __init__(self, nodes: Nodes, victim: int, by_s: float) -> None:
         self._nodes = nodes
         self._victim = victim
         self._by_s = by_s
 
-    async def begin(self) -> None:
-        """See Fault."""
+    async def strike(self) -> None:
         self._add(self._by_s)
 
+    async def begin(self) -> None:
+        """Add the delay."""
+        await self.strike()
+
     async def end(self) -> None:
-        """See Fault."""
+        """Remove the delay, and wait until the node is in sync."""
         self._add(-self._by_s)
         await in_sync(self._nodes, [self._victim])
 
@@ -142,24 +167,27 @@ class Slow:
 
 
 class FullDisk:
-    """A node has no room for more records."""
+    """Fills the disk of a node, so that it cannot store more records."""
 
     def __init__(self, nodes: Nodes, victim: int) -> None:
         self._nodes = nodes
         self._victim = victim
 
-    async def begin(self) -> None:
-        """See Fault."""
+    async def strike(self) -> None:
         self._nodes.fill_disk(self._victim)
 
+    async def begin(self) -> None:
+        """Fill the disk."""
+        await self.strike()
+
     async def end(self) -> None:
-        """See Fault."""
+        """Free the disk, and wait until the node is in sync."""
         self._nodes.free_disk(self._victim)
         await in_sync(self._nodes, [self._victim])
 
 
 class Intercept:
-    """Requests of Kafka's clients get another reply than the true one."""
+    """Gives requests of Kafka clients another response than the normal one."""
 
     def __init__(self, nodes: Nodes, interception: Interception) -> None:
         self._nodes = nodes
@@ -167,53 +195,56 @@ class Intercept:
 
     @property
     def count(self) -> int:
-        """How many requests it has met so far."""
+        """Return how many requests were intercepted so far."""
         return self._interception.count
 
-    async def begin(self) -> None:
-        """See Fault."""
+    async def strike(self) -> None:
         self._nodes.intercept(self._interception)
 
+    async def begin(self) -> None:
+        """Start to intercept requests."""
+        await self.strike()
+
     async def end(self) -> None:
-        """See Fault."""
+        """Stop intercepting requests."""
         self._nodes.let_through(self._interception)
 
 
 def both_ways(node: int, others: Sequence[int]) -> list[tuple[int, int]]:
-    """From a node to each other one, and back."""
+    """Return the directed links between a node and each of the others, in both directions."""
     ends = [(node, other) for other in others if other != node]
     return [way for one, other in ends for way in ((one, other), (other, one))]
 
 
 def has_majority(nodes: Nodes) -> bool:
-    """Whether enough nodes reach each other to elect a leader."""
+    """Return whether enough nodes can reach each other to elect a leader."""
     return len(nodes.reachable) > len(nodes.ids) // 2
 
 
 async def led_by_others(nodes: Nodes, victims: Sequence[int]) -> None:
-    """Wait until nothing is led by these nodes. Raises TimedOutError."""
+    """Wait until these nodes lead nothing. Raises TimedOutError."""
 
     def still_led(state: ClusterState) -> str:
         if state.controller in victims or state.controller < 0:
             return f"the controller is node {state.controller}"
         led = [each for each, found in state.partitions.items() if found.leader in victims]
-        return (
-            f"node {state.partitions[led[0]].leader} leads {led[0][0]}-{led[0][1]}" if led else ""
-        )
+        return f"node {state.partitions[led[0]].leader} leads {led[0][0]}-{led[0][1]}" if led else ""
 
-    what = f"others lead what node {', '.join(map(str, victims))} led"
+    what = f"other nodes lead the partitions of node {', '.join(map(str, victims))}"
     await _until(nodes, what, still_led)
 
 
 async def in_sync(nodes: Nodes, members: Sequence[int]) -> None:
-    """Wait until these nodes have all records of the partitions that they keep. Raises TimedOutError."""
+    """Wait until these nodes are in sync for all partitions that they replicate. Raises TimedOutError."""
 
     def behind(state: ClusterState) -> str:
         if state.controller < 0:
             return "there is no controller"
+        if waiting := state.without_lease & set(members):
+            return f"the controller has not confirmed node {min(waiting)} yet"
         for (topic, partition), found in state.partitions.items():
             kept = set(members) & set(found.replicas)
-            # Who can lead may be away by another fault: nobody comes in sync without a leader.
+            # Another fault may keep the eligible leaders away, and no replica gets in sync without a leader.
             if not kept or (found.leader < 0 and not nodes.reachable >= set(found.isr)):
                 continue
             if found.leader < 0:
@@ -222,19 +253,16 @@ async def in_sync(nodes: Nodes, members: Sequence[int]) -> None:
                 return f"node {min(late)} is not in sync with {topic}-{partition}"
         return ""
 
-    what = f"node {', '.join(map(str, members))} in sync again"
+    what = f"node {', '.join(map(str, members))} is in sync again"
     await _until(nodes, what, behind, frozenset(members))
 
 
 async def _until(
-    nodes: Nodes,
-    what: str,
-    obstacle: Callable[[ClusterState], str],
-    needed: frozenset[int] = frozenset(),
+    nodes: Nodes, what: str, obstacle: Callable[[ClusterState], str], needed: frozenset[int] = frozenset()
 ) -> None:
-    """Wait until nothing is in the way, for as long as a majority and the needed nodes can bring it about."""
-    waiting = Waiting(what, PATIENCE_S)
-    while has_majority(nodes) and nodes.unhindered >= needed:
+    """Wait until there is no obstacle. Give up early when a majority or one of the needed nodes is missing."""
+    waiting = ConditionWait(what, MAX_WAIT_S)
+    while has_majority(nodes) and nodes.without_faults >= needed:
         waiting.saw(obstacle(await nodes.state()))
         if waiting.over:
             return

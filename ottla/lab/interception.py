@@ -1,4 +1,4 @@
-"""What Kafka's clients are answered instead of the truth, later or never: for what cannot be provoked otherwise."""
+"""Rules that give Kafka clients an error, a late response or none, to test cases that are hard to provoke."""
 
 from difflib import get_close_matches
 from enum import IntEnum
@@ -13,9 +13,10 @@ LEFT_ALONE = (ApiKey.API_VERSIONS, ApiKey.ALTER_CLIENT_QUOTAS)
 
 
 class Reply(NamedTuple):
-    """What a client meets. error: in place of what it has asked for. delay_s: until the true answer goes out.
+    """The response that an intercepted client gets. error: returned instead of processing the request. delay_s: delay
+    of the normal response.
 
-    With neither of them its connection breaks when the request has been carried out.
+    With neither of them, the request is processed and the connection is closed without a response.
     """
 
     error: ErrorCode | None = None
@@ -23,43 +24,41 @@ class Reply(NamedTuple):
 
     @classmethod
     def of(cls, error: ErrorCode | str | int | None, delay_ms: float | None, drop: bool) -> "Reply":
-        """Raises OttlaError when it is not exactly one of them."""
+        """Create a reply from exactly one of the options. Raises OttlaError when none or several are given."""
         if (error is not None) + (delay_ms is not None) + drop != 1:
-            raise OttlaError("an interception is one of error=..., delay_ms=... and drop=True")
+            raise OttlaError("pass exactly one of error=..., delay_ms=... and drop=True")
         if delay_ms is not None:
             if delay_ms <= 0:
-                raise OttlaError(f"delay_ms={delay_ms:g} is no delay; it must be more than 0")
+                raise OttlaError(f"delay_ms={delay_ms:g} is not a delay; it must be greater than 0")
             return cls(delay_s=delay_ms / 1000)
         if error is None:
             return cls()
         code = named(ErrorCode, error, "error") if isinstance(error, str) else _numbered(error)
         if code == ErrorCode.NONE:
-            raise OttlaError("NONE is no error; leave the request alone to have it answered")
+            raise OttlaError("NONE is not an error; do not intercept requests that should succeed")
         return cls(code)
 
     def __str__(self) -> str:
         if self.error is not None:
-            return f"is answered {self.error.name}"
+            return f"fails with {self.error.name}"
         if self.delay_s:
-            return f"is answered {self.delay_s * 1000:g} ms later"
-        return "is carried out, and its connection breaks"
+            return f"gets its response {self.delay_s * 1000:g} ms later"
+        return "is processed, and its connection closed"
 
 
 class Interception:
-    """Gives some requests of Kafka's clients another reply."""
+    """A rule that gives some requests of Kafka clients another response."""
 
-    def __init__(
-        self, api: str, reply: Reply, client_id: str | None = None, times: int | None = None
-    ) -> None:
-        """client_id, times: None for all. Raises OttlaError."""
+    def __init__(self, api: str, reply: Reply, client_id: str | None = None, times: int | None = None) -> None:
+        """client_id, times: limit the rule to one client and a number of requests; None for all. Raises OttlaError."""
         if times is not None and times < 1:
-            raise OttlaError(f"times={times}: it must happen once at least; None is for always")
+            raise OttlaError(f"times={times} must be at least 1, or None for all requests")
         self.api = named(ApiKey, api, "request")
         if self.api in LEFT_ALONE:
             raise OttlaError(f"{api} cannot be intercepted")
         self.reply = reply
         self.count = 0
-        """How many requests have met it."""
+        """How many requests were intercepted."""
         self._client_id = client_id
         self._times = times
 
@@ -69,7 +68,7 @@ class Interception:
         return f"{spelled(self.api)}{whose} {self.reply}{often}"
 
     def meets(self, api_key: int, client_id: str) -> bool:
-        """Whether it is about such a request."""
+        """Return whether the rule applies to a request."""
         return (
             api_key == self.api
             and self._client_id in (None, client_id)
@@ -78,7 +77,7 @@ class Interception:
 
 
 def named(kind: type[E], name: str, what: str) -> E:
-    """The member that somebody means, however he spells it. Raises OttlaError with the nearest one."""
+    """Return the member with this name, ignoring case and underscores. Raises OttlaError with the nearest name."""
     known = {_plain(each.name): each for each in kind}
     found = known.get(_plain(name))
     if found is None:
@@ -92,7 +91,7 @@ def _numbered(error: int) -> ErrorCode:
         return ErrorCode(error)
     except ValueError:
         raise OttlaError(
-            f"there is no error {error!r}; give Kafka's name for it, as NOT_ENOUGH_REPLICAS, or its number"
+            f"there is no error {error!r}; use Kafka's name, such as NOT_ENOUGH_REPLICAS, or its number"
         ) from None
 
 
@@ -101,5 +100,5 @@ def _plain(name: str) -> str:
 
 
 def spelled(member: IntEnum) -> str:
-    """As Kafka's documentation does."""
+    """Return the name of a member as Kafka's documentation spells it."""
     return member.name.title().replace("_", "") if isinstance(member, ApiKey) else member.name

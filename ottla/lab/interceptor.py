@@ -1,13 +1,13 @@
-"""Stands between Kafka's clients and the nodes of a cluster while there is something to intercept, and only then."""
+"""Intercepts requests of Kafka clients at the listeners of a cluster's nodes, while any interception is active."""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
-from ottla.cluster.listeners.kafka.answering import Answering, PollingQuietly, Producing
-from ottla.cluster.listeners.kafka.quiet_polls import Asker, QuietPoll
-from ottla.cluster.listeners.kafka.request import Client, RequestT, Slot, answer_bytes
-from ottla.cluster.listeners.kafka.server import KafkaDoor
+from ottla.cluster.listeners.kafka.idle_polls import IdlePoll, PollingClient
+from ottla.cluster.listeners.kafka.request import Client, RequestT, ResponseSlot, answer_bytes
+from ottla.cluster.listeners.kafka.responders import IdlePollResponder, ProduceResponder, RequestResponder
+from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.errors import ErrorCode
 from ottla.lab.interception import Interception
 from ottla.lab.refusals import OF_SESSIONS, refusal, request_of, without_topics
@@ -21,55 +21,51 @@ from ottla.wire.messages.produce import ProduceRequest
 
 
 class Interceptions:
-    """All that is intercepted in one cluster, at the doors of all its nodes."""
+    """The active interceptions of one cluster, applied at the Kafka listeners of all its nodes."""
 
     def __init__(self) -> None:
         self._live: list[Interception] = []
-        self._doors: dict[int, tuple[KafkaDoor, Answering]] = {}
+        self._listeners: dict[int, tuple[KafkaListener, RequestResponder]] = {}
 
-    def answering(self, node_id: int, door: KafkaDoor, node: Answering) -> Answering:
-        """What answers at the door of a node that begins. See Machine."""
-        self._doors[node_id] = (door, node)
+    def answering(self, node_id: int, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
+        """Return the responder that a starting node's listener should use, and remember the listener."""
+        self._listeners[node_id] = (listener, node)
         return self._before(node)
 
     def begin(self, interception: Interception) -> None:
-        """The newest comes first."""
+        """Activate an interception. It takes precedence over older ones."""
         self._live.insert(0, interception)
         self._exchange()
 
     def end(self, interception: Interception) -> None:
-        """Requests that have met it already keep their reply."""
+        """Deactivate an interception. Requests that it has already intercepted keep their reply."""
         self._live.remove(interception)
         self._exchange()
 
     def _exchange(self) -> None:
-        for door, node in self._doors.values():
-            door.dispatcher = self._before(node)
+        for listener, node in self._listeners.values():
+            listener.dispatcher = self._before(node)
 
-    def _before(self, node: Answering) -> Answering:
+    def _before(self, node: RequestResponder) -> RequestResponder:
         return Interceptor(node, self._live) if self._live else node
 
 
 class Interceptor:
-    """Has a node answer what is not intercepted. Implements Answering."""
+    """A RequestResponder that passes requests on to the node unless they are intercepted."""
 
-    def __init__(self, node: Answering, live: Sequence[Interception]) -> None:
+    def __init__(self, node: RequestResponder, live: Sequence[Interception]) -> None:
         self._node = node
         self._live = live
-        self.produce: Producing = _Produce(node.produce, live)
-        self.quiet: PollingQuietly = _AllPolls()
+        self.produce: ProduceResponder = _Produce(node.produce, live)
+        self.quiet: IdlePollResponder = _AllPolls()
         self.header = node.header
         self.api_versions = node.api_versions
         self.broke = node.broke
 
     async def serve(
-        self,
-        client: Client,
-        header: RequestHeader,
-        frame: memoryview,
-        mute: Callable[[float], None],
+        self, client: Client, header: RequestHeader, frame: memoryview, mute: Callable[[float], None]
     ) -> Sequence[Buffer]:
-        """See Answering."""
+        """Answer a request as the interception demands, or let the node answer it."""
         met = _met(self._live, header)
         if met is None:
             return await self._node.serve(client, header, frame, mute)
@@ -95,7 +91,7 @@ class Interceptor:
         frame: memoryview,
         mute: Callable[[float], None],
     ) -> Sequence[Buffer]:
-        """Who asks for nothing but the brokers is told them."""
+        """Replace the topics in a Metadata response by the error. Leave a response without topics alone."""
         request = _read(MetadataRequest, header, frame)
         request.allow_auto_topic_creation = False
         flexible = header.api_version >= request.FLEXIBLE
@@ -111,21 +107,16 @@ class Interceptor:
 
 
 class _Produce:
-    """Implements Producing."""
+    """A ProduceResponder that passes requests on to the node unless they are intercepted."""
 
-    def __init__(self, node: Producing, live: Sequence[Interception]) -> None:
+    def __init__(self, node: ProduceResponder, live: Sequence[Interception]) -> None:
         self._node = node
         self._live = live
 
     def begin(
-        self,
-        client: Client,
-        header: RequestHeader,
-        frame: memoryview,
-        slot: Slot,
-        close: Callable[[], None],
+        self, client: Client, header: RequestHeader, frame: memoryview, slot: ResponseSlot, close: Callable[[], None]
     ) -> Coroutine[Any, Any, None] | None:
-        """See Producing."""
+        """Begin a Produce request at the node, or refuse it as the interception demands."""
         met = _met(self._live, header)
         if met is None:
             return self._node.begin(client, header, frame, slot, close)
@@ -143,17 +134,17 @@ class _Produce:
 
 
 class _HeldSlot:
-    """Has an answer come later, or never. Implements Slot."""
+    """A ResponseSlot that delays the response or drops it."""
 
-    def __init__(self, slot: Slot, delay_s: float, client: Client) -> None:
-        """delay_s: 0 for never, which breaks the client's connection."""
+    def __init__(self, slot: ResponseSlot, delay_s: float, client: Client) -> None:
+        """delay_s: 0 drops the response and closes the client's connection."""
         self.mute = slot.mute
         self._slot = slot
         self._delay_s = delay_s
         self._client = client
 
     def answer(self, pieces: Sequence[Buffer]) -> None:
-        """See Slot."""
+        """Send the response after the delay, or close the connection instead."""
         if self._delay_s:
             asyncio.get_running_loop().call_later(self._delay_s, self._slot.answer, pieces)
         else:
@@ -162,10 +153,10 @@ class _HeldSlot:
 
 
 class _AllPolls:
-    """Has all polls go the usual way. Implements PollingQuietly."""
+    """An IdlePollResponder that answers no poll itself, so that all polls pass through the Interceptor."""
 
-    def begin(self, _poll: QuietPoll, _frame: memoryview, _asker: Asker) -> None:
-        """See PollingQuietly."""
+    def begin(self, _poll: IdlePoll, _frame: memoryview, _asker: PollingClient) -> None:
+        """Do nothing: the poll takes the normal path."""
 
 
 def _hang_up(client: Client) -> None:
@@ -177,9 +168,7 @@ def _met(live: Sequence[Interception], header: RequestHeader) -> Interception | 
     return next((each for each in live if each.meets(header.api_key, header.client_id)), None)
 
 
-def _refused(
-    met: Interception, error: ErrorCode, header: RequestHeader, frame: memoryview
-) -> Buffer:
+def _refused(met: Interception, error: ErrorCode, header: RequestHeader, frame: memoryview) -> Buffer:
     request = _read(request_of(met.api), header, frame)
     if (
         isinstance(request, FetchRequest)
@@ -187,7 +176,8 @@ def _refused(
         and request.session_epoch > 0
         and error not in OF_SESSIONS
     ):
-        # A session's later requests name no partitions that could have an error: it ends, and the client asks anew.
+        # Later requests of a fetch session name no partitions that could carry an error. An empty response ends the
+        # session, and the client sends a full request.
         return answer_bytes(FetchResponse(), header)
     met.count += 1
     return answer_bytes(refusal(request, header.api_version, error), header)

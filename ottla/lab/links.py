@@ -1,27 +1,20 @@
-"""The ways between real nodes, which can be cut and slowed down, each direction by itself.
+"""The links between nodes, real or simulated. Each direction can be cut and slowed down separately.
 
-Whoever calls a peer holds both directions of that connection: what it sends and what it is sent. A cut direction holds
-frames back, as a network without a route does; a stream that is held for `PATIENCE_S` breaks.
+The node that calls a peer applies both directions of that connection: to what it sends and to what it receives. A cut
+link holds frames back, as a network without a route does. A stream that is held back for `MAX_WAIT_S` breaks.
 """
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 
-from ottla.cluster.peers.network import (
-    Peer,
-    PeerGoneError,
-    PeerNetwork,
-    PeerService,
-    PeerStream,
-    Probe,
-)
+from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerService, PeerStream, Probe, Traffic
 
-PATIENCE_S = 5.0
+MAX_WAIT_S = 5.0
 
 
 class Links:
-    """All ways between the nodes of one cluster."""
+    """All links between the nodes of one cluster."""
 
     def __init__(self) -> None:
         self._cut: dict[tuple[int, int], int] = {}
@@ -29,46 +22,65 @@ class Links:
         self._changed = asyncio.Event()
 
     def cut(self, source: int, target: int) -> None:
-        """Nothing gets from source to target any more. A way may be cut twice, and is then healed twice."""
+        """Cut the link from source to target. A link that is cut twice must be healed twice."""
         self._cut[source, target] = self._cut.get((source, target), 0) + 1
 
     def heal(self, source: int, target: int) -> None:
-        """Take one cut back."""
-        self._cut[source, target] -= 1
-        if not self._cut[source, target]:
-            del self._cut[source, target]
+        """Undo one cut. Does nothing after `heal_all`."""
+        cuts = self._cut.pop((source, target), 0)
+        if cuts > 1:
+            self._cut[source, target] = cuts - 1
+        self._tell()
+
+    def heal_all(self) -> None:
+        """Undo all cuts."""
+        self._cut.clear()
+        self._tell()
+
+    def _tell(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
 
     def slow_down(self, source: int, target: int, by_s: float) -> None:
-        """Everything takes so much longer from source to target; a negative number takes it back."""
+        """Add a delay from source to target. A negative number reduces it."""
         self._delays_s[source, target] = self._delays_s.get((source, target), 0.0) + by_s
 
     def is_open(self, source: int, target: int) -> bool:
-        """Whether anything gets through."""
+        """Return whether the link from source to target is open."""
         return (source, target) not in self._cut
 
     def are_open(self, one: int, other: int) -> bool:
-        """The same for both ways between two nodes."""
+        """Return whether the links between two nodes are open in both directions."""
         return self.is_open(one, other) and self.is_open(other, one)
 
+    def heard(self, running: Iterable[int]) -> frozenset[int]:
+        """Return the running nodes that can exchange messages with at least one other. A single node needs no other."""
+        nodes = set(running)
+        return frozenset(
+            node for node in nodes if len(nodes) == 1 or any(self.are_open(node, other) for other in nodes - {node})
+        )
+
+    def without_faults(self, reachable: frozenset[int]) -> frozenset[int]:
+        """Return the nodes that can exchange messages with all the others given."""
+        return frozenset(node for node in reachable if all(self.are_open(node, other) for other in reachable - {node}))
+
     async def pass_through(self, source: int, target: int) -> None:
-        """Take the time that a frame takes. Raises PeerGoneError when it is held for too long."""
+        """Delay a frame as the link demands. Raises PeerGoneError when the link stays cut for `MAX_WAIT_S`."""
         delay_s = self._delays_s.get((source, target), 0.0)
         if delay_s > 0:
             await asyncio.sleep(delay_s)
         if self.is_open(source, target):
             return
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(MAX_WAIT_S):
                 while not self.is_open(source, target):
                     await self._changed.wait()
         except TimeoutError:
-            raise PeerGoneError(f"the way from node {source} to node {target} is cut") from None
+            raise PeerGoneError(f"the link from node {source} to node {target} is cut") from None
 
 
 class LinkedNetwork:
-    """One node's way to the others, through the links."""
+    """The PeerNetwork of one node, with the links applied to all its traffic."""
 
     def __init__(self, network: PeerNetwork, node_id: int, links: Links) -> None:
         self._network = network
@@ -76,15 +88,17 @@ class LinkedNetwork:
         self._links = links
 
     async def serve(self, service: PeerService) -> None:
-        """See PeerNetwork."""
+        """Serve the peers. Their calls pass the links on their side."""
         await self._network.serve(service)
 
-    async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float) -> bytes:
-        """See PeerNetwork."""
+    async def call(
+        self, peer: Peer, method: str, request: bytes, timeout_s: float, traffic: Traffic = Traffic.CONTROL
+    ) -> bytes:
+        """Call a peer. The request and the reply pass the links within `timeout_s`."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._links.pass_through(self._node_id, peer.node_id)
-                reply = await self._network.call(peer, method, request, timeout_s)
+                reply = await self._network.call(peer, method, request, timeout_s, traffic)
                 await self._links.pass_through(peer.node_id, self._node_id)
                 return reply
         except TimeoutError:
@@ -92,21 +106,21 @@ class LinkedNetwork:
 
     @asynccontextmanager
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
-        """See PeerNetwork."""
+        """Open a stream whose frames pass the links in both directions."""
         await self._links.pass_through(self._node_id, peer.node_id)
         async with self._network.open_stream(peer, method) as stream:
             await self._links.pass_through(peer.node_id, self._node_id)
             yield _LinkedStream(stream, self._node_id, self._links)
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
-        """See PeerNetwork."""
+        """Probe a peer. It is silent when a link between the nodes is cut."""
         if self._links.are_open(self._node_id, peer.node_id):
             return await self._network.probe(peer, timeout_s)
         await asyncio.sleep(timeout_s)
         return Probe.SILENT
 
     async def close(self) -> None:
-        """See PeerNetwork."""
+        """Close the underlying network."""
         await self._network.close()
 
 

@@ -1,6 +1,6 @@
-"""An asyncio loop whose time is virtual: when nothing is ready it jumps to the next timer.
+"""An asyncio event loop with virtual time: when nothing is ready, it jumps to the next timer.
 
-No selector, no threads: whatever would wait for the outside world is a mistake of the test and fails at once.
+It has no selector and no threads. Code that waits for real I/O is a mistake in the test and fails at once.
 """
 
 import asyncio
@@ -13,26 +13,24 @@ T = TypeVar("T")
 
 
 class DeadlockError(AssertionError):
-    """Everybody waits and no timer is set."""
+    """All tasks are waiting and no timer is set."""
 
 
 class _Clockwork:
-    """Stands where the selector stands: waiting is moving the clock."""
+    """Replaces the selector. Instead of waiting it advances the clock."""
 
     def __init__(self) -> None:
         self.now_s = 0.0
 
     def select(self, timeout: float | None) -> list[tuple[selectors.SelectorKey, int]]:
         if timeout is None:
-            raise DeadlockError(
-                "nothing is ready and nothing is scheduled: everybody waits for ever"
-            )
+            raise DeadlockError("deadlock: no callback is ready and no timer is set")
         self.now_s += timeout
         return []
 
 
 class _Task(asyncio.Task[Any]):
-    """Hashed by its number: the sets in which asyncio keeps tasks are then in the same order in every run."""
+    """A task that is hashed by its number, so that asyncio's sets of tasks have the same order in every run."""
 
     def __init__(self, number: int, coroutine: Any, **options: Any) -> None:
         self._number = number
@@ -43,7 +41,7 @@ class _Task(asyncio.Task[Any]):
 
 
 class _Timer(asyncio.TimerHandle):
-    """Of two that are due at once the one that was set first comes first: a heap alone has no opinion."""
+    """A timer. Timers with equal times fire in the order in which they were set; a heap alone does not ensure it."""
 
     __slots__ = ("_number",)
 
@@ -57,7 +55,7 @@ class _Timer(asyncio.TimerHandle):
 
 
 class SimLoop(asyncio.BaseEventLoop):
-    """Deterministic: ready callbacks run in order, timers by time and then by the order in which they were set."""
+    """A deterministic event loop. Ready callbacks run in order, timers by time and then in the order they were set."""
 
     def __init__(self, started_s: float = 1000.0) -> None:
         super().__init__()
@@ -70,43 +68,41 @@ class SimLoop(asyncio.BaseEventLoop):
         self.set_exception_handler(lambda _, context: self.errors.append(context))
 
     def time(self) -> float:
-        """Virtual seconds."""
+        """Return the virtual time in seconds."""
         return self._selector.now_s
 
     def hold_up(self, seconds: float) -> None:
-        """Nothing runs for so long, as when the machine gives its cores to others."""
+        """Advance the clock without running anything, as when the machine gives its cores to other processes."""
         self._selector.now_s += seconds
 
     def call_at(  # type: ignore[override]  # typeshed wants to know the arguments
         self, when: float, callback: Any, *args: Any, context: Any = None
     ) -> asyncio.TimerHandle:
-        """As ever, but equal times have an order."""
+        """Schedule a callback. Callbacks with equal times keep their order."""
         self._timers_set += 1
         timer = _Timer(self._timers_set, when, callback, args, self, context)
         heappush(self._scheduled, timer)
         timer._scheduled = True  # type: ignore[attr-defined]  # noqa: SLF001  # as BaseEventLoop does
         return timer
 
-    def create_task(
-        self, coro: Any, *, name: Any = None, context: Any = None
-    ) -> "asyncio.Task[Any]":
-        """As ever, but with tasks that can be told apart by number."""
+    def create_task(self, coro: Any, *, name: Any = None, context: Any = None) -> "asyncio.Task[Any]":
+        """Create a task with a number."""
         self._tasks_made += 1
         return _Task(self._tasks_made, coro, loop=self, name=name, context=context)
 
     def _process_events(self, _event_list: object) -> None:
-        """There are no events of the outside world."""
+        """Do nothing: there are no I/O events."""
 
     def _write_to_self(self) -> None:
-        """Nobody calls from another thread."""
+        """Do nothing: no other thread calls this loop."""
 
     def run_in_executor(self, *_: Any) -> Any:  # type: ignore[override]
-        """Threads have no place in a simulation."""
-        raise AssertionError("a thread was asked for inside the simulation")
+        """Raise AssertionError: a simulation has no threads."""
+        raise AssertionError("the simulation cannot run a function in a thread")
 
 
 def simulate(work: Coroutine[Any, Any, T]) -> T:
-    """Run to the end on a fresh SimLoop. Exceptions nobody looked at fail it, too."""
+    """Run a coroutine to its end on a new SimLoop. Also fails when a task left an unhandled exception."""
     loop = SimLoop()
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         result = runner.run(work)

@@ -1,4 +1,4 @@
-"""An event loop in a thread of its own, asked by programs with any loop or none."""
+"""An event loop in its own thread, for programs with another event loop or none."""
 
 import asyncio
 import os
@@ -14,16 +14,16 @@ T = TypeVar("T")
 
 
 class EndedError(OttlaError):
-    """The cluster has ended, and whoever asks it keeps something of it for too long."""
+    """The cluster has ended, but the program still uses an object that belongs to it."""
 
     code = ErrorCode.BROKER_NOT_AVAILABLE
 
 
 class LoopThread:
-    """Runs what others ask for, until `close`."""
+    """Runs coroutines for other threads, until `close`."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str) -> None:
-        """Starts the thread `name`, which has the loop from now on."""
+        """Start the thread, which owns the loop from now on."""
         self._loop = loop
         self._loop.set_exception_handler(_tell)
         self._ended = False
@@ -32,21 +32,21 @@ class LoopThread:
         self._thread.start()
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Wait for the result in this thread. Raises what it raises, EndedError, ForkedError."""
+        """Run a coroutine and block this thread until it ends. Raises its errors, EndedError, ForkedError."""
         __tracebackhide__ = True
         future = self.submit(work)
         try:
             return future.result()
         except OttlaError as error:
-            # It says in words what is wrong; who asked has no use for the way through the nodes' thread.
+            # The message says what is wrong. The traceback through the nodes' thread does not help the caller.
             raise error.with_traceback(None) from error.__cause__
         except BaseException:
-            # Ctrl-C, or a test's time limit: nobody wants the result any more.
+            # Ctrl-C or the time limit of a test: the result is not needed any more.
             future.cancel()
             raise
 
     async def run_beside(self, work: Coroutine[Any, Any, T]) -> T:
-        """Wait for the result in another event loop, asyncio's or trio's."""
+        """Run a coroutine and await it in another event loop, of asyncio or trio."""
         future = self.submit(work)
         try:
             asyncio.get_running_loop()
@@ -62,13 +62,13 @@ class LoopThread:
         return await asyncio.wrap_future(future)
 
     def submit(self, work: Coroutine[Any, Any, T]) -> "Future[T]":
-        """Have it run. Raises EndedError, ForkedError."""
+        """Schedule a coroutine. Raises EndedError, ForkedError."""
         __tracebackhide__ = True
         try:
             if os.getpid() != self._process:
                 raise ForkedError(
-                    "the cluster stayed behind in the process that this one was forked from; its addresses work here, "
-                    "this object does not"
+                    "this cluster object belongs to the process that this one was forked from; use the cluster's "
+                    "addresses here"
                 )
             if self._ended:
                 raise EndedError(
@@ -81,7 +81,7 @@ class LoopThread:
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
     def close(self) -> None:
-        """End the thread, when all that was asked for is over."""
+        """Stop the loop and end the thread."""
         if self._ended:
             return
         self._ended = True
@@ -99,6 +99,6 @@ class LoopThread:
 
 
 def _tell(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """All but what gRPC's poller says when several loops of a process use it (grpc/grpc#25364)."""
+    """Report unhandled errors, except those of gRPC's poller in a process with several loops (grpc/grpc#25364)."""
     if not isinstance(context.get("exception"), BlockingIOError):
         loop.default_exception_handler(context)

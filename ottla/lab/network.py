@@ -1,7 +1,7 @@
-"""A network in memory between simulated nodes: delay, cut directions, breaking connections.
+"""An in-memory network between simulated nodes, with delays, cut links and breaking connections.
 
-Frames of one stream arrive in order. A cut direction holds frames back; a stream that is held for `PATIENCE_S` breaks,
-as TCP does in the end. A dead process breaks its streams at once, unless the way to tell is cut.
+Frames of one stream arrive in order. A cut link holds frames back, and a stream that is held back for too long breaks,
+as with TCP (see `Links`). When a process dies, its streams break at once, unless the link to the peer is cut.
 """
 
 import asyncio
@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from ottla.cluster.peers.network import (
+    AcceptedStream,
     ClusterIdSource,
     Greeting,
     Peer,
@@ -19,61 +20,41 @@ from ottla.cluster.peers.network import (
     PeerService,
     PeerStream,
     Probe,
+    Traffic,
     check_greeting,
 )
+from ottla.lab.links import Links
 
-PATIENCE_S = 5.0
 QUEUE_FRAMES = 64
 
 
 class SimNetwork:
-    """All links. `trace` is a digest of everything that arrived: equal seeds, equal traces."""
+    """The network of one simulated cluster. `trace` is a digest of all deliveries: equal seeds give equal traces."""
 
     def __init__(
-        self,
-        rng: random.Random,
-        *,
-        delay_s: tuple[float, float] = (0.0002, 0.002),
-        break_chance: float = 0.0,
+        self, rng: random.Random, *, delay_s: tuple[float, float] = (0.0002, 0.002), break_chance: float = 0.0
     ) -> None:
         self._rng = rng
         self.delay_s = delay_s
         self.break_chance = break_chance
-        self.cut: set[tuple[int, int]] = set()
+        self.links = Links()
         self.listeners: dict[str, SimPeerNetwork] = {}
         self.frames = 0
         self._trace = hashlib.sha256()
-        self._healed = asyncio.Event()
 
     @property
     def trace(self) -> str:
-        """The digest so far."""
+        """Return the digest of everything so far."""
         return self._trace.hexdigest()
 
     def note(self, what: str) -> None:
-        """Add something to the trace."""
+        """Add an event to the trace."""
         self._trace.update(f"{asyncio.get_running_loop().time():.9f} {what}\n".encode())
 
-    def cut_way(self, source: int, target: int) -> None:
-        """Nothing gets from source to target any more."""
-        self.cut.add((source, target))
-
-    def heal(self) -> None:
-        """All ways are open."""
-        self.cut.clear()
-        self._healed.set()
-        self._healed = asyncio.Event()
-
     async def travel(self, source: int, target: int, size: int) -> None:
-        """Take the time a frame takes. Raises PeerGoneError when it is lost, and the connection with it."""
+        """Wait as long as a frame takes to arrive. Raises PeerGoneError when the connection breaks."""
         await asyncio.sleep(self._rng.uniform(*self.delay_s))
-        if (source, target) in self.cut:
-            try:
-                async with asyncio.timeout(PATIENCE_S):
-                    while (source, target) in self.cut:
-                        await self._healed.wait()
-            except TimeoutError:
-                raise PeerGoneError(f"the way from {source} to {target} is cut") from None
+        await self.links.pass_through(source, target)
         if self._rng.random() < self.break_chance:
             raise PeerGoneError(f"the connection from {source} to {target} broke")
         self.frames += 1
@@ -92,7 +73,7 @@ class _Pipe:
         self.broken = False
 
     async def carry(self) -> None:
-        """Move frames until the connection breaks."""
+        """Deliver frames until the connection breaks."""
         while True:
             frame = await self._sent.get()
             await self._network.travel(self._source, self._target, len(frame))
@@ -110,7 +91,7 @@ class _Pipe:
         return frame
 
     def end(self) -> None:
-        """A task that waits here is told."""
+        """Break the pipe, and wake a task that waits in `receive`."""
         if self.broken:
             return
         self.broken = True
@@ -122,14 +103,19 @@ class _Pipe:
 
 
 class _Side:
-    def __init__(self, peer_id: int, out: _Pipe, into: _Pipe) -> None:
+    def __init__(self, peer_id: int, address: str, out: _Pipe, into: _Pipe) -> None:
         self._peer_id = peer_id
+        self._address = address
         self._out = out
         self._into = into
 
     @property
     def peer_id(self) -> int:
         return self._peer_id
+
+    @property
+    def peer_address(self) -> str:
+        return self._address
 
     async def send(self, frame: bytes) -> None:
         await self._out.send(frame)
@@ -139,11 +125,9 @@ class _Side:
 
 
 class SimPeerNetwork:
-    """One node's PeerNetwork, for one life of its process."""
+    """The PeerNetwork of one node, for one run of its process."""
 
-    def __init__(
-        self, network: SimNetwork, node_id: int, address: str, cluster_id: ClusterIdSource
-    ) -> None:
+    def __init__(self, network: SimNetwork, node_id: int, address: str, cluster_id: ClusterIdSource) -> None:
         self._network = network
         self.node_id = node_id
         self._address = address
@@ -153,12 +137,14 @@ class SimPeerNetwork:
         self.dead = False
 
     async def serve(self, service: PeerService) -> None:
-        """Listen."""
+        """Accept calls and streams at this node's address."""
         self._service = service
         self._network.listeners[self._address] = self
 
-    async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float) -> bytes:
-        """One request, one reply; either may be lost."""
+    async def call(
+        self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: Traffic = Traffic.CONTROL
+    ) -> bytes:
+        """Send a request and return the reply. Either may be lost, which raises PeerGoneError."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._network.travel(self.node_id, peer.node_id, len(request))
@@ -173,18 +159,16 @@ class SimPeerNetwork:
 
     @asynccontextmanager
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
-        """A stream; it breaks as a whole."""
+        """Open a stream. Both directions break together."""
         await self._network.travel(self.node_id, peer.node_id, 0)
         other = self._find(peer, method)
         there = _Pipe(self._network, self.node_id, peer.node_id)
         back = _Pipe(self._network, peer.node_id, self.node_id)
         connection = asyncio.get_running_loop().create_task(_carry_both(there, back))
         self._keep(connection)
-        serving = other.spawn(
-            other.serve_stream(method, _Side(self.node_id, back, there), connection)
-        )
+        serving = other.spawn(other.serve_stream(method, _Side(self.node_id, self._address, back, there), connection))
         try:
-            yield _Side(peer.node_id, there, back)
+            yield _Side(peer.node_id, peer.address, there, back)
         finally:
             connection.cancel()
             there.end()
@@ -193,7 +177,7 @@ class SimPeerNetwork:
                 serving.exception()
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
-        """Refused at once when nobody listens, silent when the way is cut."""
+        """Probe a peer. A dead process is reported at once; a cut link looks like a silent peer."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._network.travel(self.node_id, peer.node_id, 0)
@@ -204,17 +188,17 @@ class SimPeerNetwork:
         return Probe.ALIVE if listener is not None and not listener.dead else Probe.DEAD
 
     async def close(self) -> None:
-        """Stop listening, break all streams."""
+        """Stop listening and break all streams."""
         self.kill()
 
     def kill(self) -> None:
-        """The process is gone."""
+        """End the process: cancel all its work for peers, and break its streams."""
         self.dead = True
         for task in list(self._tasks):
             task.cancel()
 
     def spawn(self, work: "asyncio.Future[None] | object") -> asyncio.Task[None] | None:
-        """Something that this node's process does for a peer."""
+        """Start work that this node does for a peer."""
         task: asyncio.Task[None] = asyncio.get_running_loop().create_task(work)  # type: ignore[arg-type]
         self._keep(task)
         return task
@@ -226,10 +210,8 @@ class SimPeerNetwork:
     def _forget(self, task: "asyncio.Task[None]") -> None:
         del self._tasks[task]
 
-    async def answer(
-        self, source: int, method: str, request: bytes, reply: "asyncio.Future[bytes]"
-    ) -> None:
-        """Serve one call."""
+    async def answer(self, source: int, method: str, request: bytes, reply: "asyncio.Future[bytes]") -> None:
+        """Answer one call."""
         assert self._service is not None
         try:
             result = await self._service.call(source, method, request)
@@ -240,9 +222,7 @@ class SimPeerNetwork:
         if not reply.done():
             reply.set_result(result)
 
-    async def serve_stream(
-        self, method: str, side: PeerStream, connection: "asyncio.Task[None]"
-    ) -> None:
+    async def serve_stream(self, method: str, side: AcceptedStream, connection: "asyncio.Task[None]") -> None:
         """Serve one stream."""
         assert self._service is not None
         try:
@@ -253,7 +233,7 @@ class SimPeerNetwork:
     def _find(self, peer: Peer, method: str) -> "SimPeerNetwork":
         listener = self._network.listeners.get(peer.address)
         if listener is None or listener.dead:
-            raise PeerGoneError(f"nobody listens at {peer.address}")
+            raise PeerGoneError(f"no node listens at {peer.address}")
         greeting = Greeting(self.node_id, peer.node_id, self.cluster_id())
         refusal = check_greeting(greeting, listener.node_id, listener.cluster_id(), method)
         if refusal is not None:

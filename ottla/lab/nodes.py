@@ -1,4 +1,4 @@
-"""What faults need of a cluster: the same words for nodes in this process and for real processes."""
+"""The operations that faults need from a cluster. Embedded, simulated and real processes implement them."""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
@@ -9,13 +9,13 @@ from ottla.lab.interception import Interception
 
 
 class FaultUnavailableError(OttlaError):
-    """This cluster cannot be harmed so, or not be what is wanted. The message says which one can."""
+    """This cluster does not support the fault or the request. The message says which kind of cluster does."""
 
     code = ErrorCode.UNSUPPORTED_VERSION
 
 
 class PartitionState(NamedTuple):
-    """A partition at a moment. leader: -1 while there is none. isr: the replicas that have all acknowledged records."""
+    """The current state of a partition. leader: -1 while there is none. isr: the in-sync replicas."""
 
     leader: int
     isr: tuple[int, ...]
@@ -23,82 +23,87 @@ class PartitionState(NamedTuple):
 
 
 class ClusterState(NamedTuple):
-    """What the most knowing node knows. controller: -1 while there is none."""
+    """The newest metadata that any reachable node has.
+
+    controller: -1 while there is none. without_lease: reachable nodes whose session the controller has not confirmed,
+    for example since they were paused. It may be about to remove them from the in-sync replicas.
+    """
 
     controller: int
     partitions: Mapping[TopicPartition, PartitionState]
+    without_lease: frozenset[int] = frozenset()
 
 
 class Nodes(Protocol):
-    """A cluster whose nodes can be harmed. What it cannot do raises FaultUnavailableError."""
+    """A cluster whose nodes can be subjected to faults. An unsupported fault raises FaultUnavailableError."""
 
     @property
     def ids(self) -> Sequence[int]:
-        """All nodes, those that do not run included."""
+        """Return the ids of all nodes, including those that are not running."""
         ...
 
     @property
     def reachable(self) -> frozenset[int]:
-        """The nodes that can vote: they run, are not paused nor cut off from the others, and their disks have room."""
+        """Return the nodes that can vote: running, not paused, connected to another node, and with free disk space."""
         ...
 
     @property
-    def unhindered(self) -> frozenset[int]:
-        """Of the reachable nodes those that reach all others of them: no fault keeps them from what others have."""
+    def without_faults(self) -> frozenset[int]:
+        """Return the reachable nodes that can reach all other reachable nodes: no fault keeps them out of sync."""
         ...
 
     def note(self, text: str) -> None:
-        """Write among the lines of the nodes what is done to them."""
+        """Write a line about a fault to the log of the nodes."""
         ...
 
     async def state(self) -> ClusterState:
-        """What is known now."""
+        """Return the current state of the cluster."""
         ...
 
     async def kill(self, *nodes: int) -> None:
-        """End nodes at once, without a goodbye."""
+        """Kill nodes at once, without a controlled shutdown."""
         ...
 
-    async def cut_power(self) -> None:
-        """All nodes end at once, and what was not yet safe on their disks is gone."""
+    async def cut_power(self, *nodes: int) -> None:
+        """Kill nodes at once. Data that was not yet synced to disk is lost."""
         ...
 
     async def start(self, *nodes: int) -> None:
-        """Start nodes; returns when they serve, or at once while there is no majority to serve with."""
+        """Start nodes and wait until they serve clients. Returns at once while there is no majority."""
         ...
 
     def pause(self, node: int) -> None:
-        """A node does nothing any more; its connections stay."""
+        """Freeze a node. Its connections stay open."""
         ...
 
     def resume(self, node: int) -> None:
-        """It goes on where it stood."""
+        """Let a paused node continue."""
         ...
 
     def cut(self, source: int, target: int) -> None:
-        """Nothing gets from one node to another any more."""
+        """Cut the link from one node to another."""
         ...
 
     def heal(self, source: int, target: int) -> None:
-        """Take one `cut` back."""
+        """Undo one `cut`."""
         ...
 
     def slow_down(self, source: int, target: int, by_s: float) -> None:
-        """Everything takes so much longer from one node to another; a negative number takes it back."""
+        """Add a delay from one node to another. A negative number reduces it."""
         ...
 
     def fill_disk(self, node: int) -> None:
-        """A node has no room left."""
+        """Fill a node's disk."""
         ...
 
     def free_disk(self, node: int) -> None:
-        """It has room again."""
+        """Free the space on a node's disk."""
         ...
 
     def intercept(self, interception: Interception) -> None:
-        """Requests of Kafka's clients get another reply. Of several for the same the newest counts."""
+        """Give requests of Kafka clients another response. The newest of several matching interceptions applies."""
         ...
 
     def let_through(self, interception: Interception) -> None:
-        """They are answered as usual again."""
+        """Remove an interception."""
         ...

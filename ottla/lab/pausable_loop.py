@@ -1,8 +1,9 @@
-"""An event loop on which one of several nodes can stand still while the others go on.
+"""An event loop that can pause one of several nodes while the others continue.
 
-All that a node does runs in the context of its tasks, which names it. What a paused node would do next is held back:
-its timers, its answers, its reading of sockets. To others it is as a process under SIGSTOP: connections stay, the
-kernel takes more of them, nobody answers. gRPC's own threads go on: they answer pings.
+Everything that a node does runs in the context of its tasks, which contains its id. The loop holds back the callbacks
+of a paused node: its timers, its results, its reads from sockets. To others the node looks like a process under
+SIGSTOP: connections stay open, the kernel accepts new ones, and nothing responds. gRPC's own threads continue and
+answer pings.
 """
 
 import asyncio
@@ -11,19 +12,21 @@ from collections import deque
 from contextvars import ContextVar
 from typing import Any
 
+from ottla.clock import RealTimeLoop
+
 NODE: ContextVar[int] = ContextVar("ottla_node")
 """The id of the node that a task belongs to."""
 
 
 class _Ready(deque[Any]):
-    """The callbacks that run next, without those of paused nodes."""
+    """The callbacks that run next. Those of paused nodes are held back."""
 
     def __init__(self) -> None:
         super().__init__()
         self.held: dict[int, list[asyncio.Handle]] = {}
 
     def append(self, handle: asyncio.Handle) -> None:
-        """As BaseEventLoop does with all that is due."""
+        """Queue a callback, or hold it back when its node is paused. BaseEventLoop passes all due callbacks here."""
         held = self.held.get(_node(handle)) if self.held else None
         if held is None:
             super().append(handle)
@@ -31,8 +34,8 @@ class _Ready(deque[Any]):
             held.append(handle)
 
 
-class PausableLoop(asyncio.SelectorEventLoop):
-    """Runs nodes. `pause` and `resume` are called from within."""
+class PausableLoop(RealTimeLoop):
+    """An event loop that runs several nodes. `pause` and `resume` must be called on the loop itself."""
 
     _selector: selectors.BaseSelector
 
@@ -42,12 +45,12 @@ class PausableLoop(asyncio.SelectorEventLoop):
         self._deaf: dict[int, list[selectors.SelectorKey]] = {}
 
     def pause(self, node: int) -> None:
-        """Hold back all that a node would do from now on."""
+        """Hold back all callbacks of a node from now on."""
         self._ready.held.setdefault(node, [])
         self._deaf.setdefault(node, [])
 
     def resume(self, node: int) -> None:
-        """Let a node go on where it stood."""
+        """Run the callbacks that were held back, and continue as usual."""
         held = self._ready.held.pop(node, [])
         for key in self._deaf.pop(node, []):
             self._selector.register(key.fileobj, key.events, key.data)
@@ -55,12 +58,12 @@ class PausableLoop(asyncio.SelectorEventLoop):
             self._ready.append(handle)
 
     def _process_events(self, event_list: list[tuple[selectors.SelectorKey, int]]) -> None:
-        """A socket that a paused node does not read stays readable: it is not looked at meanwhile."""
+        """Unregister sockets of paused nodes until `resume`: they stay readable and would keep the loop busy."""
         if self._deaf:
-            event_list = [each for each in event_list if not self._is_unheard(each[0])]
+            event_list = [each for each in event_list if not self._is_unreported(each[0])]
         super()._process_events(event_list)  # type: ignore[misc]  # typeshed does not know it
 
-    def _is_unheard(self, key: selectors.SelectorKey) -> bool:
+    def _is_unreported(self, key: selectors.SelectorKey) -> bool:
         for handle in key.data:
             deaf = None if handle is None else self._deaf.get(_node(handle))
             if deaf is not None:
@@ -71,5 +74,5 @@ class PausableLoop(asyncio.SelectorEventLoop):
 
 
 def _node(handle: asyncio.Handle) -> int:
-    """-1 for what belongs to no node."""
+    """Return the node that a callback belongs to, or -1 for none."""
     return handle._context.get(NODE, -1)  # type: ignore[attr-defined,no-any-return]  # noqa: SLF001

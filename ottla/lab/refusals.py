@@ -1,7 +1,7 @@
-"""Answers that refuse a request: they name what was asked about, and an error.
+"""Builds responses that refuse a request with an error code.
 
-As Apache Kafka's `AbstractRequest.getErrorResponse` makes them: the error stands for the whole request where its answer
-has a place for that, else beside each topic, partition or group.
+They follow `AbstractRequest.getErrorResponse` of Apache Kafka: the error is at the top level if the response has a
+field for it there, and otherwise at each topic, partition or group.
 """
 
 from collections.abc import Iterator, Sequence
@@ -25,9 +25,9 @@ OF_SESSIONS = (
     ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
 )
 NUMBERS = ("index", "partition", "partition_index", "resource_type")
-"""Numbers that say what a part is about, as names, topic ids and the like do."""
+"""Numeric fields that identify a part, as names and topic ids do."""
 ASKED_AS = {"partition_index": "partition"}
-"""How requests name what answers name otherwise."""
+"""Fields of responses that have another name in requests."""
 INSTEAD = {
     "base_offset": -1,
     "committed_offset": -1,
@@ -39,30 +39,29 @@ INSTEAD = {
     "producer_epoch": -1,
     "records": b"",
 }
-"""What stands for nothing, where that is no default."""
+"""Values for fields that are empty in a refusal, where the default is not the empty value."""
 
 
 def request_of(api: ApiKey) -> type[Request]:
-    """What requests of a kind are read as."""
+    """Return the class of an API's requests."""
     found: type[Request] = _message(api, "Request")
     return found
 
 
 def refusal(request: Request, version: int, code: ErrorCode) -> Response:
-    """The answer to anything but Metadata, for the version that the request came in."""
+    """Return the response that refuses a request, in the request's version. Use `without_topics` for Metadata."""
     kind: type[Response] = _message(ApiKey(request.API_KEY), "Response")
-    # Brokers tell what is wrong with a partition at its place, and librdkafka looks for it nowhere else.
+    # Brokers report the error of a Fetch at each partition, and librdkafka looks for it only there.
     by_part = kind is FetchResponse and code not in OF_SESSIONS
     return _refused(kind, request, version, code, by_part=by_part)
 
 
 def without_topics(told: MetadataResponse, code: ErrorCode) -> MetadataResponse:
-    """An answer to Metadata with an error in place of what it tells of each topic. It keeps the brokers: clients ignore
-    an answer that names none.
+    """Return a Metadata response with an error for each topic.
+
+    It keeps the brokers, because clients ignore a response without any.
     """
-    topics = tuple(
-        msgspec.structs.replace(each, error_code=code, partitions=()) for each in told.topics
-    )
+    topics = tuple(msgspec.structs.replace(each, error_code=code, partitions=()) for each in told.topics)
     return msgspec.structs.replace(told, topics=topics)
 
 
@@ -70,10 +69,8 @@ def _message(api: ApiKey, what: str) -> Any:
     return getattr(import_module(f"ottla.wire.messages.{api.name.lower()}"), spelled(api) + what)
 
 
-def _refused(
-    kind: type[M], asked: object, version: int, code: ErrorCode, *, by_part: bool = False
-) -> M:
-    """asked: a message, or what is a plain name or number in the request."""
+def _refused(kind: type[M], asked: object, version: int, code: ErrorCode, *, by_part: bool = False) -> M:
+    """Build a response or a part of one. asked: the matching part of the request, or its plain name or number."""
     fields = _present(kind, version)
     values: dict[str, Any] = {}
     for field in fields:
@@ -89,9 +86,7 @@ def _refused(
     for field in fields:
         if field.array and field.item is not None:
             assert isinstance(asked, Message)
-            values[field.name] = tuple(
-                _refused(field.item, each, version, code) for each in _parts(asked, version)
-            )
+            values[field.name] = tuple(_refused(field.item, each, version, code) for each in _parts(asked, version))
             break
     return kind(**values)
 
@@ -101,20 +96,17 @@ def _present(kind: type[Message], version: int) -> Sequence[Field]:
 
 
 def _parts(asked: Message, version: int) -> Sequence[object]:
-    """What a request is about is the first of its lists."""
+    """Return the items of the first array of a request. They are what the request is about."""
     first = next(each for each in _present(type(asked), version) if each.array)
     found: Sequence[object] | None = getattr(asked, first.name)
     return found or ()
 
 
 def _about(fields: Sequence[Field], asked: object) -> Iterator[tuple[str, Any]]:
-    """What a part of the answer says of the part of the request that it answers."""
+    """Yield the fields that identify a part of the response, copied from the matching part of the request."""
     if not isinstance(asked, Message):
         kind = "string" if isinstance(asked, str) else "int32"
-        yield (
-            next(each.name for each in fields if each.kind == kind and each.name not in INSTEAD),
-            asked,
-        )
+        yield (next(each.name for each in fields if each.kind == kind and each.name not in INSTEAD), asked)
         return
     for field in fields:
         if field.name in NUMBERS or (field.kind in ("string", "uuid") and not field.array):

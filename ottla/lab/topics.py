@@ -1,58 +1,54 @@
-"""What tests do with topics and groups: the same words over gRPC and over the Kafka protocol."""
+"""The operations on topics and groups that tests need, over gRPC or over the Kafka protocol."""
 
 from collections.abc import Collection, Mapping, Sequence
 from typing import Protocol
 
 from ottla.client.group_facts import GroupFacts
-from ottla.client.json_records import NewRecord
+from ottla.client.json_records import JsonRecord
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.lab.waiting import TimedOutError
 
 DIAGNOSIS_S = 5.0
-"""A test that fails waits no longer to be told how its groups are."""
+"""How long a failed test waits for the description of its groups."""
 
 
-class Topics(Protocol):
-    """Topics, their records, and the groups that read them. What a broker refuses raises BrokerError."""
+class TopicClient(Protocol):
+    """Creates topics, sends and reads records, and describes groups. Raises BrokerError if a broker refuses a
+    request.
+    """
 
-    async def create_topic(
-        self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]
-    ) -> None:
-        """Returns when it can be written to."""
+    async def create_topic(self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]) -> None:
+        """Create a topic, and wait until it accepts records."""
         ...
 
-    async def send(self, records: Sequence[NewRecord]) -> None:
-        """Returns when all in-sync replicas have them."""
+    async def send(self, records: Sequence[JsonRecord]) -> None:
+        """Send records, and wait until all in-sync replicas have them."""
         ...
 
     async def read(self, topic: str, count: int | None, timeout_s: float) -> list[ConsumerRecord]:
-        """The first `count` records of a topic, None for all that it has now, in the order of each partition.
+        """Return the first `count` records of a topic, or all current ones for None, in order within each partition.
 
-        Raises TimedOutError with how many came.
+        Raises TimedOutError, which says how many records arrived.
         """
         ...
 
     async def group(self, group_id: str) -> GroupFacts | None:
-        """What is known of a group; None while there is none of that name."""
+        """Describe a group. Returns None when no group has that name."""
         ...
 
     async def diagnosis(self, named: Collection[str], prefix: str) -> dict[str, list[str]]:
-        """How the named groups are, and those that read a topic whose name begins so: in sentences."""
+        """Describe in sentences the named groups, and the groups that read a topic whose name begins with `prefix`."""
         ...
 
-    async def move_leader(
-        self, where: TopicPartition, node: int, replicas: Collection[int]
-    ) -> None:
-        """Make a replica the preferred leader, and have it elected."""
+    async def move_leader(self, where: TopicPartition, node: int, replicas: Collection[int]) -> None:
+        """Make a replica the preferred leader and elect it."""
         ...
 
 
-def too_few(
-    topic: str, count: int | None, found: Sequence[ConsumerRecord], timeout_s: float
-) -> TimedOutError:
-    """What a `read` raises that has waited long enough."""
-    wanted = "all records" if count is None else f"{count} records"
+def too_few(topic: str, count: int | None, found: Sequence[ConsumerRecord], timeout_s: float) -> TimedOutError:
+    """Return the error that `read` raises at its timeout."""
+    wanted = "all" if count is None else str(count)
     last = f"; the last was {found[-1].value!r:.80}" if found else ""
     return TimedOutError(
-        f"after {timeout_s:g} s {topic} has not given {wanted}, but {len(found)}{last}"
+        f"after {timeout_s:g} s only {len(found)} records of {topic} have arrived; expected {wanted}{last}"
     )

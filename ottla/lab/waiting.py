@@ -1,36 +1,43 @@
-"""Waiting that says in the end what it waited for, and what it saw instead."""
+"""Waits for a condition. A timeout error names the condition and what was observed instead."""
 
-import time
+import asyncio
 
+from ottla.clock import real_time
 from ottla.errors import ErrorCode, OttlaError
 
 FIRST_PAUSE_S, LAST_PAUSE_S = 0.002, 0.05
 
 
 class TimedOutError(OttlaError, TimeoutError):
-    """Something has not come about in time."""
+    """A condition was not met in time."""
 
     code = ErrorCode.REQUEST_TIMED_OUT
 
 
-class Waiting:
-    """One wait, by looks that become rarer. what: the state that is waited for."""
+class ConditionWait:
+    """One wait for a condition, polled at growing intervals. what: describes the expected state."""
 
     def __init__(self, what: str, timeout_s: float) -> None:
         self._what = what
         self._timeout_s = timeout_s
-        self._ends_s = time.perf_counter() + timeout_s
+        self._ends_s = _now_s() + timeout_s
         self.pause_s = FIRST_PAUSE_S
-        """How long to wait until the next look."""
+        """How long to wait before the next check."""
         self.over = False
-        """Whether the last look saw nothing in the way."""
+        """Whether the last check found the condition met."""
 
     def saw(self, obstacle: str) -> None:
-        """What is in the way still, nothing when it has come about. Raises TimedOutError with it at the end."""
+        """Record the obstacle that a check found, or "" if there is none. Raises TimedOutError after the timeout."""
         __tracebackhide__ = True
         self.over = not obstacle
-        if obstacle and time.perf_counter() > self._ends_s:
-            raise TimedOutError(
-                f"after {self._timeout_s:g} s still not: {self._what}; last seen: {obstacle}"
-            )
+        if obstacle and _now_s() > self._ends_s:
+            raise TimedOutError(f"condition not met within {self._timeout_s:g} s: {self._what}; last seen: {obstacle}")
         self.pause_s = min(2 * self.pause_s, LAST_PAUSE_S)
+
+
+def _now_s() -> float:
+    """Return the time of the running event loop, which is virtual in a simulation, or else the machine's."""
+    try:
+        return asyncio.get_running_loop().time()
+    except RuntimeError:
+        return real_time.perf_counter()

@@ -1,1 +1,1 @@
-"""A cluster of real processes on this machine."""
+"""Runs a cluster of processes on this machine."""

@@ -1,4 +1,4 @@
-"""A whole local cluster: up, down, who does what. Used by the command line, the demo and the tests."""
+"""Starts, stops and describes a local cluster, for the command line, the demo and tests."""
 
 import asyncio
 import signal
@@ -18,14 +18,14 @@ from ottla.local.processes import ProcessState
 from ottla.v1 import admin_pb2, admin_pb2_grpc
 
 POLL_S = 0.05
-# Generous: a node that ends is noticed at once, and a busy machine may need so long.
+# Generous, because a busy machine may need it; a node that ends is detected at once.
 UP_TIMEOUT_S = 150.0
 STOP_TIMEOUT_S = 60.0
 ASK_TIMEOUT_S = 1.0
 
 
 class NodeStatus(NamedTuple):
-    """What `ottla local status` tells. role: leader or follower of the metadata quorum, unknown when it is not told."""
+    """A line of `ottla local status`. role: leader or follower of the metadata quorum, or unknown."""
 
     node_id: int
     pid: int | None
@@ -38,52 +38,59 @@ class NodeStatus(NamedTuple):
 
 
 class LocalCluster:
-    """The cluster in a folder."""
+    """The cluster in a directory."""
 
     def __init__(self, folder: Path) -> None:
-        """Raises LocalClusterError when there is none."""
+        """Open an existing cluster. Raises LocalClusterError if there is none."""
         self.folder = folder.absolute()
         self.nodes = find_nodes(self.folder)
 
     @classmethod
     def init(
-        cls,
-        folder: Path,
-        *,
-        nodes: int = 3,
-        base_port: int = 19090,
-        settings: Mapping[str, str] | None = None,
+        cls, folder: Path, *, nodes: int = 3, base_port: int = 19090, settings: Mapping[str, str] | None = None
     ) -> Self:
-        """Write the files of a new cluster. Raises LocalClusterError, also when one of its ports is in use."""
+        """Create the files of a new cluster. Raises LocalClusterError, also if one of its ports is in use."""
         check_ports(base_port, nodes)
         write_configs(folder, nodes, base_port, settings or {})
         return cls(folder)
 
     @property
     def bootstrap(self) -> str:
-        """host:port,... of the gRPC doors."""
+        """The gRPC addresses as host:port,..."""
         return ",".join(node.grpc for node in self.nodes)
 
     def node(self, node_id: int) -> LocalNode:
-        """A node by its id. Raises LocalClusterError."""
+        """Return a node by its id. Raises LocalClusterError."""
         for node in self.nodes:
             if node.node_id == node_id:
                 return node
         known = ", ".join(str(node.node_id) for node in self.nodes)
         raise LocalClusterError(f"there is no node {node_id} in {self.folder}; there are {known}")
 
-    async def up(self, *, wait: bool = True, timeout_s: float = UP_TIMEOUT_S) -> None:
-        """Start every node that is not running and wait until all serve. Raises LocalClusterError.
+    def start_stopped(self) -> list[LocalNode]:
+        """Start all nodes that are not running, and return them. Raises LocalClusterError.
 
-        Nothing is started when a file cannot be read, and who gives up waiting leaves no node behind.
+        Starts none if a file cannot be read. An interrupt stops those already started. Without a running event loop,
+        three nodes start in a third of the time (see `forking`).
         """
         for node in self.nodes:
             node.settings()
         started = [node for node in self.nodes if processes.state(node) is ProcessState.STOPPED]
-        for node in started:
-            processes.start(node)
-        if not wait:
-            return
+        try:
+            for node in started:
+                processes.start(node)
+        except KeyboardInterrupt:
+            self._end(started)
+            raise
+        return started
+
+    async def up(self, started: Sequence[LocalNode] | None = None, *, timeout_s: float = UP_TIMEOUT_S) -> None:
+        """Wait until all nodes serve. started: the result of `start_stopped`; None calls it.
+
+        Raises LocalClusterError. An interrupt stops the started nodes.
+        """
+        if started is None:
+            started = self.start_stopped()
         try:
             await self.wait_serving([node.node_id for node in self.nodes], timeout_s)
         except asyncio.CancelledError:
@@ -91,26 +98,27 @@ class LocalCluster:
             raise
 
     def start(self, node_id: int) -> int:
-        """Start a node; returns its process id."""
+        """Start a node, and return its process id."""
         return processes.start(self.node(node_id))
 
     def kill(self, node_id: int) -> int:
-        """SIGKILL: the process is gone at once and has no say in it."""
+        """Kill a node with SIGKILL."""
         node = self.node(node_id)
         number = processes.send(node, signal.SIGKILL)
         processes.wait_gone(node, STOP_TIMEOUT_S)
         return number
 
     def pause(self, node_id: int) -> int:
-        """SIGSTOP: the process is there and silent."""
+        """Pause a node with SIGSTOP."""
         return processes.send(self.node(node_id), signal.SIGSTOP)
 
     def resume(self, node_id: int) -> int:
-        """SIGCONT."""
+        """Resume a node with SIGCONT."""
         return processes.send(self.node(node_id), signal.SIGCONT)
 
     def stop(self, node_id: int) -> int:
-        """SIGTERM: leaderships move first; waits until the process has ended. A paused node is resumed first.
+        """Stop a node with SIGTERM, which moves its leaderships first, and wait for its end. A paused node is resumed
+        first.
 
         Raises LocalClusterError.
         """
@@ -122,7 +130,7 @@ class LocalCluster:
         return number
 
     def down(self) -> list[int]:
-        """Stop every node; returns the ids of those that ran. A paused one is resumed first."""
+        """Stop all nodes, and return the ids of those that were running. Paused nodes are resumed first."""
         return self._end(self.nodes)
 
     def _end(self, nodes: Sequence[LocalNode]) -> list[int]:
@@ -136,11 +144,13 @@ class LocalCluster:
         return [node.node_id for node in running]
 
     async def status(self) -> list[NodeStatus]:
-        """Every node's process and role."""
+        """Return the process and role of every node."""
         return list(await asyncio.gather(*(self._status(node) for node in self.nodes)))
 
     async def wait_serving(self, node_ids: Sequence[int], timeout_s: float = UP_TIMEOUT_S) -> None:
-        """Wait until these nodes are in the cluster and serve clients. Raises LocalClusterError with what they say."""
+        """Wait until these nodes have joined the cluster and serve clients. Raises LocalClusterError with their
+        logs.
+        """
         waiting = {node_id: self.node(node_id) for node_id in node_ids}
 
         async def wait(node: LocalNode) -> None:
@@ -151,10 +161,7 @@ class LocalCluster:
             async with asyncio.timeout(timeout_s):
                 await asyncio.gather(*(wait(node) for node in tuple(waiting.values())))
         except TimeoutError:
-            said = "\n".join(
-                f"the end of {node.log}:\n{processes.last_lines(node, 2)}"
-                for node in waiting.values()
-            )
+            said = "\n".join(f"the end of {node.log}:\n{processes.last_lines(node, 2)}" for node in waiting.values())
             raise LocalClusterError(
                 f"node {', '.join(map(str, waiting))} does not serve after {timeout_s:g} s; {said}"
             ) from None
@@ -170,22 +177,15 @@ class LocalCluster:
     def _await_end(self, node: LocalNode) -> None:
         if not processes.wait_gone(node, STOP_TIMEOUT_S):
             raise LocalClusterError(
-                f"node {node.node_id} has not stopped after {STOP_TIMEOUT_S:g} s; `ottla local kill {node.node_id}` "
-                f"ends it by force; see {node.log}"
+                f"node {node.node_id} has not stopped after {STOP_TIMEOUT_S:g} s; `ottla local kill {node.node_id} "
+                f"--dir {node.folder}` ends it by force; see {node.log}"
             )
 
     async def _status(self, node: LocalNode) -> NodeStatus:
         state = processes.state(node)
         role = await _role(node) if state is ProcessState.RUNNING else "unknown"
         return NodeStatus(
-            node.node_id,
-            processes.pid(node),
-            state.value,
-            role,
-            node.grpc,
-            node.kafka,
-            node.http,
-            str(node.config),
+            node.node_id, processes.pid(node), state.value, role, node.grpc, node.kafka, node.http, str(node.config)
         )
 
 
@@ -193,9 +193,7 @@ async def _serves(node: LocalNode) -> bool:
     async with grpc.aio.insecure_channel(node.grpc) as channel:
         try:
             stub: Any = health_pb2_grpc.HealthStub(channel)
-            answer = await stub.Check(
-                health_pb2.HealthCheckRequest(service=""), timeout=ASK_TIMEOUT_S
-            )
+            answer = await stub.Check(health_pb2.HealthCheckRequest(service=""), timeout=ASK_TIMEOUT_S)
         except grpc.aio.AioRpcError:
             return False
     return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)

@@ -1,9 +1,9 @@
-"""What can be wrong with a local cluster."""
+"""Errors of local clusters."""
 
 from ottla.errors import ErrorCode, OttlaError
 
 
 class LocalClusterError(OttlaError):
-    """Named: the folder, the node, the way out."""
+    """An error of a local cluster. Its message names the directory or node, and a remedy."""
 
     code = ErrorCode.INVALID_REQUEST

@@ -1,9 +1,9 @@
-"""Where a local cluster keeps its things, and which ports its nodes use.
+"""The files and ports of a local cluster.
 
-DIR/node1.toml   configuration, as `ottla server --config` takes it
+DIR/node1.toml   configuration, for `ottla server --config`
 DIR/node1/       data
-DIR/node1.log    what the node says
-DIR/node1.pid    the process: its id and when it began
+DIR/node1.log    log
+DIR/node1.pid    process id and start time
 """
 
 import json
@@ -18,7 +18,7 @@ from ottla.cluster.settings.node_config import load
 from ottla.local.errors import LocalClusterError
 
 HOST = "127.0.0.1"
-# Added to the base port, with the node's id: node 1 of base port 19090 serves gRPC at 19091.
+# Offsets from the base port, to which the node's id is added: node 1 with base port 19090 serves gRPC on 19091.
 PEER_OFFSET = 100
 KAFKA_OFFSET = 200
 HTTP_OFFSET = 300
@@ -26,28 +26,28 @@ NODES_MAX = 99
 
 
 class LocalNode(msgspec.Struct, frozen=True):
-    """One node of a local cluster, as its files say."""
+    """A node of a local cluster, as described by its files."""
 
     node_id: int
     folder: Path
 
     @property
     def config(self) -> Path:
-        """Its TOML file."""
+        """The node's TOML file."""
         return self.folder / f"node{self.node_id}.toml"
 
     @property
     def log(self) -> Path:
-        """What it says."""
+        """The node's log file."""
         return self.folder / f"node{self.node_id}.log"
 
     @property
     def pid_file(self) -> Path:
-        """Its process."""
+        """The file with the node's process id."""
         return self.folder / f"node{self.node_id}.pid"
 
     def settings(self) -> dict[str, Any]:
-        """What its TOML file says. Raises LocalClusterError."""
+        """Return the settings of the TOML file. Raises LocalClusterError."""
         import tomllib
 
         try:
@@ -56,18 +56,18 @@ class LocalNode(msgspec.Struct, frozen=True):
             raise LocalClusterError(f"{self.config} cannot be read: {error}") from None
 
     def addresses(self) -> dict[str, str]:
-        """Listener name -> host:port."""
+        """Return listener name -> host:port."""
         listeners = str(self.settings().get("listeners", ""))
         return dict(part.strip().split("://", 1) for part in listeners.split(",") if "://" in part)
 
     @property
     def grpc(self) -> str:
-        """host:port of its gRPC door."""
+        """The gRPC address as host:port."""
         return self.addresses().get("GRPC", "")
 
     @property
     def kafka(self) -> str:
-        """host:port of its Kafka door."""
+        """The Kafka address as host:port."""
         address = self.addresses().get("KAFKA")
         if address:
             return address
@@ -76,12 +76,12 @@ class LocalNode(msgspec.Struct, frozen=True):
 
     @property
     def http(self) -> str:
-        """host:port of its HTTP door, "" when its file names none."""
+        """The HTTP address as host:port, "" if the file has none."""
         return self.addresses().get("HTTP", "")
 
 
 def find_nodes(folder: Path) -> list[LocalNode]:
-    """The nodes of a cluster, by id. Raises LocalClusterError when there are none."""
+    """Return the nodes of a cluster by id. Raises LocalClusterError if there are none."""
     found = [
         LocalNode(int(match.group(1)), folder)
         for path in sorted(folder.glob("node*.toml"))
@@ -89,30 +89,26 @@ def find_nodes(folder: Path) -> list[LocalNode]:
     ]
     if not found:
         raise LocalClusterError(
-            f"there is no cluster in {folder}: make one with `ottla local up`, or name its folder with --dir"
+            f"there is no cluster in {folder}: create one with `ottla local up`, or select its directory with --dir"
         )
     return sorted(found, key=lambda node: node.node_id)
 
 
-def write_configs(
-    folder: Path, nodes: int, base_port: int, settings: Mapping[str, str]
-) -> list[LocalNode]:
-    """The files of a new cluster. Raises LocalClusterError when there is one already, or on a bad number, and
-    ConfigurationError on a setting that no node takes.
+def write_configs(folder: Path, nodes: int, base_port: int, settings: Mapping[str, str]) -> list[LocalNode]:
+    """Write the files of a new cluster. Raises LocalClusterError if there is one already or a number is invalid, and
+    ConfigurationError for an invalid setting.
     """
     if not 1 <= nodes <= NODES_MAX:
         raise LocalClusterError(f"--nodes {nodes}: between 1 and {NODES_MAX}")
     if not 1 <= base_port <= 65535 - HTTP_OFFSET - nodes:
-        raise LocalClusterError(
-            f"--base-port {base_port}: between 1 and {65535 - HTTP_OFFSET - nodes}"
-        )
+        raise LocalClusterError(f"--base-port {base_port}: between 1 and {65535 - HTTP_OFFSET - nodes}")
     if list(folder.glob("node*.toml")):
         raise LocalClusterError(
-            f"there is a cluster in {folder} already: `ottla local up --dir {folder}` starts it, or remove the folder"
+            f"there is a cluster in {folder} already: `ottla local up --dir {folder}` starts it, or delete it"
         )
     made = [LocalNode(node, folder.absolute()) for node in range(1, nodes + 1)]
     contents = [_values(node, base_port, nodes, settings) for node in made]
-    # A wrong setting is told before there is a folder with it.
+    # Check the settings before the directory is created.
     load(None, {}, (f"{key}={value}" for key, value in contents[0].items()))
     folder.mkdir(parents=True, exist_ok=True)
     for node, values in zip(made, contents, strict=True):
@@ -121,9 +117,7 @@ def write_configs(
     return made
 
 
-def _values(
-    node: LocalNode, base_port: int, nodes: int, settings: Mapping[str, str]
-) -> dict[str, Any]:
+def _values(node: LocalNode, base_port: int, nodes: int, settings: Mapping[str, str]) -> dict[str, Any]:
     listeners = (
         f"GRPC://{HOST}:{base_port + node.node_id},"
         f"HTTP://{HOST}:{base_port + HTTP_OFFSET + node.node_id},"
@@ -141,14 +135,12 @@ def _values(
 
 
 def voters(base_port: int, nodes: int) -> str:
-    """All of a cluster's nodes, as `controller.quorum.voters` names them."""
-    return ",".join(
-        f"{node}@{HOST}:{base_port + PEER_OFFSET + node}" for node in range(1, nodes + 1)
-    )
+    """Return all nodes in the format of `controller.quorum.voters`."""
+    return ",".join(f"{node}@{HOST}:{base_port + PEER_OFFSET + node}" for node in range(1, nodes + 1))
 
 
 def safe_defaults(nodes: int) -> dict[str, int]:
-    """Topics that survive the loss of a node without being asked for it, where there are nodes enough."""
+    """Return defaults with which topics survive the loss of a node, if there are enough nodes."""
     if nodes < 3:
         return {}
     return {"default.replication.factor": 3, "min.insync.replicas": 2}

@@ -1,4 +1,4 @@
-"""Finding ports that nobody uses, and that nobody else has just found."""
+"""Finds free ports that no other process has just reserved."""
 
 import fcntl
 import os
@@ -13,30 +13,30 @@ from ottla.local.errors import LocalClusterError
 from ottla.local.layout import HOST, HTTP_OFFSET, KAFKA_OFFSET, PEER_OFFSET
 
 TRIES = 200
-# Below the range from which the system takes ports for outgoing connections.
+# Below the range that the system uses for outgoing connections.
 LOWEST, HIGHEST = 10_000, 32_000
 
 
 class _Claims:
-    """Keeps the ports that were found here for this process: each is a byte of one file, locked until the process ends.
+    """Reserves ports for this process. Each is a byte of a shared file, locked until the process ends.
 
-    Nodes take a second to start, and those of a cluster may be down for a while: others would find their ports free.
+    Without this, other processes would consider the ports free while the nodes start or are down.
     """
 
     def __init__(self, path: Path) -> None:
-        """Raises LocalClusterError."""
+        """Open the shared file. Raises LocalClusterError."""
         flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
         try:
             self._file = os.open(path, flags, 0o600)
         except OSError as error:
             raise LocalClusterError(
-                f"{path}, where ports are claimed, cannot be opened: {error.strerror}; name a folder in TMPDIR that "
+                f"{path}, which reserves ports, cannot be opened: {error.strerror}; set TMPDIR to a directory that "
                 "this user can write to"
             ) from None
         self._ours: set[int] = set()
 
     def take(self, ports: Sequence[int]) -> bool:
-        """All of them, or none."""
+        """Reserve all ports or none."""
         if not self._ours.isdisjoint(ports):
             return False
         for number, port in enumerate(ports):
@@ -56,7 +56,7 @@ def _claims() -> _Claims:
 
 
 def free_base_port(nodes: int, rng: random.Random) -> int:
-    """A base port whose nodes find all their ports free; no other caller gets any of them. Raises LocalClusterError."""
+    """Return a base port for which all ports are free, and reserve them. Raises LocalClusterError."""
     for _ in range(TRIES):
         base = rng.randrange(LOWEST, HIGHEST, 10)
         wanted = [
@@ -66,26 +66,24 @@ def free_base_port(nodes: int, rng: random.Random) -> int:
         ]
         if all(_is_free(port) for port in wanted) and _claims().take(wanted):
             return base
-    raise LocalClusterError(
-        f"no free ports for {nodes} nodes between {LOWEST} and {HIGHEST}; pass --base-port"
-    )
+    raise LocalClusterError(f"no free ports for {nodes} nodes between {LOWEST} and {HIGHEST}; pass --base-port")
 
 
 def check_ports(base_port: int, nodes: int) -> None:
-    """Whether a new cluster could listen. Raises LocalClusterError naming the port that is in use."""
+    """Check that the ports of a new cluster are free. Raises LocalClusterError for a port in use."""
     for node in range(1, nodes + 1):
         for offset in (0, PEER_OFFSET, KAFKA_OFFSET, HTTP_OFFSET):
             port = base_port + offset + node
             if port <= 65535 and not _is_free(port):
                 raise LocalClusterError(
                     f"port {port} of node {node} is in use: choose another --base-port than {base_port}, or stop "
-                    f"what holds it (ss -ltnp)"
+                    f"the process that uses it (ss -ltnp)"
                 )
 
 
 def _is_free(port: int) -> bool:
     with socket.socket() as probe:
-        # As gRPC does: a port whose last connections linger can be had.
+        # Like gRPC, accept a port whose last connections are in TIME_WAIT.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((HOST, port))

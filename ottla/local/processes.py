@@ -1,61 +1,73 @@
-"""One node as a process: started, looked at, signalled. A process id is only trusted together with its start time."""
+"""Starts, inspects and signals the process of a node. A process id is verified by its start time."""
 
 import os
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import Enum
+from functools import partial
 from pathlib import Path
 
 from ottla.local.errors import LocalClusterError
+from ottla.local.forking import can_fork, fork_node
 from ottla.local.layout import LocalNode
 
 POLL_S = 0.02
 
-# Nodes that this process has started: someone must ask for their end, or they stay as zombies.
-_children: dict[int, "subprocess.Popen[bytes]"] = {}
+# The nodes that this process has started. They must be polled, or they remain as zombies.
+_children: dict[int, Callable[[], object]] = {}
 
 
 class ProcessState(Enum):
-    """What a node's process is doing."""
+    """The state of a node's process."""
 
     RUNNING = "running"
     PAUSED = "paused"
     STOPPED = "stopped"
 
 
-def start(node: LocalNode, extra: Sequence[str] = ()) -> int:
-    """Start a node that is not running; returns its process id. Raises LocalClusterError when it runs."""
+def start(node: LocalNode, settings: Sequence[str] = ()) -> int:
+    """Start a node, and return its process id. settings: KEY=VALUE, which override its file.
+
+    Raises LocalClusterError if it is already running.
+    """
     if state(node) is not ProcessState.STOPPED:
-        raise LocalClusterError(f"node {node.node_id} is running already (process {pid(node)})")
-    arguments = [sys.executable, "-m", "ottla", "server", "--config", str(node.config), *extra]
+        raise LocalClusterError(f"node {node.node_id} is already running (process {pid(node)})")
+    if can_fork():
+        number = fork_node(node.config, node.log, settings)
+        _children[number] = partial(os.waitpid, number, os.WNOHANG)
+    else:
+        number = _spawn(node, settings)
+    node.pid_file.write_text(f"{number} {_start_time(number)}\n", encoding="ascii")
+    return number
+
+
+def _spawn(node: LocalNode, settings: Sequence[str]) -> int:
+    arguments = [sys.executable, "-m", "ottla", "server", "--config", str(node.config)]
+    for each in settings:
+        arguments += ["--set", each]
     with node.log.open("ab") as log:
-        process = subprocess.Popen(
-            arguments, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
-        )
-    _children[process.pid] = process
-    began = _start_time(process.pid)
-    node.pid_file.write_text(f"{process.pid} {began}\n", encoding="ascii")
+        process = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+    _children[process.pid] = process.poll
     return process.pid
 
 
 def pid(node: LocalNode) -> int | None:
-    """The id of a node's living process."""
+    """Return the id of a node's running process, if any."""
     try:
         number, began = node.pid_file.read_text(encoding="ascii").split()
     except (FileNotFoundError, ValueError):
         return None
     alive = _start_time(int(number)) == int(began) and not _has_ended(int(number))
-    child = _children.get(int(number))
-    if child is not None and child.poll() is not None:
-        del _children[int(number)]
+    if not alive and (ask := _children.pop(int(number), None)):
+        ask()
     return int(number) if alive else None
 
 
 def state(node: LocalNode) -> ProcessState:
-    """What a node's process is doing."""
+    """Return the state of a node's process."""
     number = pid(node)
     if number is None:
         return ProcessState.STOPPED
@@ -63,18 +75,18 @@ def state(node: LocalNode) -> ProcessState:
 
 
 def send(node: LocalNode, what: signal.Signals) -> int:
-    """Send a signal; returns the process id. Raises LocalClusterError when there is no process."""
+    """Send a signal, and return the process id. Raises LocalClusterError if there is no process."""
     number = pid(node)
     if number is None:
         raise LocalClusterError(
-            f"node {node.node_id} is not running; `ottla local start {node.node_id}` starts it"
+            f"node {node.node_id} is not running; `ottla local start {node.node_id} --dir {node.folder}` starts it"
         )
     os.kill(number, what)
     return number
 
 
 def wait_gone(node: LocalNode, timeout_s: float) -> bool:
-    """Wait for a node's process to end. Returns whether it did."""
+    """Wait for the end of a node's process. Return whether it has ended."""
     deadline_s = time.perf_counter() + timeout_s
     while state(node) is not ProcessState.STOPPED:
         if time.perf_counter() > deadline_s:
@@ -84,17 +96,15 @@ def wait_gone(node: LocalNode, timeout_s: float) -> bool:
 
 
 def last_lines(node: LocalNode, count: int = 5) -> str:
-    """The end of a node's log."""
+    """Return the last lines of a node's log."""
     try:
-        return "\n".join(
-            node.log.read_text(encoding="utf-8", errors="replace").splitlines()[-count:]
-        )
+        return "\n".join(node.log.read_text(encoding="utf-8", errors="replace").splitlines()[-count:])
     except FileNotFoundError:
         return ""
 
 
 def _stat(number: int) -> list[str]:
-    """The fields of /proc/PID/stat from the state on; empty when there is no such process."""
+    """Return the fields of /proc/PID/stat from the state on, or none if there is no such process."""
     try:
         text = Path(f"/proc/{number}/stat").read_text(encoding="ascii", errors="replace")
     except (FileNotFoundError, ProcessLookupError):
@@ -108,12 +118,14 @@ def _status(number: int) -> str:
 
 
 def _has_ended(number: int) -> bool:
-    """A process whose first thread is a zombie while others still end has its files open, and its folder's lock."""
+    """Return whether a process has ended completely. While its first thread is a zombie, others may still hold its
+    files and the lock of its directory.
+    """
     fields = _stat(number)
     return not fields or fields[0] == "X" or (fields[0] == "Z" and int(fields[17]) <= 1)
 
 
 def _start_time(number: int) -> int:
-    """Clock ticks after boot at which the process began, -1 when there is none (proc(5), field 22)."""
+    """Return the start time of a process in clock ticks after boot, -1 if there is none (proc(5), field 22)."""
     fields = _stat(number)
     return int(fields[19]) if fields else -1

@@ -1,1 +1,1 @@
-"""Records' values as the objects that functions are annotated with, and back."""
+"""Conversion between record values and the types that handler parameters are annotated with."""

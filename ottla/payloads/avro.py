@@ -1,4 +1,4 @@
-"""Avro, by fastavro: schemas with all that they refer to, and the data that is written with them."""
+"""Avro, with fastavro: schemas with their references, and data in their format."""
 
 import io
 import json
@@ -14,67 +14,69 @@ try:
     from fastavro.repository import AbstractSchemaRepository
     from fastavro.schema import SchemaParseException, load_schema
 except ModuleNotFoundError as error:
-    error.add_note("`pip install 'ottla[schemas]'` installs what reads and writes Avro")
+    error.add_note("`pip install 'ottla[schemas]'` installs the Avro library")
     raise
 
 DEPTH_MAX = 50
-"""Records of a recursive schema within each other. fastavro itself ends the process with some thousands."""
+"""The maximum nesting depth of a recursive schema's records. fastavro itself crashes the process at some thousands."""
 NAMED = ("record", "error", "enum", "fixed")
 UNREADABLE = (EOFError, ValueError, LookupError, TypeError, ArithmeticError, RecursionError)
-"""What fastavro raises for bytes that do not fit their schema."""
+"""The errors that fastavro raises for data that does not match its schema."""
 
 
 class AvroSchema(Schema):
-    """An Avro schema. Targets are filled by the names of their fields; those with defaults may be missing."""
+    """An Avro schema. Objects are filled by field names; fields with defaults may be missing."""
 
     def __init__(self, text: str, others: Mapping[str, str] | None = None) -> None:
-        """others: the texts of the schemas that it refers to, by the names of their types. Raises PayloadError."""
+        """others: the texts of the referenced schemas, by the names of their types. Raises PayloadError."""
         try:
             self._parsed = load_schema("", repo=_Repository({"": text, **(others or {})}))
             self._bounded = fastavro.parse_schema(_Levels(self._parsed).bounded())
         except (SchemaParseException, *UNREADABLE) as error:
-            raise PayloadError(f"this is no Avro schema: {error!r}: {text[:200]}") from error
+            raise PayloadError(f"this is not an Avro schema: {error!r}: {text[:200]}") from error
 
     def read(self, payload: bytes, target: Target) -> Any:
-        """See Schema."""
+        """Decode Avro data and convert it to the target type."""
         try:
             datum = fastavro.schemaless_reader(io.BytesIO(payload), self._bounded, None)
         except UNREADABLE as error:
-            raise PayloadError(f"the value does not fit its Avro schema: {error!r}") from error
+            raise PayloadError(f"the value does not match its Avro schema: {error!r}") from error
         return target.from_avro(datum)
 
     def write(self, datum: Any) -> bytes:
-        """Raises PayloadError for what does not fit."""
+        """Encode an object. Raises PayloadError if it does not match the schema."""
         written = io.BytesIO()
         try:
             fastavro.schemaless_writer(written, self._parsed, datum)
         except UNREADABLE as error:
-            raise PayloadError(f"this does not fit its Avro schema: {error}") from error
+            raise PayloadError(f"the object does not match its Avro schema: {error}") from error
         return written.getvalue()
 
 
 class _Repository(AbstractSchemaRepository):
-    """Where fastavro looks for the types that a schema does not define."""
+    """Gives fastavro the types that a schema references."""
 
     def __init__(self, texts: Mapping[str, str]) -> None:
         self._texts = dict(texts)
 
     def load(self, name: str) -> Any:
-        """See AbstractSchemaRepository. Who asks again has not found the type in its text, and would ask for ever."""
+        """Return the schema with this name, once. A second request means that the schema's text does not define the
+        type, and fastavro would repeat it forever.
+        """
         text = self._texts.pop(name, None)
         if text is None:
-            raise PayloadError(f"the schema refers to {name}, which nobody defines")
+            raise PayloadError(f"the schema refers to {name}, which is not defined")
         return json.loads(text)
 
 
 class _Levels:
-    """Gives a recursive schema an end: its record Node becomes Node_0, which contains Node_1, and so on.
+    """Limits the depth of a recursive schema: its record Node becomes Node_0, which contains Node_1, and so on.
 
-    Whatever a value says, fastavro then goes no deeper than DEPTH_MAX.
+    So fastavro never recurses deeper than DEPTH_MAX, whatever the data contains.
     """
 
     def __init__(self, parsed: Any) -> None:
-        """parsed: with each type defined where it is first named."""
+        """parsed: the parsed schema, with each type defined where it is first named."""
         self._parsed = parsed
         self._types: dict[str, dict[str, Any]] = {}
         self._is_recursive = False
@@ -82,7 +84,7 @@ class _Levels:
         self._collect(parsed, ())
 
     def bounded(self) -> Any:
-        """The schema as it is, unless it is recursive."""
+        """Return the schema with limited depth; unchanged if it is not recursive."""
         return self._at(self._parsed, 0) if self._is_recursive else self._parsed
 
     def _collect(self, schema: Any, within: tuple[str, ...]) -> None:
@@ -108,11 +110,7 @@ class _Levels:
                 return schema
             schema = self._types[schema]
         if schema["type"] not in NAMED:
-            inner = {
-                part: self._at(schema[part], level)
-                for part in ("items", "values")
-                if part in schema
-            }
+            inner = {part: self._at(schema[part], level) for part in ("items", "values") if part in schema}
             return {**schema, **inner}
         name = f"{schema['name']}_{level}"
         if name in self._made:

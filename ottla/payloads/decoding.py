@@ -1,4 +1,4 @@
-"""Reads records' values as what functions are annotated with."""
+"""Converts record values to the types that functions are annotated with."""
 
 import types
 from typing import Any
@@ -9,26 +9,28 @@ from ottla.payloads.targets import Bytes, Text, target, union
 
 
 class Decoder:
-    """Reads records' values as what a parameter is annotated with.
+    """Converts record values to the type of an annotated parameter.
 
-    bytes are the value as it came; str is its text in UTF-8; a protobuf class is filled from its message; everything
-    else is filled from JSON: a msgspec.Struct, a dataclass, an attrs class, a TypedDict, a pydantic model, dict, list.
-    With a schema registry all but bytes are also filled from values in Confluent's framing, and others as before.
+    bytes are the unchanged value; str is its text in UTF-8; a protobuf class is parsed from its message; everything
+    else is parsed from JSON: a msgspec.Struct, a dataclass, an attrs class, a TypedDict, a pydantic model, dict,
+    list.
 
-    A record without a value, a tombstone, is None where the annotation allows that (`Order | None`), b"" for bytes and
-    "" for str; for anything else it is a PayloadError. An empty value is no tombstone, and no JSON either.
+    With a schema registry, values in Confluent's wire format are decoded with their schema, except for bytes.
+
+    A record without a value, a tombstone, is None if the annotation allows that (`Order | None`), b"" for bytes and
+    "" for str; for any other type it raises PayloadError. An empty value is neither a tombstone nor valid JSON.
     """
 
     def __init__(self, annotation: Any, schemas: Schemas | None = None) -> None:
-        """Raises AnnotationError that names what cannot be read."""
+        """Raises AnnotationError naming the type that cannot be read."""
         self._target = target(annotation)
         self._schemas = None if isinstance(self._target, Bytes) else schemas
         self._may_be_none = bool({types.NoneType, Any}.intersection(union(annotation)))
 
     async def decode(self, value: bytes | None) -> Any:
-        """Waits only for a schema that nobody has asked for yet.
+        """Convert a value. Waits only if a schema must be fetched.
 
-        Raises PayloadError, and SchemaRegistryError when the schema cannot be had.
+        Raises PayloadError, and SchemaRegistryError when the schema is unavailable.
         """
         if value is None:
             return self._tombstone()
@@ -38,7 +40,7 @@ class Decoder:
                 return schema.read(value[HEAD_BYTES:], self._target)
             return self._target.from_value(value)
         except (ValueError, RecursionError) as error:
-            raise PayloadError(f"the value is no {self._target.name}: {error}") from error
+            raise PayloadError(f"the value is not a valid {self._target.name}: {error}") from error
 
     def _tombstone(self) -> bytes | str | None:
         if self._may_be_none:
@@ -48,6 +50,4 @@ class Decoder:
         if isinstance(self._target, Text):
             return ""
         name = self._target.name
-        raise PayloadError(
-            f"the record has no value, and {name} needs one; `{name} | None` is None for such records"
-        )
+        raise PayloadError(f"the record has no value, but {name} needs one; `{name} | None` is None for such records")

@@ -1,4 +1,4 @@
-"""What functions return, as records' values."""
+"""Converts the results of functions to record values."""
 
 from abc import ABC, abstractmethod
 from datetime import date, datetime, time
@@ -15,24 +15,24 @@ AVRO_TYPES = (bytes, bytearray, date, datetime, time, Decimal, UUID)
 
 
 class Encoder(ABC):
-    """Writes objects as values of records."""
+    """Converts objects to record values."""
 
     @abstractmethod
     async def encode(self, topic: str, value: Any) -> bytes | None:
-        """None stays None, a tombstone. Raises PayloadError."""
+        """Convert an object; None stays None, a tombstone. Raises PayloadError."""
 
 
 class Plain(Encoder):
-    """Writes values that need no schema registry: see `encode`."""
+    """Converts values that need no schema registry, as `encode` does."""
 
     async def encode(self, topic: str, value: Any) -> bytes | None:  # noqa: ARG002
-        """See Encoder."""
+        """Convert an object without a schema."""
         return encode(value)
 
 
 def encode(value: Any) -> bytes | None:
-    """Write an object as Decoder reads it: bytes as they are, text in UTF-8, a protobuf message as its bytes, None as
-    a tombstone, and everything else as JSON. Raises PayloadError for what has no JSON.
+    """Convert an object to the format that Decoder reads: bytes unchanged, text in UTF-8, a protobuf message in its
+    binary format, None as a tombstone, and everything else as JSON. Raises PayloadError for unsupported types.
     """
     if value is None or isinstance(value, bytes):
         return value
@@ -46,7 +46,7 @@ def encode(value: Any) -> bytes | None:
 
 
 def to_json(value: Any) -> bytes:
-    """Raises PayloadError."""
+    """Encode an object as JSON. Raises PayloadError."""
     try:
         return msgspec.json.encode(value, enc_hook=_as_json)
     except (TypeError, ValueError, RecursionError) as error:
@@ -54,7 +54,7 @@ def to_json(value: Any) -> bytes:
 
 
 def message_bytes(message: Message) -> bytes:
-    """Raises PayloadError for one that lacks what it must have."""
+    """Encode a protobuf message. Raises PayloadError if a required field is missing."""
     try:
         return message.SerializeToString()
     except EncodeError as error:
@@ -62,7 +62,7 @@ def message_bytes(message: Message) -> bytes:
 
 
 def to_data(value: Any) -> Any:
-    """An object as dicts, lists, and what Avro has types for. Raises PayloadError."""
+    """Convert an object to dicts, lists and the types that Avro supports. Raises PayloadError."""
     try:
         return msgspec.to_builtins(value, builtin_types=AVRO_TYPES, enc_hook=_as_data)
     except (TypeError, ValueError, RecursionError) as error:
@@ -70,7 +70,7 @@ def to_data(value: Any) -> Any:
 
 
 def _as_json(value: Any) -> Any:
-    """One of pydantic's models, within whatever it is."""
+    """Convert a pydantic model inside another object."""
     return _dumped(value, "json")
 
 
@@ -81,11 +81,9 @@ def _as_data(value: Any) -> Any:
 def _dumped(value: Any, mode: str) -> Any:
     dump = getattr(value, "model_dump", None)
     if dump is None:
-        raise TypeError(f"{type(value).__qualname__} is no struct, dataclass or model")
+        raise TypeError(f"{type(value).__qualname__} is not a struct, dataclass or model")
     return dump(mode=mode)
 
 
 def _unwritten(value: Any, error: Exception) -> PayloadError:
-    return PayloadError(
-        f"{type(value).__qualname__} cannot be written as a record's value: {error}"
-    )
+    return PayloadError(f"{type(value).__qualname__} cannot be written as a record's value: {error}")

@@ -1,23 +1,23 @@
-"""What can be wrong with values and annotations, and what a schema registry can say."""
+"""Errors of values, annotations and schema registries."""
 
 from ottla.errors import ErrorCode, OttlaError
 
 
 class AnnotationError(OttlaError):
-    """No record's value can become what a parameter is annotated with."""
+    """The annotated type of a parameter cannot be read from a record."""
 
     code = ErrorCode.INVALID_REQUEST
 
 
 class PayloadError(OttlaError):
-    """A value cannot be read as what it should be, or an object cannot be written. Trying again is of no use."""
+    """A value cannot be read as the expected type, or an object cannot be written. A retry is useless."""
 
     code = ErrorCode.INVALID_RECORD
 
 
 class SchemaRegistryError(OttlaError):
-    """The schema registry does not answer, or refuses. That is no fault of the record, which can be tried again when
-    somebody has put the registry, its address or the credentials right.
+    """The schema registry is unavailable or refuses a request. This is not the record's fault: it can be retried once
+    the registry, its address or the credentials are fixed.
     """
 
     code = ErrorCode.INVALID_REQUEST

@@ -1,4 +1,4 @@
-"""Write objects with a schema that a registry keeps, in Confluent's framing."""
+"""Encoders for Confluent's wire format, with schemas from a registry."""
 
 import base64
 import json
@@ -17,18 +17,18 @@ from ottla.payloads.subjects import Reference, SchemaText, Subjects
 from ottla.payloads.targets import readable
 
 KNOWN_FILES = ("google/protobuf/", "google/type/", "confluent/")
-"""Every registry has these."""
+"""Every registry has these files."""
 
 
 class FramingEncoder(Encoder):
-    """Registers a schema under the subject TOPIC-value when the topic is first written to."""
+    """Registers a schema under the subject TOPIC-value with the first record for each topic."""
 
     def __init__(self, subjects: Subjects) -> None:
         self._subjects = subjects
         self._ids: dict[str, int] = {}
 
     async def encode(self, topic: str, value: Any) -> bytes | None:
-        """See Encoder. Raises SchemaRegistryError, too."""
+        """Encode an object with its schema's id. Raises PayloadError and SchemaRegistryError."""
         if value is None:
             return None
         payload = self._payload(value)
@@ -46,10 +46,10 @@ class FramingEncoder(Encoder):
 
 
 class AvroEncoder(FramingEncoder):
-    """Writes structs, dataclasses, models and dicts as an Avro schema says."""
+    """Encodes structs, dataclasses, models and dicts with an Avro schema."""
 
     def __init__(self, subjects: Subjects, schema: str | dict[str, Any]) -> None:
-        """Raises PayloadError for what is no Avro schema."""
+        """Raises PayloadError for an invalid Avro schema."""
         super().__init__(subjects)
         self._text = schema if isinstance(schema, str) else json.dumps(schema)
         self._avro = AvroSchema(self._text)
@@ -62,10 +62,10 @@ class AvroEncoder(FramingEncoder):
 
 
 class JsonEncoder(FramingEncoder):
-    """Writes JSON, with the JSON Schema of a type."""
+    """Encodes JSON, with the JSON Schema of a type."""
 
     def __init__(self, subjects: Subjects, annotation: Any) -> None:
-        """Raises AnnotationError for a type that has no JSON Schema."""
+        """Raises AnnotationError for a type without a JSON Schema."""
         super().__init__(subjects)
         self._text = json.dumps(_json_schema(annotation))
 
@@ -77,7 +77,7 @@ class JsonEncoder(FramingEncoder):
 
 
 class ProtobufEncoder(FramingEncoder):
-    """Writes messages of one class."""
+    """Encodes messages of one class."""
 
     def __init__(self, subjects: Subjects, message: type[Message]) -> None:
         super().__init__(subjects)
@@ -89,10 +89,10 @@ class ProtobufEncoder(FramingEncoder):
     async def _schema(self) -> SchemaText:
         return await self._with_references(self._file, {})
 
-    async def _with_references(
-        self, file: FileDescriptor, known: dict[str, Reference]
-    ) -> SchemaText:
-        """known: what was registered on the way, by its name."""
+    async def _with_references(self, file: FileDescriptor, known: dict[str, Reference]) -> SchemaText:
+        """Register the imported files, and return the schema with references to them. known: those registered so far,
+        by name.
+        """
         for each in file.dependencies:
             if each.name not in known and not each.name.startswith(KNOWN_FILES):
                 schema = await self._with_references(each, known)
@@ -103,9 +103,7 @@ class ProtobufEncoder(FramingEncoder):
 
     def _payload(self, value: Any) -> bytes:
         if not isinstance(value, self._message):
-            raise PayloadError(
-                f"this topic is written with {readable(self._message)}, not {type(value).__qualname__}"
-            )
+            raise PayloadError(f"this encoder needs {readable(self._message)}, not {type(value).__qualname__}")
         return self._indexes + message_bytes(value)
 
 
@@ -118,7 +116,7 @@ def _json_schema(annotation: Any) -> dict[str, Any]:
 
 
 def _path(message: Descriptor) -> list[int]:
-    """A message's number in its file, after those of the messages that it stands in."""
+    """Return the message's index in its file, after the indexes of the messages that contain it."""
     around = message.containing_type
     if around is None:
         return [list(message.file.message_types_by_name).index(message.name)]

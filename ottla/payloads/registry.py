@@ -1,4 +1,4 @@
-"""Confluent's Schema Registry, and what speaks as it does: Karapace, Apicurio, Redpanda."""
+"""Confluent's Schema Registry and compatible ones: Karapace, Apicurio, Redpanda."""
 
 import asyncio
 import ssl
@@ -17,17 +17,17 @@ from ottla.payloads.subjects import SchemaText, Subjects
 
 KNOWN_MAX = 1000
 REFERENCES_MAX = 200
-"""Of one schema, with those of its references."""
+"""The maximum number of references of one schema, including indirect ones."""
 
 
 class SchemaRegistry(Schemas):
-    """Reads and writes records with schemas that a registry keeps.
+    """Reads and writes records with schemas from a registry.
 
     schemas = SchemaRegistry("http://localhost:8081")
     await Decoder(Order, schemas).decode(record.value)
     await schemas.avro(ORDER).encode("orders", order)
 
-    A schema is asked for once, when the first record needs it. Nothing has to be closed.
+    A schema is fetched once, when the first record needs it. Nothing has to be closed.
     """
 
     def __init__(
@@ -40,8 +40,9 @@ class SchemaRegistry(Schemas):
         tls: ssl.SSLContext | None = None,
         timeout_s: float = 10.0,
     ) -> None:
-        """register: False when programs may only write with schemas that somebody has registered.
-        timeout_s: for an answer, with all tries.
+        """register: set it to False if programs may only use schemas that are registered already.
+
+        timeout_s: the limit for a response, including retries.
         """
         auth = None if username is None else (username, password or "")
         self._rest = Rest(url, auth, tls, timeout_s)
@@ -50,19 +51,21 @@ class SchemaRegistry(Schemas):
         self._asked: dict[int, asyncio.Task[Schema]] = {}
 
     def avro(self, schema: str | dict[str, Any]) -> Encoder:
-        """Write structs, dataclasses, models and dicts with an Avro schema. Raises PayloadError when it is none."""
+        """Return an encoder for structs, dataclasses, models and dicts with an Avro schema. Raises PayloadError if it
+        is invalid.
+        """
         return AvroEncoder(self._subjects, schema)
 
     def json(self, annotation: Any) -> Encoder:
-        """Write JSON with the JSON Schema of a struct, dataclass or model. Raises AnnotationError."""
+        """Return an encoder for JSON with the JSON Schema of a struct, dataclass or model. Raises AnnotationError."""
         return JsonEncoder(self._subjects, annotation)
 
     def protobuf(self, message: type[Message]) -> Encoder:
-        """Write messages of a generated class, with its .proto file and what that imports."""
+        """Return an encoder for messages of a generated class; it registers the .proto file and its imports."""
         return ProtobufEncoder(self._subjects, message)
 
     async def schema(self, schema_id: int) -> Schema:
-        """See Schemas. Who asks for the same at a time waits for one answer."""
+        """Return a schema, from the cache or the registry. Concurrent calls for the same id share one request."""
         found = self._known.get(schema_id)
         if found is not None:
             return found
@@ -76,7 +79,7 @@ class SchemaRegistry(Schemas):
     def _answered(self, schema_id: int, task: asyncio.Task[Schema]) -> None:
         del self._asked[schema_id]
         if not task.cancelled():
-            # asyncio complains of errors that nobody takes, and who has asked may have gone.
+            # Retrieve the error: the callers may be gone, and asyncio would log it as never retrieved.
             task.exception()
 
     async def _learn(self, schema_id: int) -> Schema:
@@ -87,7 +90,7 @@ class SchemaRegistry(Schemas):
                 raise
             raise SchemaRegistryError(
                 f"{self._rest.url} has no schema {schema_id}: the record was written with another registry, or its "
-                "value only begins as if it had one"
+                "value only looks as if it had a schema"
             ) from None
         if len(self._known) >= KNOWN_MAX:
             self._known.pop(next(iter(self._known)))
@@ -103,11 +106,13 @@ class SchemaRegistry(Schemas):
             raise PayloadError(f"schema {schema_id} is of an unknown type, {text.schema_type}")
         others: dict[str, str] = {}
         await self._follow(text, others)
-        # Large ones take longer than an event loop may stand still.
+        # Large schemas take too long for the event loop.
         return await asyncio.to_thread(AvroSchema, text.schema, others)
 
     async def _protobuf(self, schema_id: int) -> Schema:
-        """Some registries cannot give the descriptor, or not of every file (Karapace #1263)."""
+        """Fetch a protobuf schema. Some registries cannot return the descriptor, or not of every file
+        (Karapace #1263).
+        """
         path = f"/schemas/ids/{schema_id}?format=serialized"
         try:
             return ProtobufSchema((await self._rest.get(path, SchemaText)).schema)

@@ -1,4 +1,4 @@
-"""Asks a schema registry over HTTP."""
+"""The HTTP client for schema registries."""
 
 import asyncio
 import ssl
@@ -12,17 +12,17 @@ from ottla.payloads.errors import SchemaRegistryError
 try:
     import httpx2
 except ModuleNotFoundError as error:
-    error.add_note("`pip install 'ottla[schemas]'` installs what asks a schema registry")
+    error.add_note("`pip install 'ottla[schemas]'` installs the HTTP client for schema registries")
     raise
 
 T = TypeVar("T")
 
 TRIES = 3
 PAUSE_S = 0.2
-"""Before the second try; doubled before each other."""
+"""The delay before the second attempt; it doubles with each further one."""
 ANSWER_BYTES_MAX = 16 << 20
 PASSING = (408, 429, 500, 502, 503, 504)
-"""What the next try may not meet again."""
+"""Status codes after which a retry may succeed."""
 HEADERS = {
     "Accept": "application/vnd.schemaregistry.v1+json, application/json",
     "Accept-Encoding": "identity",
@@ -31,7 +31,7 @@ HEADERS = {
 
 
 class RefusedError(SchemaRegistryError):
-    """The registry's own word. status: HTTP's."""
+    """The registry refused a request. status: the HTTP status code."""
 
     def __init__(self, message: str, status: int) -> None:
         super().__init__(message)
@@ -39,14 +39,13 @@ class RefusedError(SchemaRegistryError):
 
 
 class Rest:
-    """Sends single requests. Connections are not kept: a program asks for a schema once."""
+    """Sends single requests. Connections are not reused, because a program fetches each schema once."""
 
-    def __init__(
-        self, url: str, auth: tuple[str, str] | None, tls: ssl.SSLContext | None, timeout_s: float
-    ) -> None:
-        """auth: username and password, which may also stand in the url. timeout_s: for an answer, with all tries.
+    def __init__(self, url: str, auth: tuple[str, str] | None, tls: ssl.SSLContext | None, timeout_s: float) -> None:
+        """auth: username and password, which may also be in the url. timeout_s: the limit for a response, including
+        retries.
 
-        Raises SchemaRegistryError for what is no url.
+        Raises SchemaRegistryError for an invalid url.
         """
         self.url, in_url = _apart(url)
         self._auth = auth or in_url
@@ -54,11 +53,11 @@ class Rest:
         self._timeout_s = timeout_s
 
     async def get(self, path: str, answer: type[T]) -> T:
-        """Raises SchemaRegistryError."""
+        """Send a GET request. Raises SchemaRegistryError."""
         return await self._ask("GET", path, None, answer)
 
     async def post(self, path: str, body: msgspec.Struct, answer: type[T]) -> T:
-        """Raises SchemaRegistryError."""
+        """Send a POST request. Raises SchemaRegistryError."""
         return await self._ask("POST", path, msgspec.json.encode(body), answer)
 
     async def _ask(self, method: str, path: str, body: bytes | None, answer: type[T]) -> T:
@@ -78,20 +77,18 @@ class Rest:
                         last = str(error) or type(error).__name__
         except TimeoutError:
             last = f"{last} within {self._timeout_s:g} s"
-        raise SchemaRegistryError(f"the schema registry at {self.url} cannot be asked: {last}")
+        raise SchemaRegistryError(f"the schema registry at {self.url} is unavailable: {last}")
 
     async def _try(self, method: str, path: str, body: bytes | None) -> bytes:
         async with (
-            httpx2.AsyncClient(
-                verify=self._tls, auth=self._auth, timeout=self._timeout_s / TRIES
-            ) as client,
+            httpx2.AsyncClient(verify=self._tls, auth=self._auth, timeout=self._timeout_s / TRIES) as client,
             client.stream(method, self.url + path, content=body, headers=HEADERS) as answer,
         ):
             text = bytearray()
             async for part in answer.aiter_raw():
                 text += part
                 if len(text) > ANSWER_BYTES_MAX:
-                    raise SchemaRegistryError(f"{self.url}{path} answers with more than 16 MB")
+                    raise SchemaRegistryError(f"{self.url}{path} returned more than 16 MB")
         if not answer.is_success:
             raise RefusedError(self._reason(path, answer.status_code, text), answer.status_code)
         return bytes(text)
@@ -101,35 +98,33 @@ class Rest:
             return msgspec.json.decode(text, type=answer)
         except (ValueError, RecursionError) as error:
             raise SchemaRegistryError(
-                f"{self.url}{path} does not answer as a schema registry does ({error}): is it one?"
+                f"the response of {self.url}{path} is not that of a schema registry ({error}): is the address right?"
             ) from None
 
     def _reason(self, path: str, status: int, text: bytearray) -> str:
         if status in (401, 403):
-            why = "see username and password"
+            why = "check username and password"
         else:
             try:
                 why = msgspec.json.decode(text, type=_Told).message
             except (ValueError, RecursionError):
                 why = text[:200].decode(errors="replace")
-        return f"the schema registry refuses {self.url}{path} with {status}: {why}"
+        return f"the schema registry refused {self.url}{path} with {status}: {why}"
 
 
 def _apart(url: str) -> tuple[str, tuple[str, str] | None]:
-    """An address that may be shown to people, and what it says of username and password."""
+    """Split a URL into an address without credentials, and the username and password."""
     parts = urlsplit(url)
     address = parts.netloc.rpartition("@")[2]
     if parts.scheme not in ("http", "https") or not address or "," in address:
         raise SchemaRegistryError(
-            f"{address or url!r} is no address of a schema registry; one looks like http://localhost:8081"
+            f"{address or url!r} is not an address of a schema registry; use one like http://localhost:8081"
         )
-    auth = (
-        None if parts.username is None else (unquote(parts.username), unquote(parts.password or ""))
-    )
+    auth = None if parts.username is None else (unquote(parts.username), unquote(parts.password or ""))
     return f"{parts.scheme}://{address}{parts.path.rstrip('/')}", auth
 
 
 class _Told(msgspec.Struct):
-    """The registry's word on what is wrong."""
+    """An error message of the registry."""
 
     message: str

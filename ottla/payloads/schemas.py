@@ -1,4 +1,4 @@
-"""Confluent's framing: a zero, a schema's id in four bytes, and what was written with that schema."""
+"""Confluent's wire format: a zero byte, the schema's id in four bytes, and the data in the schema's format."""
 
 import base64
 import contextlib
@@ -15,31 +15,35 @@ from ottla.payloads.targets import Target
 MAGIC = 0
 HEAD_BYTES = 5
 INDEXES_MAX = 100
-"""Messages within messages."""
+"""The maximum nesting depth of messages."""
 VARINT_BYTES_MAX = 5
 
 
 class Schema(ABC):
-    """What a value was written with, by a schema registry's word."""
+    """The schema of a value."""
 
     @abstractmethod
     def read(self, payload: bytes, target: Target) -> Any:
-        """payload: what stands behind the schema's id. Raises as targets do."""
+        """Convert data to the target type. payload: the value after the schema's id. Raises the errors of
+        the target.
+        """
 
 
 class JsonSchema(Schema):
-    """A JSON Schema. The target checks what it needs, so its text is not looked at."""
+    """A JSON Schema. Its text is not used, because the target validates the data."""
 
     def read(self, payload: bytes, target: Target) -> Any:
-        """See Schema."""
+        """Convert JSON to the target type."""
         return target.from_json(payload)
 
 
 class ProtobufSchema(Schema):
-    """A .proto file with one message or several. It is looked at only for which of them a value is."""
+    """A .proto file with one or more messages. It is only used to determine which message a value contains."""
 
     def __init__(self, text: str) -> None:
-        """text: the file's descriptor in base64. For a registry that knows only the file itself all are alike."""
+        """text: the file's descriptor in base64. Without it (some registries only have the file itself), messages are
+        not distinguished.
+        """
         self._names: dict[bytes, str] = {}
         with contextlib.suppress(ValueError, DecodeError):
             file = FileDescriptorProto.FromString(base64.b64decode(text, validate=True))
@@ -51,40 +55,40 @@ class ProtobufSchema(Schema):
             self._add(each.nested_type, [*path, place])
 
     def read(self, payload: bytes, target: Target) -> Any:
-        """See Schema."""
+        """Convert a message to the target type."""
         at = _behind_indexes(payload)
         return target.from_protobuf(payload[at:], self._names.get(payload[:at]))
 
 
 class Schemas(ABC):
-    """Knows schemas by their ids."""
+    """Returns schemas by their ids."""
 
     @abstractmethod
     async def schema(self, schema_id: int) -> Schema:
-        """Raises SchemaRegistryError."""
+        """Return a schema. Raises SchemaRegistryError."""
 
 
 def is_framed(value: bytes) -> bool:
-    """Neither JSON nor a protobuf message begins with a zero, and text rarely."""
+    """Return whether a value has a schema id. JSON and protobuf messages never begin with a zero byte, and text rarely
+    does.
+    """
     return value[:1] == b"\x00"
 
 
 def schema_id(value: bytes) -> int:
-    """Raises PayloadError for a value that ends within it."""
+    """Return the schema id of a value. Raises PayloadError if the value is too short."""
     if len(value) < HEAD_BYTES:
-        raise PayloadError(
-            f"the value begins as one of a schema registry and ends after {len(value)} bytes"
-        )
+        raise PayloadError(f"the value begins with a schema id but ends after {len(value)} bytes")
     return int.from_bytes(value[1:HEAD_BYTES], "big")
 
 
 def framed(schema_id: int, *parts: bytes) -> bytes:
-    """A value."""
+    """Return a value with a schema id."""
     return b"".join((bytes((MAGIC,)), schema_id.to_bytes(4, "big"), *parts))
 
 
 def message_indexes(path: list[int]) -> bytes:
-    """Which message of a .proto file was written: its number there, then those of messages within messages."""
+    """Encode the path of a message in its .proto file: its index, then those of nested messages."""
     if path == [0]:
         return b"\x00"
     return b"".join(_varint(each) for each in (len(path), *path))
@@ -93,14 +97,14 @@ def message_indexes(path: list[int]) -> bytes:
 def _behind_indexes(payload: bytes) -> int:
     count, at = _read_varint(payload, 0)
     if not 0 <= count <= INDEXES_MAX:
-        raise PayloadError(f"the value names a message within {count} others")
+        raise PayloadError(f"the value names a message nested in {count} others")
     for _ in range(count):
         _, at = _read_varint(payload, at)
     return at
 
 
 def _varint(number: int) -> bytes:
-    """Of a number that is not negative, in zigzag."""
+    """Encode a non-negative number as a zigzag varint."""
     number <<= 1
     found = bytearray()
     while number > 0x7F:
@@ -111,10 +115,10 @@ def _varint(number: int) -> bytes:
 
 
 def _read_varint(payload: bytes, at: int) -> tuple[int, int]:
-    """The number, and where the next begins."""
+    """Return the number and the position after it."""
     number = 0
     for place, byte in enumerate(payload[at : at + VARINT_BYTES_MAX]):
         number |= (byte & 0x7F) << 7 * place
         if byte < 0x80:
             return number >> 1 ^ -(number & 1), at + place + 1
-    raise PayloadError("the value does not say which protobuf message it is")
+    raise PayloadError("the value does not say which protobuf message it has")

@@ -1,4 +1,4 @@
-"""The names under which a schema registry keeps the versions of schemas."""
+"""Subjects, under which a schema registry stores the versions of a schema."""
 
 from urllib.parse import quote
 
@@ -8,7 +8,7 @@ from ottla.payloads.rest import Rest
 
 
 class Reference(msgspec.Struct, frozen=True):
-    """A schema that another one needs. name: what that one calls it."""
+    """A reference to another schema. name: its name in the referring schema."""
 
     name: str
     subject: str
@@ -16,7 +16,7 @@ class Reference(msgspec.Struct, frozen=True):
 
 
 class SchemaText(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
-    """A schema as registries keep it. schema_type: AVRO, JSON or PROTOBUF."""
+    """A schema as stored in registries. schema_type: AVRO, JSON or PROTOBUF."""
 
     schema: str
     schema_type: str = "AVRO"
@@ -24,21 +24,23 @@ class SchemaText(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True
 
 
 class Subjects:
-    """Registers schemas, or only finds what others have registered."""
+    """Registers schemas, or only looks up registered ones."""
 
     def __init__(self, rest: Rest, *, register: bool) -> None:
         self._rest = rest
         self._register = register
 
     async def id_of(self, subject: str, schema: SchemaText) -> int:
-        """Raises SchemaRegistryError, also for a schema that does not go with its earlier versions."""
+        """Return a schema's id. Raises SchemaRegistryError, also for a schema that is incompatible with earlier
+        versions.
+        """
         path = f"/subjects/{quote(subject, safe='')}"
         if self._register:
             path += "/versions"
         return (await self._rest.post(path, schema, _Id)).id
 
     async def reference(self, name: str, schema: SchemaText) -> Reference:
-        """Have a schema under its own name, so that others can refer to it. Raises SchemaRegistryError."""
+        """Register a schema under its own name, so that others can refer to it. Raises SchemaRegistryError."""
         await self.id_of(name, schema)
         path = f"/subjects/{quote(name, safe='')}"
         return Reference(name, name, (await self._rest.post(path, schema, _Version)).version)

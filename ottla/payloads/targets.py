@@ -1,4 +1,4 @@
-"""What parameters are annotated with, and how it is made of values in each of their formats."""
+"""The target types of annotated parameters, and the conversion from each data format."""
 
 import types
 import typing
@@ -12,24 +12,26 @@ from ottla.payloads.errors import AnnotationError, PayloadError
 
 
 class Target(ABC):
-    """Makes objects of one type, and raises PayloadError, ValueError or RecursionError for what does not fit."""
+    """Creates objects of one type. Raises PayloadError, ValueError or RecursionError for data that does not
+    match it.
+    """
 
     name: str
 
     @abstractmethod
     def from_value(self, value: bytes) -> Any:
-        """Of a value as programs without a schema registry write it."""
+        """Convert a value that was written without a schema registry."""
 
     def from_json(self, text: bytes) -> Any:  # noqa: ARG002
-        """Of JSON."""
+        """Convert JSON."""
         raise PayloadError(f"the value is JSON, which cannot become {self.name}")
 
     def from_avro(self, datum: Any) -> Any:  # noqa: ARG002
-        """Of what fastavro has read: dicts, lists, numbers, dates ..."""
+        """Convert data that fastavro has decoded: dicts, lists, numbers, dates ..."""
         raise PayloadError(f"the value is Avro, which cannot become {self.name}")
 
     def from_protobuf(self, message: bytes, name: str | None) -> Any:  # noqa: ARG002
-        """Of a message's bytes. name: what it is called in its .proto file, if that is known."""
+        """Convert an encoded message. name: the message's name in its .proto file, if known."""
         raise PayloadError(
             f"the value is a protobuf message, which cannot become {self.name}; annotate the parameter with the class "
             "that protoc generates"
@@ -37,17 +39,17 @@ class Target(ABC):
 
 
 class Bytes(Target):
-    """The value as it came."""
+    """The unchanged value."""
 
     name = "bytes"
 
     def from_value(self, value: bytes) -> bytes:
-        """See Target."""
+        """Return the value unchanged."""
         return value
 
 
 class Structured(Target):
-    """Whatever msgspec knows: structs, dataclasses, attrs' classes, TypedDict, dict, list, numbers."""
+    """A type that msgspec supports: structs, dataclasses, attrs classes, TypedDict, dict, list, numbers."""
 
     def __init__(self, annotation: Any) -> None:
         """Raises AnnotationError."""
@@ -55,39 +57,39 @@ class Structured(Target):
         self._annotation = annotation
         try:
             self._json = msgspec.json.Decoder(annotation)
-            stranger = _stranger(annotation)
+            stranger = _unsupported_class(annotation)
         except (TypeError, NameError) as error:
             raise _unserved(self.name, str(error)) from None
         if stranger is not None:
-            raise _unserved(self.name, f"{readable(stranger)} is no struct, dataclass or model")
+            raise _unserved(self.name, f"{readable(stranger)} is not a struct, dataclass or model")
 
     def from_value(self, value: bytes) -> Any:
-        """See Target."""
+        """Convert JSON."""
         return self._json.decode(value)
 
     def from_json(self, text: bytes) -> Any:
-        """See Target."""
+        """Convert JSON."""
         return self._json.decode(text)
 
     def from_avro(self, datum: Any) -> Any:
-        """See Target."""
+        """Convert decoded Avro data."""
         return msgspec.convert(datum, self._annotation)
 
 
 class Text(Structured):
-    """A str: the value is text itself, and not JSON, unless a schema says so."""
+    """A str: the value is plain text, not JSON, unless its schema says otherwise."""
 
     def from_value(self, value: bytes) -> str:
-        """See Target."""
+        """Decode the text."""
         return value.decode()
 
 
 class Modelled(Target):
-    """Whatever has one of pydantic's models in it."""
+    """A type that contains a pydantic model."""
 
     def __init__(self, annotation: Any) -> None:
         """Raises AnnotationError."""
-        from pydantic import TypeAdapter  # whoever has a model has pydantic
+        from pydantic import TypeAdapter  # pydantic is installed if there is a model
         from pydantic.errors import PydanticUserError
 
         self.name = readable(annotation)
@@ -97,41 +99,43 @@ class Modelled(Target):
             raise _unserved(self.name, str(error)) from None
 
     def from_value(self, value: bytes) -> Any:
-        """See Target."""
+        """Convert and validate JSON."""
         return self._adapter.validate_json(value)
 
     def from_json(self, text: bytes) -> Any:
-        """See Target."""
+        """Convert and validate JSON."""
         return self._adapter.validate_json(text)
 
     def from_avro(self, datum: Any) -> Any:
-        """See Target."""
+        """Convert and validate decoded Avro data."""
         return self._adapter.validate_python(datum)
 
 
 class Protobuf(Target):
-    """A class that protoc has generated."""
+    """A class generated by protoc."""
 
     def __init__(self, message: type[Message]) -> None:
         self.name = readable(message)
         self._message = message
 
     def from_value(self, value: bytes) -> Message:
-        """See Target."""
+        """Convert an encoded message of unknown name."""
         return self.from_protobuf(value, None)
 
     def from_protobuf(self, message: bytes, name: str | None) -> Message:
-        """See Target. Bytes of another message could often be read as this one, and would mean nothing."""
+        """Convert an encoded message. Another message's name raises PayloadError: its data could often be parsed,
+        with a wrong meaning.
+        """
         if name not in (None, self._message.DESCRIPTOR.name):
-            raise PayloadError(f"the value is a protobuf message {name}, and no {self.name}")
+            raise PayloadError(f"the value is a protobuf message {name}, not {self.name}")
         try:
             return self._message.FromString(message)
         except DecodeError as error:
-            raise PayloadError(f"the value is no {self.name}: {error}") from None
+            raise PayloadError(f"the value is not a valid {self.name}: {error}") from None
 
 
 def target(annotation: Any) -> Target:
-    """What makes objects of an annotation. Raises AnnotationError that names it."""
+    """Return the target of an annotation. Raises AnnotationError naming it."""
     some = [each for each in union(annotation) if each is not types.NoneType]
     only = some[0] if len(some) == 1 else None
     if only is bytes:
@@ -144,7 +148,9 @@ def target(annotation: Any) -> Target:
 
 
 def union(annotation: Any) -> tuple[Any, ...]:
-    """The members of a union, None as its type; anything else is its only member. What `Annotated` adds is left out."""
+    """Return the members of a union, with None as its type; any other type is its only member. `Annotated`
+    is removed.
+    """
     if typing.get_origin(annotation) is typing.Annotated:
         return union(typing.get_args(annotation)[0])
     if typing.get_origin(annotation) in (typing.Union, types.UnionType):
@@ -153,19 +159,21 @@ def union(annotation: Any) -> tuple[Any, ...]:
 
 
 def readable(annotation: Any) -> str:
-    """An annotation as its author wrote it, or nearly so."""
+    """Return an annotation as text, close to its source code."""
     return annotation.__qualname__ if isinstance(annotation, type) else str(annotation)
 
 
 def _has_model(annotation: Any) -> bool:
-    """pydantic is no library of ours: what its models have tells them."""
+    """Return whether a type contains a pydantic model. pydantic is optional, so models are recognised by their
+    attributes.
+    """
     return hasattr(annotation, "__pydantic_validator__") or any(
         _has_model(each) for each in typing.get_args(annotation)
     )
 
 
-def _stranger(annotation: Any) -> Any:
-    """A class that msgspec takes and could not make, or None."""
+def _unsupported_class(annotation: Any) -> Any:
+    """Return a class that msgspec accepts but cannot create, or None."""
     seen: set[int] = set()
     waiting: list[Any] = [msgspec.inspect.type_info(annotation)]
     while waiting:
@@ -174,9 +182,7 @@ def _stranger(annotation: Any) -> Any:
             return each.cls
         if isinstance(each, tuple):
             waiting += each
-        elif (
-            isinstance(each, msgspec.inspect.Type | msgspec.inspect.Field) and id(each) not in seen
-        ):
+        elif isinstance(each, msgspec.inspect.Type | msgspec.inspect.Field) and id(each) not in seen:
             seen.add(id(each))
             waiting += (getattr(each, name) for name in each.__struct_fields__)
     return None

@@ -1,28 +1,26 @@
-"""Ottla in tests: the fixtures of pytest, a test case for unittest, a container for Testcontainers, and
-`TestApp` for handlers."""
+"""Test support: pytest fixtures, a unittest test case, a container for Testcontainers, and `TestApp` for handlers."""
 
-# Nothing is imported here: every pytest session of whoever has Ottla installed comes by.
+# This module imports nothing, because every pytest session with Ottla installed loads it.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
     from ottla.lab.cluster import Cluster as Cluster
+    from ottla.testing.app import AsyncTestApp as AsyncTestApp
     from ottla.testing.app import TestApp as TestApp
     from ottla.testing.case import OttlaTestCase as OttlaTestCase
     from ottla.testing.container import OttlaContainer as OttlaContainer
 
 _HOMES = {
+    "AsyncTestApp": "ottla.testing.app",
     "Cluster": "ottla.lab.cluster",
     "OttlaContainer": "ottla.testing.container",
     "OttlaTestCase": "ottla.testing.case",
     "TestApp": "ottla.testing.app",
 }
 
+# There is no `__dir__`, because freezegun reads every name in it, which would import Docker's client.
 __all__ = list(_HOMES)
-
-
-def __dir__() -> list[str]:
-    return sorted(__all__)
 
 
 def __getattr__(name: str) -> "Any":

@@ -1,4 +1,4 @@
-"""Ottla for tests of unittest, Django's included."""
+"""A test case for unittest and Django."""
 
 import atexit
 import unittest
@@ -10,9 +10,9 @@ from ottla.lab.cluster import Cluster
 
 
 class OttlaTestCase(unittest.TestCase):
-    """Gives each test `self.cluster`, a view of three real nodes that all cases of the process share.
+    """Provides `self.cluster` in each test: three real nodes that all test cases of the process share.
 
-    A case that wants its own sets `nodes`, or overrides `make_cluster`.
+    A class with its own cluster sets `nodes` or overrides `make_cluster`.
     """
 
     nodes: ClassVar[int] = 3
@@ -20,11 +20,11 @@ class OttlaTestCase(unittest.TestCase):
 
     @classmethod
     def make_cluster(cls) -> Cluster:
-        """What the tests of this case get a view of."""
+        """Return the cluster for the tests of this class."""
         return _shared(cls.nodes)
 
     def setUp(self) -> None:
-        """See unittest."""
+        """Give the test its own view of the cluster."""
         super().setUp()
         self.cluster = self.make_cluster().named(self.id().rpartition(".")[2])
 

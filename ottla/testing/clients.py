@@ -1,4 +1,4 @@
-"""Ottla's clients in tests: started where the test runs, and stopped there."""
+"""Creates Ottla's clients for tests, and starts and stops them in the test's event loop."""
 
 import asyncio
 import functools
@@ -14,29 +14,32 @@ CLIENTS = pytest.StashKey[list[Any]]()
 
 @contextmanager
 def client(item: pytest.Item, kind: str, bootstrap: str, **settings: Any) -> Iterator[Any]:
-    """A client for a test: asyncio's for a coroutine, which `enclose` starts, else a blocking one.
+    """Return a client for a test: an asyncio client for a coroutine, which `enclose` starts, otherwise a blocking one.
 
-    bootstrap: "" where no node is one of Ottla.
+    bootstrap: "" if the cluster has no Ottla nodes.
     """
     if not bootstrap:
-        pytest.skip(
-            "Ottla's own clients need a cluster of Ottla; this one has Kafka listeners alone"
-        )
+        pytest.skip("Ottla's clients need an Ottla cluster; this one has only Kafka listeners")
+    from ottla.client.channels import brokers
+
     if inspect.iscoroutinefunction(getattr(item, "obj", None)):
         import ottla
 
-        made = getattr(ottla, kind)(bootstrap, **settings)
+        with brokers():
+            made = getattr(ottla, kind)(bootstrap, **settings)
         item.stash.setdefault(CLIENTS, []).append(made)
         yield made
     else:
         import ottla.sync
 
-        with getattr(ottla.sync, kind)(bootstrap, **settings) as made:
+        with brokers():
+            opened = getattr(ottla.sync, kind)(bootstrap, **settings)
+        with opened as made:
             yield made
 
 
 def enclose(item: pytest.Item) -> None:
-    """Have a coroutine's clients live as long as it, in its event loop, whoever runs that."""
+    """Start and stop a coroutine's clients in its own event loop."""
     clients = item.stash.get(CLIENTS, None)
     if clients:
         item.obj = _with(clients, item.obj)  # type: ignore[attr-defined]  # a Function
@@ -47,7 +50,7 @@ def _with(clients: list[Any], test: Callable[..., Any]) -> Callable[..., Any]:
     async def enclosed(*arguments: Any, **fixtures: Any) -> None:
         if not _in_asyncio():
             pytest.fail(
-                "Ottla's clients for coroutines need asyncio, and this test runs in another event loop: use the "
+                "Ottla's async clients need asyncio, but this test uses another event loop: use the "
                 "blocking ones of ottla.sync in a thread",
                 pytrace=False,
             )

@@ -1,4 +1,4 @@
-"""The clusters of a pytest session: one that tests share, and those that some want for themselves."""
+"""The clusters of a pytest session: a shared one, and separate ones for some tests."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -10,26 +10,26 @@ from ottla.embedded.journal import Journal
 from ottla.errors import OttlaError
 from ottla.lab.cluster import Cluster
 from ottla.lab.nodes import FaultUnavailableError
-from ottla.lab.outside.cluster import Outside
+from ottla.lab.outside.cluster import ExternalCluster
 from ottla.testing.report import Report
 
 if TYPE_CHECKING:
     from ottla.embedded.cluster import Embedded
 
 
-class Wanted(NamedTuple):
-    """What the clusters of a session, or of one test, are like."""
+class ClusterOptions(NamedTuple):
+    """Options for the clusters of a session or a test."""
 
     nodes: int
     settings: Mapping[str, str]
     processes: bool = False
 
     @classmethod
-    def by(cls, config: pytest.Config) -> "Wanted":
-        """As the command line says, or pytest.ini. What is wrong there fails each test, in a sentence."""
+    def by(cls, config: pytest.Config) -> "ClusterOptions":
+        """Read the options from the command line or pytest.ini. Invalid ones fail each test with a message."""
         nodes = config.getoption("ottla_nodes") or config.getini("ottla_nodes")
         if not str(nodes).isdigit() or not int(nodes):
-            pytest.fail(f"ottla_nodes = {nodes!r}: there must be one node at least", pytrace=False)
+            pytest.fail(f"ottla_nodes = {nodes!r}: there must be at least one node", pytrace=False)
         settings = {}
         for line in config.getini("ottla_settings"):
             key, equals, value = line.partition("=")
@@ -39,25 +39,25 @@ class Wanted(NamedTuple):
         return cls(int(nodes), settings)
 
 
-class Used(NamedTuple):
-    """The cluster of a test, and where what it saw begins."""
+class UsedCluster(NamedTuple):
+    """The cluster of a test, with the position in its log at which the test began."""
 
     cluster: Cluster
     report: Report
 
-    def told(self) -> list[tuple[str, str]]:
-        """Titles and texts for the report of a failure."""
+    def sections(self) -> list[tuple[str, str]]:
+        """Return titles and texts for the report of a failed test."""
         return self.report.sections()
 
 
-USED = pytest.StashKey[Used]()
+USED = pytest.StashKey[UsedCluster]()
 
 
 class Clusters:
-    """Starts clusters when they are first needed, and ends them with the session."""
+    """Starts clusters on first use, and stops them at the end of the session."""
 
-    def __init__(self, usual: Wanted, bootstrap: str) -> None:
-        """bootstrap: of the cluster outside that all tests use; "" for nodes of our own."""
+    def __init__(self, usual: ClusterOptions, bootstrap: str) -> None:
+        """bootstrap: of an external cluster that all tests use; "" for embedded nodes."""
         self._usual = usual
         self._bootstrap = bootstrap
         self._shared: tuple[Embedded, Cluster] | None = None
@@ -65,11 +65,13 @@ class Clusters:
         self._ending = ExitStack()
 
     @contextmanager
-    def of_test(self, item: pytest.Item) -> Iterator[Used]:
-        """The shared one, or one of its own if the test is marked so. Raises FaultUnavailableError."""
+    def of_test(self, item: pytest.Item) -> Iterator[UsedCluster]:
+        """Return the shared cluster, or a separate one if the test's marker requests it. Raises
+        FaultUnavailableError.
+        """
         if self._bootstrap:
             cluster = self._of_others(item).named(item.name)
-            yield Used(cluster, Report(Journal(), cluster))
+            yield UsedCluster(cluster, Report(Journal(), cluster))
             return
         wanted, fresh = _marked(item, self._usual)
         if not fresh:
@@ -83,38 +85,36 @@ class Clusters:
             yield self._used(item, embedded, _told(embedded, ending))
 
     def make(self, *, nodes: int = 3, **settings: Any) -> "Embedded":
-        """A cluster that is not started yet; see `ottla.Embedded`. Raises FaultUnavailableError."""
+        """Create a cluster without starting it; see `ottla.Embedded`. Raises FaultUnavailableError."""
         if self._bootstrap:
             raise self._no_own()
-        # Who uses a cluster outside needs no broker here.
+        # An external cluster does not need the broker's packages.
         from ottla.embedded.cluster import Embedded
 
         return Embedded(nodes=nodes, **settings)
 
     def close(self) -> None:
-        """End what tests have shared."""
+        """Stop the shared cluster."""
         self._ending.close()
 
     def _of_others(self, item: pytest.Item) -> Cluster:
         if self._outside is None:
-            self._outside = _told(Outside(self._bootstrap), self._ending)
-        _, own = _marked(item, Wanted(len(self._outside.nodes), {}))
+            self._outside = _told(ExternalCluster(self._bootstrap), self._ending)
+        _, own = _marked(item, ClusterOptions(len(self._outside.nodes), {}))
         if own:
             raise self._no_own()
         return self._outside
 
     def _no_own(self) -> FaultUnavailableError:
-        return FaultUnavailableError(
-            f"this test wants a cluster of its own, and all tests use the one at {self._bootstrap}"
-        )
+        return FaultUnavailableError(f"this test needs its own cluster, but all tests use the one at {self._bootstrap}")
 
-    def _used(self, item: pytest.Item, embedded: "Embedded", cluster: Cluster) -> Used:
+    def _used(self, item: pytest.Item, embedded: "Embedded", cluster: Cluster) -> UsedCluster:
         named = cluster.named(item.name)
-        return Used(named, Report(embedded.journal, named))
+        return UsedCluster(named, Report(embedded.journal, named))
 
 
-def _told(cluster: "Embedded | Outside", ending: ExitStack) -> Cluster:
-    """Started, until `ending`. What makes that impossible is told without our innards."""
+def _told(cluster: "Embedded | ExternalCluster", ending: ExitStack) -> Cluster:
+    """Start a cluster until `ending`. Errors are shown without internal frames."""
     try:
         return ending.enter_context(cluster)
     except OttlaError as error:
@@ -122,7 +122,7 @@ def _told(cluster: "Embedded | Outside", ending: ExitStack) -> Cluster:
     pytest.fail(reason, pytrace=False)
 
 
-def _marked(item: pytest.Item, usual: Wanted) -> tuple[Wanted, bool]:
+def _marked(item: pytest.Item, usual: ClusterOptions) -> tuple[ClusterOptions, bool]:
     mark = item.get_closest_marker("ottla")
     if mark is None:
         return usual, False
@@ -133,10 +133,8 @@ def _marked(item: pytest.Item, usual: Wanted) -> tuple[Wanted, bool]:
     if said or mark.args:
         wrong = ", ".join([*map(repr, mark.args), *said])
         pytest.fail(
-            f"@pytest.mark.ottla does not know {wrong}; it takes fresh, nodes, settings and processes",
+            f"@pytest.mark.ottla has no argument {wrong}; it accepts fresh, nodes, settings and processes",
             pytrace=False,
         )
-    wanted = Wanted(
-        usual.nodes if nodes is None else nodes, {**usual.settings, **(settings or {})}, processes
-    )
+    wanted = ClusterOptions(usual.nodes if nodes is None else nodes, {**usual.settings, **(settings or {})}, processes)
     return wanted, fresh or wanted != usual

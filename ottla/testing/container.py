@@ -1,4 +1,4 @@
-"""Ottla for tests that use Testcontainers: what was a `KafkaContainer` stays as it is, but for the import."""
+"""A replacement for the `KafkaContainer` of Testcontainers."""
 
 import time
 from typing import Any, Self
@@ -23,22 +23,22 @@ read -r inside _ < <(hostname -i)
 OTTLA_ADVERTISED_LISTENERS="$(<{ADDRESSES}),GRPC://$inside:{GRPC_INSIDE},KAFKA://$inside:{KAFKA_INSIDE}" \\
 exec ottla server --config /etc/ottla/node.toml
 """
-"""Docker chooses the ports that clients are to be told when the container runs already."""
+"""Docker chooses the advertised ports only after the container has started, so the node waits for them."""
 TELL = f'printf %s "$0" > {ADDRESSES}.new && mv {ADDRESSES}.new {ADDRESSES}'
 
 
 class OttlaContainer(DockerContainer):
-    """One node in a container, with the methods of Testcontainers' KafkaContainer.
+    """A node in a container, with the methods of Testcontainers' KafkaContainer.
 
     with OttlaContainer() as kafka:
         producer = confluent_kafka.Producer({"bootstrap.servers": kafka.get_bootstrap_server()})
 
-    Containers of the same network reach it at its name, port 9092 (Kafka) and 9090 (gRPC). Its settings are variables:
-    `.with_env("OTTLA_NUM_PARTITIONS", "3")`.
+    Containers in the same network reach it by its name, on port 9092 (Kafka) and 9090 (gRPC). Configure it with
+    environment variables: `.with_env("OTTLA_NUM_PARTITIONS", "3")`.
     """
 
     def __init__(self, image: str = "ottla", port: int = KAFKA, **kwargs: Any) -> None:
-        """image: what `docker compose build` makes in Ottla's repository. port: for Kafka clients, in the container."""
+        """image: built by `docker compose build` in Ottla's repository. port: for Kafka clients, in the container."""
         super().__init__(image, **kwargs)
         self.port = port
         self.with_exposed_ports(port, GRPC)
@@ -50,45 +50,43 @@ class OttlaContainer(DockerContainer):
         self.with_env("OTTLA_GROUP_INITIAL_REBALANCE_DELAY_MS", "0")
 
     def with_kraft(self) -> Self:
-        """Nothing changes: there is no other way."""
+        """Do nothing: Ottla always uses its own quorum."""
         return self
 
     def with_cluster_id(self, cluster_id: str) -> Self:  # noqa: ARG002
-        """Nothing changes: a cluster draws its id when it begins."""
+        """Do nothing: a cluster chooses its id when it is formed."""
         return self
 
     def start(self, timeout: float = 30) -> Self:
-        """Returns when it serves. Raises TimedOutError, ContainerStartException with what the node says."""
+        """Start the container, and wait until it serves. Raises TimedOutError, ContainerStartException with the node's
+        log.
+        """
         ends_s = time.perf_counter() + timeout
         self.with_kwargs(**{**self._kwargs, "entrypoint": ["bash", "-c"]})
         self.with_command([BEGIN])
         try:
             super().start()
         except APIError as error:
-            error.add_note(
-                f"`docker build -t {self.image} .` in Ottla's repository makes the image"
-            )
+            error.add_note(f"`docker build -t {self.image} .` in Ottla's repository builds the image")
             raise
         told = f"KAFKA_HOST://{self.get_bootstrap_server()},GRPC_HOST://{self.get_grpc_address()}"
         self.exec(["bash", "-c", TELL, told])
         while obstacle := self._obstacle():
             if time.perf_counter() > ends_s:
-                raise TimedOutError(
-                    f"after {timeout:g} s the node does not serve: {obstacle}; its log: {self._log()}"
-                )
+                raise TimedOutError(f"after {timeout:g} s the node does not serve: {obstacle}; its log: {self._log()}")
             time.sleep(PAUSE_S)
         return self
 
     def get_bootstrap_server(self) -> str:
-        """host:port for Kafka clients of this machine."""
+        """Return host:port for Kafka clients on this machine."""
         return f"{self.get_container_host_ip()}:{self.get_exposed_port(self.port)}"
 
     def get_grpc_address(self) -> str:
-        """host:port for Ottla's own clients."""
+        """Return host:port for Ottla's clients."""
         return f"{self.get_container_host_ip()}:{self.get_exposed_port(GRPC)}"
 
     def _obstacle(self) -> str:
-        """Why the node does not serve yet."""
+        """Return why the node does not serve yet."""
         try:
             said = self.exec(["ottla-ready"])
         except APIError:

@@ -1,36 +1,40 @@
-"""A cluster in memory, with a clock that stands still until it is told to go on: what `TestApp` runs an app on."""
+"""An in-memory cluster with simulated time, on which `TestApp` runs an app."""
 
 import asyncio
 import re
+import time
 from collections import defaultdict
 from collections.abc import Awaitable, Generator, Iterable, Mapping, Sequence
 from typing import Any
+from uuid import uuid4
 
-from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
-from ottla.dispatch.ports import NewRecord, RecordGoneError
-from ottla.parking.turns import NEVER_MS
+from ottla.client.delayed.due import DeliveryTime
+from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import Record
+from ottla.retries.core.key_scheduler import NEVER_MS
+from ottla.retries.ports import NewRecord, RecordGoneError
 
 BEGINS_MS = 1_767_225_600_000
-"""The first of January 2026: equal runs have equal times."""
+"""The first of January 2026, so that all runs have the same times."""
 
 
 class StillClock:
-    """See Clock. Time passes in `go_on` only."""
+    """A simulated clock, which advances only in `go_on`."""
 
     def __init__(self) -> None:
         self._now_ms = BEGINS_MS
         self._due: dict[asyncio.Event, int] = {}
+        self._runs: set[asyncio.Event] = set()
 
     def now_ms(self) -> int:
-        """See Clock."""
+        """Return the simulated time."""
         return self._now_ms
 
     async def wait(self, event: asyncio.Event, until_ms: int) -> None:
-        """See Clock."""
+        """Wait for the event, or until the simulated time."""
         if until_ms <= self._now_ms:
-            # Others have to do what is due.
+            # Let other tasks run what is due.
             await asyncio.sleep(0)
             return
         self._due[event] = until_ms
@@ -39,21 +43,34 @@ class StillClock:
         finally:
             del self._due[event]
 
+    async def wait_for_run(self, event: asyncio.Event, until_ms: int) -> None:
+        """Do the same as `wait`, for a scheduled function."""
+        self._runs.add(event)
+        try:
+            await self.wait(event, until_ms)
+        finally:
+            self._runs.discard(event)
+
     @property
     def next_due_ms(self) -> int:
-        """When somebody who waits would go on."""
+        """Return the next time at which a waiting task would continue."""
         return min(self._due.values(), default=NEVER_MS)
 
+    @property
+    def next_work_ms(self) -> int:
+        """Return the same, without scheduled functions: there is always a next run."""
+        return min((due_ms for event, due_ms in self._due.items() if event not in self._runs), default=NEVER_MS)
+
     def go_on(self, to_ms: int) -> None:
-        """Let time pass."""
+        """Advance the time."""
         self._now_ms = max(to_ms, self._now_ms)
         for event, due_ms in self._due.items():
             if due_ms <= self._now_ms:
                 event.set()
 
 
-class Partition:
-    """Records, and whoever waits for more."""
+class MemoryPartition:
+    """The records of a partition, and the tasks that wait for more."""
 
     def __init__(self) -> None:
         self.records: list[Record] = []
@@ -62,31 +79,29 @@ class Partition:
 
     @property
     def end(self) -> int:
-        """The next offset."""
+        """Return the next offset."""
         return self.start + len(self.records)
 
     def append(self, record: NewRecord, now_ms: int) -> int:
-        """Returns its offset."""
+        """Append a record, and return its offset."""
         key, value, headers, timestamp_ms = record
         offset = self.end
         self.records.append(
-            Record(
-                offset, now_ms if timestamp_ms is None else timestamp_ms, key, value, tuple(headers)
-            )
+            Record(offset, now_ms if timestamp_ms is None else timestamp_ms, key, value, tuple(headers))
         )
         self.more.set()
         self.more = asyncio.Event()
         return offset
 
     def read(self, offset: int, most: int) -> Sequence[Record]:
-        """Raises RecordGoneError."""
+        """Return records from an offset on. Raises RecordGoneError."""
         if offset < self.start:
             raise RecordGoneError(f"records before offset {self.start} are deleted")
         return self.records[offset - self.start :][:most]
 
 
-class Done:
-    """An offset that is known already."""
+class KnownOffset:
+    """An awaitable that returns a known offset."""
 
     def __init__(self, offset: int) -> None:
         self._offset = offset
@@ -96,15 +111,15 @@ class Done:
         return self._offset
 
 
-class MemoryTail:
-    """See Tail."""
+class MemoryLogReader:
+    """Reads a partition from an offset on."""
 
-    def __init__(self, partition: Partition, start: int | None) -> None:
+    def __init__(self, partition: MemoryPartition, start: int | None) -> None:
         self._partition = partition
         self._next = partition.start if start is None else start
 
     async def read(self) -> Sequence[Record]:
-        """See Tail."""
+        """Wait for records and return them."""
         while self._next >= self._partition.end:
             await self._partition.more.wait()
         self._next = max(self._next, self._partition.start)
@@ -113,97 +128,132 @@ class MemoryTail:
         return found
 
     def close(self) -> None:
-        """See Tail."""
+        """Do nothing, because there is nothing to release."""
 
 
 class MemoryCluster:
-    """See Cluster and Logs: it is both. A topic is made by whoever names it first."""
+    """Implements both the cluster and the logs of an app. Topics are created on first use."""
 
     def __init__(self) -> None:
         self.clock = StillClock()
-        self.topics: defaultdict[str, list[Partition]] = defaultdict(lambda: [Partition()])
+        self.topics: defaultdict[str, list[MemoryPartition]] = defaultdict(lambda: [MemoryPartition()])
         self.committed: dict[str, dict[TopicPartition, OffsetAndMetadata]] = defaultdict(dict)
+        self.ids: defaultdict[str, str] = defaultdict(lambda: str(uuid4()))
+        """The ids of the topics, which differ from those of earlier tests."""
         self.members: list[MemoryMember] = []
+        self._later: set[asyncio.Task[None]] = set()
         self.moves = 0
-        """Counts what happens, so that one can tell whether anything does."""
+        """Counts all changes, so that a test can detect activity."""
 
     @property
     def logs(self) -> "MemoryCluster":
-        """See Cluster."""
+        """Return this object, which also implements the logs."""
         return self
 
     async def open(self) -> None:
-        """See Cluster."""
+        """Do nothing, because there is no connection."""
 
     async def close(self) -> None:
-        """See Cluster."""
+        """Do nothing, because there is no connection."""
 
     async def join(self, group: str, topics: Sequence[str] | re.Pattern[str]) -> "MemoryMember":  # noqa: ARG002
-        """See Cluster."""
+        """Create the group's only member."""
         self.members.append(MemoryMember(self, group))
         return self.members[-1]
 
-    async def publish(
-        self, topic: str, record: NewRecord, partition: int | None = None
-    ) -> Awaitable[int]:
-        """See Cluster."""
-        partitions = len(self.topics[topic])
-        if partition is None:
-            partition = 0 if record.key is None else partition_for_key(record.key, partitions)
-        return await self.send(topic, partition, record)
+    def discard_delayed(self) -> None:
+        """Discard the records whose time has not come."""
+        for each in self._later:
+            each.cancel()
 
-    async def make_topic(self, name: str, like: str | None) -> None:
-        """See Cluster."""
-        wanted = 1 if like is None else len(self.topics[like])
-        partitions = self.topics[name]
-        partitions.extend(Partition() for _ in range(wanted - len(partitions)))
+    def widen(self, topic: str, partitions: int) -> None:
+        """Create a topic, or add partitions to it, so that it has at least this many."""
+        found = self.topics[topic]
+        found.extend(MemoryPartition() for _ in range(partitions - len(found)))
 
-    async def topic_id(self, topic: str) -> str:
-        """See Cluster."""
-        return topic
-
-    async def begins_at(self, where: TopicPartition) -> int:
-        """See Cluster."""
-        return await self.start(*where)
-
-    async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
-        """See Logs."""
+    def append(self, topic: str, partition: int, record: NewRecord) -> int:
+        """Append a record, and return its offset."""
         self.moves += 1
         offset = self.topics[topic][partition].append(record, self.clock.now_ms())
         for each in self.members:
             each.more.set()
-        return Done(offset)
+        return offset
 
-    async def read(
-        self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20
-    ) -> Sequence[Record]:
-        """See Logs."""
+    def append_later(self, due: DeliveryTime, topic: str, partition: int, record: NewRecord) -> None:
+        """Append a record when the simulated time has come: after as long as the program would have to wait."""
+        real_ms = time.time_ns() // 1_000_000
+        due_ms = self.clock.now_ms() + due.wall_ms(real_ms) - real_ms
+
+        async def deliver() -> None:
+            await self.clock.wait(asyncio.Event(), due_ms)
+            self.append(topic, partition, record)
+
+        self.moves += 1
+        task = asyncio.get_running_loop().create_task(deliver())
+        self._later.add(task)
+        task.add_done_callback(self._later.discard)
+
+    async def publish(
+        self, topic: str, record: NewRecord, partition: int | None = None, due: DeliveryTime | None = None
+    ) -> Awaitable[int]:
+        """Append a record to the partition of its key, or to a given one, at once or at its simulated time."""
+        partitions = len(self.topics[topic])
+        if partition is None:
+            partition = 0 if record.key is None else partition_for_key(record.key, partitions)
+        if due is not None:
+            self.append_later(due, topic, partition, record)
+            return KnownOffset(-1)
+        return await self.send(topic, partition, record)
+
+    async def make_topic(self, name: str, like: str | None) -> None:
+        """Create a topic with as many partitions as another one."""
+        self.widen(name, 1 if like is None else len(self.topics[like]))
+
+    async def topic_id(self, topic: str) -> str:
+        """Return the topic's id."""
+        return self.ids[topic]
+
+    async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
+        """Return the offsets after the last records."""
+        return {where: self.topics[where.topic][where.partition].end for where in partitions}
+
+    async def start_position(self, where: TopicPartition) -> int:
+        """Return the first offset."""
+        return await self.start(*where)
+
+    async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
+        """Append a record."""
+        return KnownOffset(self.append(topic, partition, record))
+
+    async def read(self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20) -> Sequence[Record]:
+        """Return records from an offset on."""
         self.moves += 1
         return self.topics[topic][partition].read(offset, max_bytes)
 
     async def start(self, topic: str, partition: int) -> int:
-        """See Logs."""
+        """Return the first offset."""
         return self.topics[topic][partition].start
 
     async def end(self, topic: str, partition: int) -> int:
-        """See Logs."""
+        """Return the offset after the last record."""
         return self.topics[topic][partition].end
 
-    def follow(self, topic: str, partition: int, start: int | None = None) -> MemoryTail:
-        """See Logs."""
-        return MemoryTail(self.topics[topic][partition], start)
+    def follow(self, topic: str, partition: int, start: int | None = None) -> MemoryLogReader:
+        """Return a reader for new records."""
+        return MemoryLogReader(self.topics[topic][partition], start)
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:
-        """See Logs."""
+        """Delete the records before an offset."""
         found = self.topics[topic][partition]
         del found.records[: offset - found.start]
         found.start = max(found.start, offset)
 
 
 class MemoryMember:
-    """See Member. It is the only one of its group, and has all partitions."""
+    """The only member of its group, which owns all partitions."""
 
     member_id = "test"
+    is_connected = True
 
     def __init__(self, cluster: MemoryCluster, group: str) -> None:
         self._cluster = cluster
@@ -216,28 +266,29 @@ class MemoryMember:
 
     @property
     def unread(self) -> int:
-        """Records that it has not been given."""
+        """The number of records that the member has not received."""
         return sum(
             self._cluster.topics[where.topic][where.partition].end - position
             for where, position in self._positions.items()
         )
 
-    async def subscribe(
-        self, topics: Sequence[str] | re.Pattern[str], *, listener: object | None = None
-    ) -> None:
-        """See Member."""
+    async def subscribe(self, topics: Sequence[str] | re.Pattern[str], *, listener: object | None = None) -> None:
+        """Subscribe to topics. The next `poll` assigns all their partitions."""
         self._topics, self._listener = topics, listener
 
     async def unsubscribe(self) -> None:
-        """See Member."""
+        """Revoke all partitions."""
         await self._listener.on_revoked(list(self._positions))
         self._positions.clear()
 
-    async def stop(self, *, commit: bool) -> None:
-        """See Member."""
+    async def stop(self, *, commit: bool) -> None:  # noqa: ARG002
+        """Leave the cluster."""
+        self._cluster.members.remove(self)
 
-    async def poll(self, timeout_s: float, max_records: int) -> Sequence[ConsumerRecord]:
-        """See Member."""
+    async def poll_partitions(
+        self, timeout_s: float, max_records: int
+    ) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
+        """Return the next records."""
         await self._look_for_topics()
         found = self._take(max_records)
         if not found:
@@ -250,15 +301,17 @@ class MemoryMember:
             found = self._take(max_records)
         return found
 
-    def _take(self, most: int) -> Sequence[ConsumerRecord]:
-        found: list[ConsumerRecord] = []
+    def _take(self, most: int) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
+        found: list[tuple[TopicPartition, Sequence[Record]]] = []
         for where, position in self._positions.items():
             if where not in self._paused:
                 log = self._cluster.topics[where.topic][where.partition]
-                records = log.read(position, most - len(found))
+                records = log.read(position, most)
+                most -= len(records)
+                self._cluster.moves += len(records)
                 self._positions[where] = position + len(records)
-                found += [ConsumerRecord(where.topic, where.partition, *each) for each in records]
-        self._cluster.moves += len(found)
+                if records:
+                    found.append((where, records))
         return found
 
     async def _look_for_topics(self) -> None:
@@ -277,27 +330,24 @@ class MemoryMember:
             await self._listener.on_assigned(fresh)
 
     async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
-        """See Member."""
+        """Store offsets for the group."""
         self._committed |= offsets
 
     async def committed(
         self, partitions: Iterable[tuple[str, int]]
     ) -> Mapping[TopicPartition, OffsetAndMetadata | None]:
-        """See Member."""
-        return {
-            TopicPartition(*where): self._committed.get(TopicPartition(*where))
-            for where in partitions
-        }
+        """Return the group's stored offsets."""
+        return {TopicPartition(*where): self._committed.get(TopicPartition(*where)) for where in partitions}
 
     def seek(self, where: tuple[str, int], offset: int) -> None:
-        """See Member."""
+        """Continue at another offset."""
         self._positions[TopicPartition(*where)] = offset
 
     def pause(self, where: tuple[str, int]) -> None:
-        """See Member."""
+        """Return no records of a partition until `resume`."""
         self._paused.add(TopicPartition(*where))
 
     def resume(self, where: tuple[str, int]) -> None:
-        """See Member."""
+        """Return records of the partition again."""
         self._paused.discard(TopicPartition(*where))
         self.more.set()

@@ -1,4 +1,6 @@
-"""pytest's fixtures: `ottla_cluster` and what belongs to it. No part of a broker is imported until one is used."""
+"""The pytest fixtures: `ottla_cluster` and related ones. The broker's packages are imported only when a fixture is
+used.
+"""
 
 import os
 import sys
@@ -12,52 +14,45 @@ if TYPE_CHECKING:
     from ottla.testing.clusters import Clusters
 
 MARK = """\
-ottla(fresh=False, nodes=None, settings=None, processes=False): what `ottla_cluster` is in this test. fresh: a cluster \
-of its own, which nobody has used; so is one with other nodes or settings than the session's, or with nodes in \
-processes of their own."""
+ottla(fresh=False, nodes=None, settings=None, processes=False): the `ottla_cluster` of this test. fresh: use a new \
+cluster. A test with other nodes or settings than the session's, or with separate processes, gets a new one, too."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Options, and the same for pytest.ini."""
+    """Add the options to the command line and pytest.ini."""
     group = parser.getgroup("ottla", "Ottla")
-    group.addoption(
-        "--ottla-nodes", type=int, metavar="N", help="nodes of the clusters that tests share (3)"
-    )
+    group.addoption("--ottla-nodes", type=int, metavar="N", help="number of nodes of the shared cluster (default: 3)")
     group.addoption(
         "--ottla-bootstrap",
         metavar="HOST:PORT",
-        help="use this running cluster, of Ottla or Apache Kafka; tests that harm theirs or want another are skipped",
+        help="use this running Ottla or Kafka cluster; tests that inject faults or need their own cluster are skipped",
     )
-    parser.addini("ottla_nodes", "as --ottla-nodes", default="3")
-    parser.addini("ottla_bootstrap", "as --ottla-bootstrap", default="")
-    parser.addini(
-        "ottla_settings", "settings of the nodes, key=value each", type="linelist", default=[]
-    )
+    parser.addini("ottla_nodes", "like --ottla-nodes", default="3")
+    parser.addini("ottla_bootstrap", "like --ottla-bootstrap", default="")
+    parser.addini("ottla_settings", "settings of the nodes, one key=value per line", type="linelist", default=[])
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Make the mark known."""
+    """Register the marker."""
     config.addinivalue_line("markers", MARK)
-    # gRPC's own default, as it is documented; without it, connections of killed nodes are told on standard error.
+    # gRPC's documented default. Without it, gRPC logs broken connections of killed nodes to standard error.
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 
 @pytest.fixture(scope="session")
 def _ottla_clusters(request: pytest.FixtureRequest) -> "Iterator[Clusters]":
-    from ottla.testing.clusters import Clusters, Wanted
+    from ottla.testing.clusters import ClusterOptions, Clusters
 
     config = request.config
     bootstrap = config.getoption("ottla_bootstrap") or config.getini("ottla_bootstrap")
-    clusters = Clusters(Wanted.by(config), bootstrap)
+    clusters = Clusters(ClusterOptions.by(config), bootstrap)
     yield clusters
     clusters.close()
 
 
 @pytest.fixture
-def ottla_cluster(
-    request: pytest.FixtureRequest, _ottla_clusters: "Clusters"
-) -> "Iterator[Cluster]":
-    """Three real nodes that fail over, shared by the session; topics and groups have names of this test."""
+def ottla_cluster(request: pytest.FixtureRequest, _ottla_clusters: "Clusters") -> "Iterator[Cluster]":
+    """Provide a cluster of three real nodes, which the session shares. Topics and groups get names of this test."""
     from ottla.testing.clusters import USED
 
     with _ottla_clusters.of_test(request.node) as used:
@@ -67,13 +62,13 @@ def ottla_cluster(
 
 @pytest.fixture(scope="session")
 def ottla_cluster_factory(_ottla_clusters: "Clusters") -> Any:
-    """Makes more clusters: `with ottla_cluster_factory(nodes=5) as cluster:`, also in fixtures of any scope."""
+    """Create more clusters, in fixtures of any scope: `with ottla_cluster_factory(nodes=5) as cluster:`."""
     return _ottla_clusters.make
 
 
 @pytest.fixture
 def ottla_producer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> Iterator[Any]:
-    """A producer: `ottla.Producer` in a coroutine, `ottla.sync.Producer` elsewhere."""
+    """Provide a producer: `ottla.Producer` in a coroutine, otherwise `ottla.sync.Producer`."""
     from ottla.testing.clients import client
 
     with client(request.node, "Producer", ottla_cluster.grpc) as found:
@@ -82,7 +77,7 @@ def ottla_producer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> 
 
 @pytest.fixture
 def ottla_consumer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> Iterator[Any]:
-    """A consumer with a group of its own: `ottla.Consumer` in a coroutine, `ottla.sync.Consumer` elsewhere."""
+    """Provide a consumer with its own group: `ottla.Consumer` in a coroutine, otherwise `ottla.sync.Consumer`."""
     from ottla.testing.clients import client
 
     group = ottla_cluster.group()
@@ -92,7 +87,7 @@ def ottla_consumer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> 
 
 @pytest.fixture
 def ottla_admin(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> Iterator[Any]:
-    """An administrator: `ottla.Admin` in a coroutine, `ottla.sync.Admin` elsewhere."""
+    """Provide an admin client: `ottla.Admin` in a coroutine, otherwise `ottla.sync.Admin`."""
     from ottla.testing.clients import client
 
     with client(request.node, "Admin", ottla_cluster.grpc) as found:
@@ -101,7 +96,7 @@ def ottla_admin(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> Ite
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
-    """Clients of a coroutine begin and end in its own event loop."""
+    """Start and stop a coroutine's clients in its own event loop."""
     if "ottla_cluster" in getattr(item, "fixturenames", ()):
         from ottla.testing.clients import enclose
 
@@ -113,7 +108,9 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """A test that fails shows what its cluster saw; one whose cluster cannot be harmed is skipped."""
+    """Add the cluster's history to the report of a failed test. Skip a test whose cluster does not support its
+    faults.
+    """
     report = yield
     reason = _unavailable(call)
     if reason:
@@ -125,12 +122,12 @@ def pytest_runtest_makereport(
 
         used = item.stash.get(USED, None)
         if used is not None:
-            report.sections += used.told()
+            report.sections += used.sections()
     return report
 
 
 def _unavailable(call: pytest.CallInfo[None]) -> str:
-    """What the cluster of a test cannot do, if that has ended it."""
+    """Return the unsupported fault that ended a test, if any."""
     lab = sys.modules.get("ottla.lab.nodes")
     error = call.excinfo.value if call.excinfo is not None else None
     return str(error) if lab is not None and isinstance(error, lab.FaultUnavailableError) else ""

@@ -29,22 +29,22 @@ class _ResourceTypeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Resource
     RESOURCE_TYPE_UNSPECIFIED: _ResourceType.ValueType  # 0
     RESOURCE_TYPE_TOPIC: _ResourceType.ValueType  # 1
     RESOURCE_TYPE_BROKER: _ResourceType.ValueType  # 2
-    """An empty name is the default of all brokers in the cluster."""
+    """An empty name means the default of all brokers."""
     RESOURCE_TYPE_CLIENT_METRICS: _ResourceType.ValueType  # 3
     """A subscription to the metrics of clients (KIP-714)."""
     RESOURCE_TYPE_GROUP: _ResourceType.ValueType  # 4
-    """A consumer group (KIP-848), whether it is there or not."""
+    """A consumer group (KIP-848); it need not exist."""
 
 class ResourceType(_ResourceType, metaclass=_ResourceTypeEnumTypeWrapper): ...
 
 RESOURCE_TYPE_UNSPECIFIED: ResourceType.ValueType  # 0
 RESOURCE_TYPE_TOPIC: ResourceType.ValueType  # 1
 RESOURCE_TYPE_BROKER: ResourceType.ValueType  # 2
-"""An empty name is the default of all brokers in the cluster."""
+"""An empty name means the default of all brokers."""
 RESOURCE_TYPE_CLIENT_METRICS: ResourceType.ValueType  # 3
 """A subscription to the metrics of clients (KIP-714)."""
 RESOURCE_TYPE_GROUP: ResourceType.ValueType  # 4
-"""A consumer group (KIP-848), whether it is there or not."""
+"""A consumer group (KIP-848); it need not exist."""
 Global___ResourceType: _TypeAlias = ResourceType  # noqa: Y015
 
 class _ConfigSource:
@@ -85,7 +85,7 @@ class _QuotaMatchEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_QuotaMatch
     QUOTA_MATCH_UNSPECIFIED: _QuotaMatch.ValueType  # 0
     QUOTA_MATCH_EXACT: _QuotaMatch.ValueType  # 1
     QUOTA_MATCH_DEFAULT: _QuotaMatch.ValueType  # 2
-    """The quota of all that have none of their own."""
+    """The default quota."""
     QUOTA_MATCH_ANY: _QuotaMatch.ValueType  # 3
 
 class QuotaMatch(_QuotaMatch, metaclass=_QuotaMatchEnumTypeWrapper): ...
@@ -93,7 +93,7 @@ class QuotaMatch(_QuotaMatch, metaclass=_QuotaMatchEnumTypeWrapper): ...
 QUOTA_MATCH_UNSPECIFIED: QuotaMatch.ValueType  # 0
 QUOTA_MATCH_EXACT: QuotaMatch.ValueType  # 1
 QUOTA_MATCH_DEFAULT: QuotaMatch.ValueType  # 2
-"""The quota of all that have none of their own."""
+"""The default quota."""
 QUOTA_MATCH_ANY: QuotaMatch.ValueType  # 3
 Global___QuotaMatch: _TypeAlias = QuotaMatch  # noqa: Y015
 
@@ -106,14 +106,14 @@ class _ElectionTypeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Election
     ELECTION_TYPE_UNSPECIFIED: _ElectionType.ValueType  # 0
     """The first replica of the assignment, if it is in sync."""
     ELECTION_TYPE_UNCLEAN: _ElectionType.ValueType  # 1
-    """Any live replica, even one that lacks acknowledged records, where no eligible one is left. It loses data."""
+    """Any live replica, even one without all acknowledged records, if no eligible one is left. This loses data."""
 
 class ElectionType(_ElectionType, metaclass=_ElectionTypeEnumTypeWrapper): ...
 
 ELECTION_TYPE_UNSPECIFIED: ElectionType.ValueType  # 0
 """The first replica of the assignment, if it is in sync."""
 ELECTION_TYPE_UNCLEAN: ElectionType.ValueType  # 1
-"""Any live replica, even one that lacks acknowledged records, where no eligible one is left. It loses data."""
+"""Any live replica, even one without all acknowledged records, if no eligible one is left. This loses data."""
 Global___ElectionType: _TypeAlias = ElectionType  # noqa: Y015
 
 @_typing.final
@@ -132,19 +132,19 @@ class Broker(_message.Message):
     KAFKA_ADDRESS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     host: _builtins.str
-    """As the listener that this client came in by advertises it."""
+    """The address that the client's listener advertises."""
     port: _builtins.int
     rack: _builtins.str
     fenced: _builtins.bool
     in_controlled_shutdown: _builtins.bool
     broker_epoch: _builtins.int
     clock_off_ms: _builtins.int
-    """How far its clock is off the others', ahead being positive; 0 while it agrees within a minute."""
+    """How far its clock is ahead of the others'; negative if it is behind, 0 if the difference is less than a minute."""
     disk_full: _builtins.bool
-    """Its disk takes no records; others lead and replicate without it until it has room."""
+    """Its disk is full: it accepts no records, and others lead and replicate without it until it has space."""
     kafka_address: _builtins.str
-    """host:port for clients of the Kafka protocol that come from where this client comes from: of the listener with the
-    same ending, as KAFKA_HOST has that of GRPC_HOST, or any. Empty: it has none.
+    """host:port for Kafka clients in the client's network: the Kafka listener whose name has the same ending, such as
+    KAFKA_HOST for GRPC_HOST, or any other. Empty if it has none.
     """
     def __init__(
         self,
@@ -255,12 +255,12 @@ class Topic(_message.Message):
     """A UUID in its usual text form."""
     internal: _builtins.bool
     max_message_bytes: _builtins.int
-    """The largest record batch, compressed, that it takes: what is longer is refused."""
+    """The maximum size of a compressed record batch; larger ones are rejected."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Partition]: ...
     @_builtins.property
     def configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """Set on this topic (not inherited ones)."""
+        """Values set on this topic, without inherited ones."""
 
     @_builtins.property
     def error(self) -> _common_pb2.Error: ...
@@ -311,12 +311,12 @@ class DescribeClusterResponse(_message.Message):
     STALE_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     controller_id: _builtins.int
-    """-1: no active controller is known."""
+    """-1 if no active controller is known."""
     metadata_level: _builtins.int
     unclean_leader_elections: _builtins.int
-    """Elections that gave up records because the operator asked for them, since the cluster began."""
+    """The number of unclean leader elections since the cluster was formed."""
     node_id: _builtins.int
-    """The node that answered."""
+    """The responding node."""
     stale: _builtins.bool
     """As in GetMetadataResponse."""
     @_builtins.property
@@ -347,8 +347,8 @@ class GetMetadataRequest(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """None: all topics. Before a node says of one that it is not there it asks the controller: another node may have made
-        it a moment ago. When there is no controller to ask the error is retriable.
+        """Empty for all topics. Before a node reports a topic as missing it asks the controller, because another node may
+        just have created it. If no controller responds, the error is retriable.
         """
 
     def __init__(
@@ -377,10 +377,10 @@ class GetMetadataResponse(_message.Message):
     cluster_id: _builtins.str
     controller_id: _builtins.int
     metadata_offset: _builtins.int
-    """Offset in the metadata log of the picture answered from; it never goes back at one node."""
+    """The offset in the metadata log that this response reflects. It never decreases on one node."""
     stale: _builtins.bool
-    """This node has not heard from the controller for a session and serves nobody: it may be cut off, and others may lead
-    by now what it names itself for. Ask another node; if none answers, this is the best there is.
+    """This node has had no response from the controller for a session and serves no clients: it may be disconnected, and
+    other nodes may lead the partitions that it claims to lead. Ask another node; if none responds, use this response.
     """
     @_builtins.property
     def brokers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Broker]: ...
@@ -458,9 +458,9 @@ class NewTopic(_message.Message):
     ASSIGNMENTS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     partitions: _builtins.int
-    """-1 or 0: num.partitions of the controller."""
+    """-1 or 0: the controller's num.partitions."""
     replication_factor: _builtins.int
-    """-1 or 0: default.replication.factor of the controller."""
+    """-1 or 0: the controller's default.replication.factor."""
     @_builtins.property
     def configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
@@ -633,11 +633,11 @@ class CreatePartitionsRequest(_message.Message):
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     total_count: _builtins.int
-    """The number of partitions afterwards."""
+    """The new total number of partitions."""
     validate_only: _builtins.bool
     @_builtins.property
     def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaAssignment]:
-        """For the new ones, in order; none: placed by the controller."""
+        """Replicas of the new partitions, in order. Empty: the controller places them."""
 
     def __init__(
         self,
@@ -680,7 +680,7 @@ class RecordsToDelete(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     before_offset: _builtins.int
-    """Records below this offset go; -1: all up to the high watermark."""
+    """Deletes the records before this offset; -1: all up to the high watermark."""
     def __init__(
         self,
         *,
@@ -791,7 +791,7 @@ Global___ConfigResource: _TypeAlias = ConfigResource  # noqa: Y015
 
 @_typing.final
 class ConfigSynonym(_message.Message):
-    """A place where a value is set, and under which key there."""
+    """A source of a value, and the name of its key there."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -833,7 +833,7 @@ class ConfigEntry(_message.Message):
     read_only: _builtins.bool
     @_builtins.property
     def synonyms(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConfigSynonym]:
-        """What counts first."""
+        """In order of precedence."""
 
     def __init__(
         self,
@@ -1063,7 +1063,7 @@ class ListConfigResourcesResponse(_message.Message):
     RESOURCES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def resources(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConfigResource]:
-        """Topics and brokers: all; groups and subscriptions: those that have settings."""
+        """All topics and brokers, and the groups and subscriptions that have settings."""
 
     def __init__(
         self,
@@ -1080,7 +1080,7 @@ Global___ListConfigResourcesResponse: _TypeAlias = ListConfigResourcesResponse  
 
 @_typing.final
 class ClientQuotaPart(_message.Message):
-    """Whose quota: a user, a client id, or a client id of a user (KIP-546)."""
+    """The entity of a quota: a user, a client id, or a client id of a user (KIP-546)."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1089,7 +1089,7 @@ class ClientQuotaPart(_message.Message):
     kind: _builtins.str
     """user, client-id or ip."""
     name: _builtins.str
-    """Absent: all that have no quota of their own."""
+    """Absent for the default, which applies to all without a quota of their own."""
     def __init__(
         self,
         *,
@@ -1117,7 +1117,7 @@ class ClientQuotaComponent(_message.Message):
     """user, client-id or ip."""
     match: Global___QuotaMatch.ValueType
     name: _builtins.str
-    """With QUOTA_MATCH_EXACT, and with no other."""
+    """Only with QUOTA_MATCH_EXACT."""
     def __init__(
         self,
         *,
@@ -1142,10 +1142,10 @@ class DescribeClientQuotasRequest(_message.Message):
     COMPONENTS_FIELD_NUMBER: _builtins.int
     STRICT_FIELD_NUMBER: _builtins.int
     strict: _builtins.bool
-    """Only entities that have no other parts."""
+    """Excludes entities with additional parts."""
     @_builtins.property
     def components(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClientQuotaComponent]:
-        """An entity is shown when it has a fitting part for each; none: all entities."""
+        """Returns entities that match every component. Empty: all entities."""
 
     def __init__(
         self,
@@ -1191,7 +1191,7 @@ class ClientQuota(_message.Message):
     def entity(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClientQuotaPart]: ...
     @_builtins.property
     def rates(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
-        """Bytes a second on each node: producer_byte_rate, consumer_byte_rate."""
+        """Bytes per second on each node: producer_byte_rate, consumer_byte_rate."""
 
     def __init__(
         self,
@@ -1284,7 +1284,7 @@ class AlterClientQuotasRequest(_message.Message):
     validate_only: _builtins.bool
     @_builtins.property
     def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClientQuotaChange]:
-        """Each entity is changed or refused by itself."""
+        """Changes succeed or fail independently."""
 
     def __init__(
         self,
@@ -1353,7 +1353,7 @@ class ElectLeadersRequest(_message.Message):
     type: Global___ElectionType.ValueType
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.TopicPartition]:
-        """None: all partitions."""
+        """Empty: all partitions."""
 
     def __init__(
         self,
@@ -1429,7 +1429,7 @@ class Reassignment(_message.Message):
     partition: _builtins.int
     @_builtins.property
     def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """None: cancel the one under way."""
+        """Empty: cancel the ongoing reassignment."""
 
     def __init__(
         self,
@@ -1588,7 +1588,7 @@ class DescribeLogDirsRequest(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """None: all."""
+        """Empty: all."""
 
     def __init__(
         self,
@@ -1622,7 +1622,7 @@ class ReplicaLog(_message.Message):
     log_start_offset: _builtins.int
     log_end_offset: _builtins.int
     offset_lag: _builtins.int
-    """Committed records that it lacks."""
+    """The number of committed records that it lacks."""
     leads: _builtins.bool
     def __init__(
         self,
@@ -1644,6 +1644,132 @@ class ReplicaLog(_message.Message):
 Global___ReplicaLog: _TypeAlias = ReplicaLog  # noqa: Y015
 
 @_typing.final
+class StrayLog(_message.Message):
+    """The log of a partition that is missing from the metadata although it was not deleted, because metadata was lost. It
+    uses disk space until it is deleted.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FOLDER_FIELD_NUMBER: _builtins.int
+    TOPIC_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
+    LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
+    LATEST_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    folder: _builtins.str
+    """Its directory within the data directory; identifies the log."""
+    topic: _builtins.str
+    topic_id: _builtins.str
+    partition: _builtins.int
+    size_bytes: _builtins.int
+    log_start_offset: _builtins.int
+    log_end_offset: _builtins.int
+    latest_leader_epoch: _builtins.int
+    """Of several copies, the one with the highest epoch, and then the highest end offset, is the most complete."""
+    error: _builtins.str
+    """Why the log cannot be read; empty if it can."""
+    def __init__(
+        self,
+        *,
+        folder: _builtins.str = ...,
+        topic: _builtins.str = ...,
+        topic_id: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+        log_start_offset: _builtins.int = ...,
+        log_end_offset: _builtins.int = ...,
+        latest_leader_epoch: _builtins.int = ...,
+        error: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "folder", b"folder", "latest_leader_epoch", b"latest_leader_epoch", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "partition", b"partition", "size_bytes", b"size_bytes", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StrayLog: _TypeAlias = StrayLog  # noqa: Y015
+
+@_typing.final
+class ReadStrayLogRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FOLDER_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    folder: _builtins.str
+    offset: _builtins.int
+    def __init__(
+        self,
+        *,
+        folder: _builtins.str = ...,
+        offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["folder", b"folder", "offset", b"offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadStrayLogRequest: _TypeAlias = ReadStrayLogRequest  # noqa: Y015
+
+@_typing.final
+class ReadStrayLogResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BATCHES_FIELD_NUMBER: _builtins.int
+    batches: _builtins.bytes
+    """Record batches, starting with the one that contains the offset. Empty at the end of the log."""
+    def __init__(
+        self,
+        *,
+        batches: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadStrayLogResponse: _TypeAlias = ReadStrayLogResponse  # noqa: Y015
+
+@_typing.final
+class DeleteStrayLogRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FOLDER_FIELD_NUMBER: _builtins.int
+    folder: _builtins.str
+    def __init__(
+        self,
+        *,
+        folder: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["folder", b"folder"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeleteStrayLogRequest: _TypeAlias = DeleteStrayLogRequest  # noqa: Y015
+
+@_typing.final
+class DeleteStrayLogResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeleteStrayLogResponse: _TypeAlias = DeleteStrayLogResponse  # noqa: Y015
+
+@_typing.final
 class DescribeLogDirsResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1652,13 +1778,16 @@ class DescribeLogDirsResponse(_message.Message):
     TOTAL_BYTES_FIELD_NUMBER: _builtins.int
     USABLE_BYTES_FIELD_NUMBER: _builtins.int
     REPLICAS_FIELD_NUMBER: _builtins.int
+    STRAY_LOGS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     log_dir: _builtins.str
     total_bytes: _builtins.int
-    """Of the file system that the folder lies on."""
+    """Of the file system that contains the directory."""
     usable_bytes: _builtins.int
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaLog]: ...
+    @_builtins.property
+    def stray_logs(self) -> _containers.RepeatedCompositeFieldContainer[Global___StrayLog]: ...
     def __init__(
         self,
         *,
@@ -1667,10 +1796,11 @@ class DescribeLogDirsResponse(_message.Message):
         total_bytes: _builtins.int = ...,
         usable_bytes: _builtins.int = ...,
         replicas: _abc.Iterable[Global___ReplicaLog] | None = ...,
+        stray_logs: _abc.Iterable[Global___StrayLog] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["log_dir", b"log_dir", "node_id", b"node_id", "replicas", b"replicas", "total_bytes", b"total_bytes", "usable_bytes", b"usable_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["log_dir", b"log_dir", "node_id", b"node_id", "replicas", b"replicas", "stray_logs", b"stray_logs", "total_bytes", b"total_bytes", "usable_bytes", b"usable_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1678,8 +1808,8 @@ Global___DescribeLogDirsResponse: _TypeAlias = DescribeLogDirsResponse  # noqa: 
 
 @_typing.final
 class UnregisterBrokerRequest(_message.Message):
-    """A broker is gone for good, and its disk with it. Refused while it lives, has a vote in the metadata quorum, or may be
-    the only one that has a partition's acknowledged records.
+    """Removes a broker that is permanently lost. Rejected while it is alive, has a vote in the metadata quorum, or may hold
+    the only copy of acknowledged records.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1727,11 +1857,11 @@ class QuorumReplica(_message.Message):
     PORT_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     match_index: _builtins.int
-    """Last entry known to be durable there, -1 when this node is not the leader and cannot tell."""
+    """The last entry known to be durable there; -1 if this node is not the leader."""
     lag: _builtins.int
     """Entries behind the leader's log end."""
     last_contact_ms: _builtins.int
-    """Milliseconds since the leader last heard from it, -1 when unknown."""
+    """Milliseconds since the leader last received a message from it; -1 if unknown."""
     voter: _builtins.bool
     host: _builtins.str
     port: _builtins.int
@@ -1783,7 +1913,7 @@ class DescribeQuorumResponse(_message.Message):
     REPLICAS_FIELD_NUMBER: _builtins.int
     NODE_ID_FIELD_NUMBER: _builtins.int
     leader_id: _builtins.int
-    """-1: none is known."""
+    """-1 if none is known."""
     term: _builtins.int
     commit_index: _builtins.int
     applied_index: _builtins.int
@@ -1791,7 +1921,7 @@ class DescribeQuorumResponse(_message.Message):
     log_end_index: _builtins.int
     snapshot_index: _builtins.int
     node_id: _builtins.int
-    """The node that answered."""
+    """The responding node."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___QuorumReplica]: ...
     def __init__(
@@ -1889,7 +2019,7 @@ class TransferLeadershipRequest(_message.Message):
 
     NODE_ID_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
-    """-1: the voter that is furthest ahead."""
+    """-1: the voter with the most complete log."""
     def __init__(
         self,
         *,

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class AdminServiceStub:
-    """What the cluster is and how to change it. Any node answers; changes are forwarded to the active controller and
-    answered once they are committed and applied on the answering node.
+    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
+    they are committed and applied on this node.
     """
 
     def __init__(self, channel):
@@ -111,6 +111,16 @@ class AdminServiceStub:
                 request_serializer=ottla_dot_v1_dot_admin__pb2.DescribeLogDirsRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_admin__pb2.DescribeLogDirsResponse.FromString,
                 _registered_method=True)
+        self.ReadStrayLog = channel.unary_unary(
+                '/ottla.v1.AdminService/ReadStrayLog',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.ReadStrayLogRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.ReadStrayLogResponse.FromString,
+                _registered_method=True)
+        self.DeleteStrayLog = channel.unary_unary(
+                '/ottla.v1.AdminService/DeleteStrayLog',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.DeleteStrayLogRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.DeleteStrayLogResponse.FromString,
+                _registered_method=True)
         self.UnregisterBroker = channel.unary_unary(
                 '/ottla.v1.AdminService/UnregisterBroker',
                 request_serializer=ottla_dot_v1_dot_admin__pb2.UnregisterBrokerRequest.SerializeToString,
@@ -144,8 +154,8 @@ class AdminServiceStub:
 
 
 class AdminServiceServicer:
-    """What the cluster is and how to change it. Any node answers; changes are forwarded to the active controller and
-    answered once they are committed and applied on the answering node.
+    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
+    they are committed and applied on this node.
     """
 
     def DescribeCluster(self, request, context):
@@ -233,8 +243,21 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DescribeLogDirs(self, request, context):
-        """What lies in the data folder of the node that answers: ask each.
+        """Describes the data directory of the responding node: call each node.
         """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReadStrayLog(self, request, context):
+        """Reads and deletes stray logs of the responding node. To restore one, read it and publish its records again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteStrayLog(self, request, context):
+        """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -353,6 +376,16 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     request_deserializer=ottla_dot_v1_dot_admin__pb2.DescribeLogDirsRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_admin__pb2.DescribeLogDirsResponse.SerializeToString,
             ),
+            'ReadStrayLog': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadStrayLog,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.ReadStrayLogRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.ReadStrayLogResponse.SerializeToString,
+            ),
+            'DeleteStrayLog': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteStrayLog,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.DeleteStrayLogRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.DeleteStrayLogResponse.SerializeToString,
+            ),
             'UnregisterBroker': grpc.unary_unary_rpc_method_handler(
                     servicer.UnregisterBroker,
                     request_deserializer=ottla_dot_v1_dot_admin__pb2.UnregisterBrokerRequest.FromString,
@@ -392,8 +425,8 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AdminService:
-    """What the cluster is and how to change it. Any node answers; changes are forwarded to the active controller and
-    answered once they are committed and applied on the answering node.
+    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
+    they are committed and applied on this node.
     """
 
     @staticmethod
@@ -791,6 +824,60 @@ class AdminService:
             '/ottla.v1.AdminService/DescribeLogDirs',
             ottla_dot_v1_dot_admin__pb2.DescribeLogDirsRequest.SerializeToString,
             ottla_dot_v1_dot_admin__pb2.DescribeLogDirsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadStrayLog(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/ReadStrayLog',
+            ottla_dot_v1_dot_admin__pb2.ReadStrayLogRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.ReadStrayLogResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteStrayLog(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/DeleteStrayLog',
+            ottla_dot_v1_dot_admin__pb2.DeleteStrayLogRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.DeleteStrayLogResponse.FromString,
             options,
             channel_credentials,
             insecure,

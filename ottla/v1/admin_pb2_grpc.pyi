@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class AdminServiceStub:
-    """What the cluster is and how to change it. Any node answers; changes are forwarded to the active controller and
-    answered once they are committed and applied on the answering node.
+    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
+    they are committed and applied on this node.
     """
 
     @_typing.overload
@@ -50,7 +50,10 @@ class AdminServiceStub:
     AlterPartitionReassignments: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterPartitionReassignmentsRequest, _admin_pb2.AlterPartitionReassignmentsResponse]
     ListPartitionReassignments: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListPartitionReassignmentsRequest, _admin_pb2.ListPartitionReassignmentsResponse]
     DescribeLogDirs: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeLogDirsRequest, _admin_pb2.DescribeLogDirsResponse]
-    """What lies in the data folder of the node that answers: ask each."""
+    """Describes the data directory of the responding node: call each node."""
+    ReadStrayLog: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ReadStrayLogRequest, _admin_pb2.ReadStrayLogResponse]
+    """Reads and deletes stray logs of the responding node. To restore one, read it and publish its records again."""
+    DeleteStrayLog: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DeleteStrayLogRequest, _admin_pb2.DeleteStrayLogResponse]
     UnregisterBroker: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]
     DescribeQuorum: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeQuorumRequest, _admin_pb2.DescribeQuorumResponse]
     AddVoter: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AddVoterRequest, _admin_pb2.AddVoterResponse]
@@ -60,8 +63,8 @@ class AdminServiceStub:
 
 @_typing.type_check_only
 class AdminServiceAsyncStub(AdminServiceStub):
-    """What the cluster is and how to change it. Any node answers; changes are forwarded to the active controller and
-    answered once they are committed and applied on the answering node.
+    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
+    they are committed and applied on this node.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -80,7 +83,10 @@ class AdminServiceAsyncStub(AdminServiceStub):
     AlterPartitionReassignments: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterPartitionReassignmentsRequest, _admin_pb2.AlterPartitionReassignmentsResponse]  # type: ignore[assignment]
     ListPartitionReassignments: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListPartitionReassignmentsRequest, _admin_pb2.ListPartitionReassignmentsResponse]  # type: ignore[assignment]
     DescribeLogDirs: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeLogDirsRequest, _admin_pb2.DescribeLogDirsResponse]  # type: ignore[assignment]
-    """What lies in the data folder of the node that answers: ask each."""
+    """Describes the data directory of the responding node: call each node."""
+    ReadStrayLog: _aio.UnaryUnaryMultiCallable[_admin_pb2.ReadStrayLogRequest, _admin_pb2.ReadStrayLogResponse]  # type: ignore[assignment]
+    """Reads and deletes stray logs of the responding node. To restore one, read it and publish its records again."""
+    DeleteStrayLog: _aio.UnaryUnaryMultiCallable[_admin_pb2.DeleteStrayLogRequest, _admin_pb2.DeleteStrayLogResponse]  # type: ignore[assignment]
     UnregisterBroker: _aio.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]  # type: ignore[assignment]
     DescribeQuorum: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeQuorumRequest, _admin_pb2.DescribeQuorumResponse]  # type: ignore[assignment]
     AddVoter: _aio.UnaryUnaryMultiCallable[_admin_pb2.AddVoterRequest, _admin_pb2.AddVoterResponse]  # type: ignore[assignment]
@@ -89,8 +95,8 @@ class AdminServiceAsyncStub(AdminServiceStub):
     UpdateMetadataLevel: _aio.UnaryUnaryMultiCallable[_admin_pb2.UpdateMetadataLevelRequest, _admin_pb2.UpdateMetadataLevelResponse]  # type: ignore[assignment]
 
 class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
-    """What the cluster is and how to change it. Any node answers; changes are forwarded to the active controller and
-    answered once they are committed and applied on the answering node.
+    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
+    they are committed and applied on this node.
     """
 
     @_abc_1.abstractmethod
@@ -197,7 +203,22 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.DescribeLogDirsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DescribeLogDirsResponse, _abc.Awaitable[_admin_pb2.DescribeLogDirsResponse]]:
-        """What lies in the data folder of the node that answers: ask each."""
+        """Describes the data directory of the responding node: call each node."""
+
+    @_abc_1.abstractmethod
+    def ReadStrayLog(
+        self,
+        request: _admin_pb2.ReadStrayLogRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.ReadStrayLogResponse, _abc.Awaitable[_admin_pb2.ReadStrayLogResponse]]:
+        """Reads and deletes stray logs of the responding node. To restore one, read it and publish its records again."""
+
+    @_abc_1.abstractmethod
+    def DeleteStrayLog(
+        self,
+        request: _admin_pb2.DeleteStrayLogRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.DeleteStrayLogResponse, _abc.Awaitable[_admin_pb2.DeleteStrayLogResponse]]: ...
 
     @_abc_1.abstractmethod
     def UnregisterBroker(

@@ -105,7 +105,7 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     ERROR_CODE_INVALID_REGULAR_EXPRESSION: _ErrorCode.ValueType  # 128
 
 class ErrorCode(_ErrorCode, metaclass=_ErrorCodeEnumTypeWrapper):
-    """Kafka's error numbers; the names are Kafka's too."""
+    """Kafka's error codes, with their names."""
 
 ERROR_CODE_UNSPECIFIED: ErrorCode.ValueType  # 0
 """No error."""
@@ -191,7 +191,7 @@ Global___ErrorCode: _TypeAlias = ErrorCode  # noqa: Y015
 
 @_typing.final
 class LeaderHint(_message.Message):
-    """Where the leader of a partition is, as far as the answering node knows."""
+    """The leader of a partition, as far as the responding node knows."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -203,7 +203,7 @@ class LeaderHint(_message.Message):
     """-1 when the partition has no leader."""
     leader_epoch: _builtins.int
     host: _builtins.str
-    """As this client's listener advertises it."""
+    """The address that the client's listener advertises."""
     port: _builtins.int
     def __init__(
         self,
@@ -223,8 +223,8 @@ Global___LeaderHint: _TypeAlias = LeaderHint  # noqa: Y015
 
 @_typing.final
 class Error(_message.Message):
-    """What went wrong, whose fault it is, and the way out. Unary calls carry the same facts as google.rpc
-    details: ErrorInfo (reason = the code's name, domain = "ottla", metadata), RetryInfo.
+    """Describes an error. Unary calls return the same information as google.rpc details: ErrorInfo (reason = the code's
+    name, domain = "ottla", metadata) and RetryInfo.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -237,7 +237,7 @@ class Error(_message.Message):
     code: Global___ErrorCode.ValueType
     message: _builtins.str
     retriable: _builtins.bool
-    """True when the same request can succeed later without change."""
+    """Whether the same request can succeed later."""
     retry_after_ms: _builtins.int
     @_builtins.property
     def leader(self) -> Global___LeaderHint: ...

@@ -50,9 +50,9 @@ class FoundCoordinator(_message.Message):
     PORT_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     node_id: _builtins.int
-    """-1 with an error."""
+    """-1 if `error` is set."""
     host: _builtins.str
-    """As the listener that this client came in by advertises it."""
+    """The address that the node advertises for the listener on which this request arrived."""
     port: _builtins.int
     @_builtins.property
     def error(self) -> _common_pb2.Error: ...
@@ -94,303 +94,140 @@ class FindCoordinatorResponse(_message.Message):
 Global___FindCoordinatorResponse: _TypeAlias = FindCoordinatorResponse  # noqa: Y015
 
 @_typing.final
-class GroupProtocol(_message.Message):
-    """An assignor that a member knows, and what it tells the leader for it: with protocol type "consumer" that is Kafka's
-    ConsumerProtocolSubscription.
-    """
-
+class AssignedTopic(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    NAME_FIELD_NUMBER: _builtins.int
-    METADATA_FIELD_NUMBER: _builtins.int
-    name: _builtins.str
-    metadata: _builtins.bytes
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
         self,
         *,
-        name: _builtins.str = ...,
-        metadata: _builtins.bytes = ...,
+        topic: _builtins.str = ...,
+        partitions: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["metadata", b"metadata", "name", b"name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___GroupProtocol: _TypeAlias = GroupProtocol  # noqa: Y015
+Global___AssignedTopic: _TypeAlias = AssignedTopic  # noqa: Y015
 
 @_typing.final
-class JoinGroupRequest(_message.Message):
+class ConsumerGroupHeartbeatRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     GROUP_ID_FIELD_NUMBER: _builtins.int
     MEMBER_ID_FIELD_NUMBER: _builtins.int
+    MEMBER_EPOCH_FIELD_NUMBER: _builtins.int
     GROUP_INSTANCE_ID_FIELD_NUMBER: _builtins.int
-    SESSION_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
+    TOPICS_FIELD_NUMBER: _builtins.int
+    TOPIC_REGEX_FIELD_NUMBER: _builtins.int
+    OWNED_FIELD_NUMBER: _builtins.int
     REBALANCE_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
-    PROTOCOL_TYPE_FIELD_NUMBER: _builtins.int
-    PROTOCOLS_FIELD_NUMBER: _builtins.int
+    SESSION_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
+    HEARTBEAT_INTERVAL_MS_FIELD_NUMBER: _builtins.int
+    ASSIGNOR_FIELD_NUMBER: _builtins.int
     CLIENT_ID_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     member_id: _builtins.str
-    """Empty the first time; the answer MEMBER_ID_REQUIRED then brings the id to join with (KIP-394)."""
+    """A random UUID, which the member generates each time it joins."""
+    member_epoch: _builtins.int
+    """0 to join, then the epoch of the last response. -1 to leave; -2 if a static member leaves and will return."""
     group_instance_id: _builtins.str
-    """Set by static members (KIP-345)."""
-    session_timeout_ms: _builtins.int
-    """How long the coordinator waits for a sign of life."""
+    """Set by static members (KIP-345). A process that joins with the instance id of another one replaces it."""
+    topic_regex: _builtins.str
     rebalance_timeout_ms: _builtins.int
-    """How long the others wait for this member to join again; 0: the session timeout."""
-    protocol_type: _builtins.str
-    """Empty: "consumer"."""
+    """How long this member may take to release revoked partitions."""
+    session_timeout_ms: _builtins.int
+    """How long the coordinator waits for a heartbeat before it removes the member. 0: use the group's setting."""
+    heartbeat_interval_ms: _builtins.int
+    """The member's heartbeat interval, at most a third of session_timeout_ms. Without a session_timeout_ms the group's
+    setting applies.
+    """
+    assignor: _builtins.str
+    """"uniform" or "range". The group uses the assignor that most members request. Empty: no preference."""
     client_id: _builtins.str
-    """Shown to administrators in place of a client id."""
+    """Shown by DescribeGroups."""
     @_builtins.property
-    def protocols(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupProtocol]:
-        """The best liked one first."""
+    def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The names of the topics that the member subscribes to, and a regular expression (RE2) that must match whole topic
+        names. A joining member needs at least one of them.
+        """
+
+    @_builtins.property
+    def owned(self) -> _containers.RepeatedCompositeFieldContainer[Global___AssignedTopic]:
+        """All partitions that the member currently owns; none when it joins. A revoked partition is assigned to another
+        member as soon as it is missing here.
+        """
 
     def __init__(
         self,
         *,
         group_id: _builtins.str = ...,
         member_id: _builtins.str = ...,
+        member_epoch: _builtins.int = ...,
         group_instance_id: _builtins.str | None = ...,
-        session_timeout_ms: _builtins.int = ...,
+        topics: _abc.Iterable[_builtins.str] | None = ...,
+        topic_regex: _builtins.str = ...,
+        owned: _abc.Iterable[Global___AssignedTopic] | None = ...,
         rebalance_timeout_ms: _builtins.int = ...,
-        protocol_type: _builtins.str = ...,
-        protocols: _abc.Iterable[Global___GroupProtocol] | None = ...,
+        session_timeout_ms: _builtins.int = ...,
+        heartbeat_interval_ms: _builtins.int = ...,
+        assignor: _builtins.str = ...,
         client_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "group_instance_id", b"group_instance_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "client_id", b"client_id", "group_id", b"group_id", "group_instance_id", b"group_instance_id", "member_id", b"member_id", "protocol_type", b"protocol_type", "protocols", b"protocols", "rebalance_timeout_ms", b"rebalance_timeout_ms", "session_timeout_ms", b"session_timeout_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "assignor", b"assignor", "client_id", b"client_id", "group_id", b"group_id", "group_instance_id", b"group_instance_id", "heartbeat_interval_ms", b"heartbeat_interval_ms", "member_epoch", b"member_epoch", "member_id", b"member_id", "owned", b"owned", "rebalance_timeout_ms", b"rebalance_timeout_ms", "session_timeout_ms", b"session_timeout_ms", "topic_regex", b"topic_regex", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__group_instance_id: _TypeAlias = _typing.Literal["group_instance_id"]  # noqa: Y015
     _WhichOneofArgType__group_instance_id: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__group_instance_id) -> _WhichOneofReturnType__group_instance_id | None: ...
 
-Global___JoinGroupRequest: _TypeAlias = JoinGroupRequest  # noqa: Y015
+Global___ConsumerGroupHeartbeatRequest: _TypeAlias = ConsumerGroupHeartbeatRequest  # noqa: Y015
 
 @_typing.final
-class GroupMember(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    MEMBER_ID_FIELD_NUMBER: _builtins.int
-    GROUP_INSTANCE_ID_FIELD_NUMBER: _builtins.int
-    METADATA_FIELD_NUMBER: _builtins.int
-    member_id: _builtins.str
-    group_instance_id: _builtins.str
-    metadata: _builtins.bytes
-    def __init__(
-        self,
-        *,
-        member_id: _builtins.str = ...,
-        group_instance_id: _builtins.str | None = ...,
-        metadata: _builtins.bytes = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "group_instance_id", b"group_instance_id"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "group_instance_id", b"group_instance_id", "member_id", b"member_id", "metadata", b"metadata"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__group_instance_id: _TypeAlias = _typing.Literal["group_instance_id"]  # noqa: Y015
-    _WhichOneofArgType__group_instance_id: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__group_instance_id) -> _WhichOneofReturnType__group_instance_id | None: ...
-
-Global___GroupMember: _TypeAlias = GroupMember  # noqa: Y015
-
-@_typing.final
-class JoinGroupResponse(_message.Message):
+class ConsumerGroupHeartbeatResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     ERROR_FIELD_NUMBER: _builtins.int
-    GENERATION_ID_FIELD_NUMBER: _builtins.int
-    PROTOCOL_TYPE_FIELD_NUMBER: _builtins.int
-    PROTOCOL_NAME_FIELD_NUMBER: _builtins.int
-    LEADER_ID_FIELD_NUMBER: _builtins.int
-    MEMBER_ID_FIELD_NUMBER: _builtins.int
-    MEMBERS_FIELD_NUMBER: _builtins.int
-    SKIP_ASSIGNMENT_FIELD_NUMBER: _builtins.int
-    generation_id: _builtins.int
-    protocol_type: _builtins.str
-    protocol_name: _builtins.str
-    """The assignor that all members know."""
-    leader_id: _builtins.str
-    """Empty: nobody leads, the coordinator assigns (a group of type "consumer")."""
-    member_id: _builtins.str
-    skip_assignment: _builtins.bool
-    """The leader need not assign: the members keep what they have (KIP-814)."""
-    @_builtins.property
-    def error(self) -> _common_pb2.Error: ...
-    @_builtins.property
-    def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupMember]:
-        """The leader is told all members, others nobody."""
-
-    def __init__(
-        self,
-        *,
-        error: _common_pb2.Error | None = ...,
-        generation_id: _builtins.int = ...,
-        protocol_type: _builtins.str = ...,
-        protocol_name: _builtins.str = ...,
-        leader_id: _builtins.str = ...,
-        member_id: _builtins.str = ...,
-        members: _abc.Iterable[Global___GroupMember] | None = ...,
-        skip_assignment: _builtins.bool = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "generation_id", b"generation_id", "leader_id", b"leader_id", "member_id", b"member_id", "members", b"members", "protocol_name", b"protocol_name", "protocol_type", b"protocol_type", "skip_assignment", b"skip_assignment"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___JoinGroupResponse: _TypeAlias = JoinGroupResponse  # noqa: Y015
-
-@_typing.final
-class MemberAssignment(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    MEMBER_ID_FIELD_NUMBER: _builtins.int
+    MEMBER_EPOCH_FIELD_NUMBER: _builtins.int
+    HEARTBEAT_INTERVAL_MS_FIELD_NUMBER: _builtins.int
     ASSIGNMENT_FIELD_NUMBER: _builtins.int
-    member_id: _builtins.str
-    assignment: _builtins.bytes
-    """With protocol type "consumer" Kafka's ConsumerProtocolAssignment."""
-    def __init__(
-        self,
-        *,
-        member_id: _builtins.str = ...,
-        assignment: _builtins.bytes = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "member_id", b"member_id"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___MemberAssignment: _TypeAlias = MemberAssignment  # noqa: Y015
-
-@_typing.final
-class SyncGroupRequest(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    GROUP_ID_FIELD_NUMBER: _builtins.int
-    GENERATION_ID_FIELD_NUMBER: _builtins.int
-    MEMBER_ID_FIELD_NUMBER: _builtins.int
-    GROUP_INSTANCE_ID_FIELD_NUMBER: _builtins.int
-    PROTOCOL_TYPE_FIELD_NUMBER: _builtins.int
-    PROTOCOL_NAME_FIELD_NUMBER: _builtins.int
-    ASSIGNMENTS_FIELD_NUMBER: _builtins.int
-    group_id: _builtins.str
-    generation_id: _builtins.int
-    member_id: _builtins.str
-    group_instance_id: _builtins.str
-    protocol_type: _builtins.str
-    """When given, they must be the group's."""
-    protocol_name: _builtins.str
+    member_epoch: _builtins.int
+    heartbeat_interval_ms: _builtins.int
+    """Time until the next heartbeat. It is shorter while a member without its own session_timeout_ms waits for partitions
+    that other members must release.
+    """
     @_builtins.property
-    def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberAssignment]:
-        """From the leader."""
+    def error(self) -> _common_pb2.Error:
+        """FENCED_MEMBER_EPOCH, UNKNOWN_MEMBER_ID: the member has lost its partitions and must join again.
+        FENCED_INSTANCE_ID: another process has replaced this static member.
+        """
 
-    def __init__(
-        self,
-        *,
-        group_id: _builtins.str = ...,
-        generation_id: _builtins.int = ...,
-        member_id: _builtins.str = ...,
-        group_instance_id: _builtins.str | None = ...,
-        protocol_type: _builtins.str | None = ...,
-        protocol_name: _builtins.str | None = ...,
-        assignments: _abc.Iterable[Global___MemberAssignment] | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_protocol_name", b"_protocol_name", "_protocol_type", b"_protocol_type", "group_instance_id", b"group_instance_id", "protocol_name", b"protocol_name", "protocol_type", b"protocol_type"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_protocol_name", b"_protocol_name", "_protocol_type", b"_protocol_type", "assignments", b"assignments", "generation_id", b"generation_id", "group_id", b"group_id", "group_instance_id", b"group_instance_id", "member_id", b"member_id", "protocol_name", b"protocol_name", "protocol_type", b"protocol_type"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__group_instance_id: _TypeAlias = _typing.Literal["group_instance_id"]  # noqa: Y015
-    _WhichOneofArgType__group_instance_id: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id"]  # noqa: Y015
-    _WhichOneofReturnType__protocol_name: _TypeAlias = _typing.Literal["protocol_name"]  # noqa: Y015
-    _WhichOneofArgType__protocol_name: _TypeAlias = _typing.Literal["_protocol_name", b"_protocol_name"]  # noqa: Y015
-    _WhichOneofReturnType__protocol_type: _TypeAlias = _typing.Literal["protocol_type"]  # noqa: Y015
-    _WhichOneofArgType__protocol_type: _TypeAlias = _typing.Literal["_protocol_type", b"_protocol_type"]  # noqa: Y015
-    @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__group_instance_id) -> _WhichOneofReturnType__group_instance_id | None: ...
-    @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__protocol_name) -> _WhichOneofReturnType__protocol_name | None: ...
-    @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__protocol_type) -> _WhichOneofReturnType__protocol_type | None: ...
-
-Global___SyncGroupRequest: _TypeAlias = SyncGroupRequest  # noqa: Y015
-
-@_typing.final
-class SyncGroupResponse(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    ERROR_FIELD_NUMBER: _builtins.int
-    ASSIGNMENT_FIELD_NUMBER: _builtins.int
-    assignment: _builtins.bytes
     @_builtins.property
-    def error(self) -> _common_pb2.Error: ...
+    def assignment(self) -> _containers.RepeatedCompositeFieldContainer[Global___AssignedTopic]:
+        """All partitions that the member may read. It must release all others, and confirm that with a heartbeat."""
+
     def __init__(
         self,
         *,
         error: _common_pb2.Error | None = ...,
-        assignment: _builtins.bytes = ...,
+        member_epoch: _builtins.int = ...,
+        heartbeat_interval_ms: _builtins.int = ...,
+        assignment: _abc.Iterable[Global___AssignedTopic] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "error", b"error"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "error", b"error", "heartbeat_interval_ms", b"heartbeat_interval_ms", "member_epoch", b"member_epoch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___SyncGroupResponse: _TypeAlias = SyncGroupResponse  # noqa: Y015
-
-@_typing.final
-class HeartbeatRequest(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    GROUP_ID_FIELD_NUMBER: _builtins.int
-    GENERATION_ID_FIELD_NUMBER: _builtins.int
-    MEMBER_ID_FIELD_NUMBER: _builtins.int
-    GROUP_INSTANCE_ID_FIELD_NUMBER: _builtins.int
-    group_id: _builtins.str
-    generation_id: _builtins.int
-    member_id: _builtins.str
-    group_instance_id: _builtins.str
-    def __init__(
-        self,
-        *,
-        group_id: _builtins.str = ...,
-        generation_id: _builtins.int = ...,
-        member_id: _builtins.str = ...,
-        group_instance_id: _builtins.str | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "group_instance_id", b"group_instance_id"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "generation_id", b"generation_id", "group_id", b"group_id", "group_instance_id", b"group_instance_id", "member_id", b"member_id"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__group_instance_id: _TypeAlias = _typing.Literal["group_instance_id"]  # noqa: Y015
-    _WhichOneofArgType__group_instance_id: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__group_instance_id) -> _WhichOneofReturnType__group_instance_id | None: ...
-
-Global___HeartbeatRequest: _TypeAlias = HeartbeatRequest  # noqa: Y015
-
-@_typing.final
-class HeartbeatResponse(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    ERROR_FIELD_NUMBER: _builtins.int
-    @_builtins.property
-    def error(self) -> _common_pb2.Error: ...
-    def __init__(
-        self,
-        *,
-        error: _common_pb2.Error | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___HeartbeatResponse: _TypeAlias = HeartbeatResponse  # noqa: Y015
+Global___ConsumerGroupHeartbeatResponse: _TypeAlias = ConsumerGroupHeartbeatResponse  # noqa: Y015
 
 @_typing.final
 class AttendRequest(_message.Message):
@@ -398,21 +235,17 @@ class AttendRequest(_message.Message):
 
     GROUP_ID_FIELD_NUMBER: _builtins.int
     MEMBER_ID_FIELD_NUMBER: _builtins.int
-    HEARTBEAT_INTERVAL_MS_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     member_id: _builtins.str
-    heartbeat_interval_ms: _builtins.int
-    """How often the member gives signs of life; 0: at least three times a session."""
     def __init__(
         self,
         *,
         group_id: _builtins.str = ...,
         member_id: _builtins.str = ...,
-        heartbeat_interval_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "heartbeat_interval_ms", b"heartbeat_interval_ms", "member_id", b"member_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "member_id", b"member_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -424,7 +257,9 @@ class AttendResponse(_message.Message):
 
     ERROR_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def error(self) -> _common_pb2.Error: ...
+    def error(self) -> _common_pb2.Error:
+        """Set in the last response."""
+
     def __init__(
         self,
         *,
@@ -552,9 +387,9 @@ class OffsetToCommit(_message.Message):
     offset: _builtins.int
     """The next record to read."""
     leader_epoch: _builtins.int
-    """Of the last record that was read, absent when unknown."""
+    """The leader epoch of the last record that was read; absent if unknown."""
     metadata: _builtins.str
-    """A note, kept beside the position."""
+    """Any text, stored with the offset."""
     def __init__(
         self,
         *,
@@ -579,13 +414,15 @@ class CommitOffsetsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     GROUP_ID_FIELD_NUMBER: _builtins.int
-    GENERATION_ID_FIELD_NUMBER: _builtins.int
+    MEMBER_EPOCH_FIELD_NUMBER: _builtins.int
     MEMBER_ID_FIELD_NUMBER: _builtins.int
     GROUP_INSTANCE_ID_FIELD_NUMBER: _builtins.int
     OFFSETS_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
-    generation_id: _builtins.int
-    """Absent when the group has no members and is used for its positions only."""
+    member_epoch: _builtins.int
+    """The member's epoch. Absent if the group has no members and is used only to store offsets. After STALE_MEMBER_EPOCH,
+    the next heartbeat returns the new epoch.
+    """
     member_id: _builtins.str
     group_instance_id: _builtins.str
     @_builtins.property
@@ -594,23 +431,23 @@ class CommitOffsetsRequest(_message.Message):
         self,
         *,
         group_id: _builtins.str = ...,
-        generation_id: _builtins.int | None = ...,
+        member_epoch: _builtins.int | None = ...,
         member_id: _builtins.str = ...,
         group_instance_id: _builtins.str | None = ...,
         offsets: _abc.Iterable[Global___OffsetToCommit] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_generation_id", b"_generation_id", "_group_instance_id", b"_group_instance_id", "generation_id", b"generation_id", "group_instance_id", b"group_instance_id"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_member_epoch", b"_member_epoch", "group_instance_id", b"group_instance_id", "member_epoch", b"member_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_generation_id", b"_generation_id", "_group_instance_id", b"_group_instance_id", "generation_id", b"generation_id", "group_id", b"group_id", "group_instance_id", b"group_instance_id", "member_id", b"member_id", "offsets", b"offsets"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_member_epoch", b"_member_epoch", "group_id", b"group_id", "group_instance_id", b"group_instance_id", "member_epoch", b"member_epoch", "member_id", b"member_id", "offsets", b"offsets"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__generation_id: _TypeAlias = _typing.Literal["generation_id"]  # noqa: Y015
-    _WhichOneofArgType__generation_id: _TypeAlias = _typing.Literal["_generation_id", b"_generation_id"]  # noqa: Y015
     _WhichOneofReturnType__group_instance_id: _TypeAlias = _typing.Literal["group_instance_id"]  # noqa: Y015
     _WhichOneofArgType__group_instance_id: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id"]  # noqa: Y015
-    @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__generation_id) -> _WhichOneofReturnType__generation_id | None: ...
+    _WhichOneofReturnType__member_epoch: _TypeAlias = _typing.Literal["member_epoch"]  # noqa: Y015
+    _WhichOneofArgType__member_epoch: _TypeAlias = _typing.Literal["_member_epoch", b"_member_epoch"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__group_instance_id) -> _WhichOneofReturnType__group_instance_id | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__member_epoch) -> _WhichOneofReturnType__member_epoch | None: ...
 
 Global___CommitOffsetsRequest: _TypeAlias = CommitOffsetsRequest  # noqa: Y015
 
@@ -669,7 +506,7 @@ class FetchOffsetsRequest(_message.Message):
     ALL_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     all: _builtins.bool
-    """Every position that the group has."""
+    """Return all offsets of the group."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.TopicPartition]:
         """Ignored when `all` is set."""
@@ -702,12 +539,12 @@ class CommittedOffset(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     offset: _builtins.int
-    """-1: none committed."""
+    """-1 if none was committed."""
     leader_epoch: _builtins.int
-    """-1: unknown."""
+    """-1 if unknown."""
     metadata: _builtins.str
     commit_timestamp_ms: _builtins.int
-    """When it was committed, milliseconds since the epoch; -1: never."""
+    """The time of the commit in milliseconds since the Unix epoch; -1 if none was committed."""
     def __init__(
         self,
         *,
@@ -831,7 +668,7 @@ class ListGroupsRequest(_message.Message):
     TYPES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def states(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Kafka's words, whatever their case; none: all."""
+        """Kafka's names of states and types, in any case. Empty: no filter."""
 
     @_builtins.property
     def types(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
@@ -860,8 +697,8 @@ class ListedGroup(_message.Message):
     group_id: _builtins.str
     protocol_type: _builtins.str
     state: _builtins.str
-    """Kafka's word: Empty, PreparingRebalance, CompletingRebalance, Stable, Dead; of type "consumer" Empty, Assigning,
-    Reconciling, Stable, Dead.
+    """Kafka's name of the state. Type "classic": Empty, PreparingRebalance, CompletingRebalance, Stable, Dead. Type
+    "consumer": Empty, Assigning, Reconciling, Stable, Dead.
     """
     type: _builtins.str
     """"classic" or "consumer"."""
@@ -946,12 +783,12 @@ class DescribedMember(_message.Message):
     client_id: _builtins.str
     host: _builtins.str
     metadata: _builtins.bytes
-    """In a classic group while it is stable."""
+    """In a classic group, set only while the group is stable."""
     assignment: _builtins.bytes
     type: _builtins.str
-    """"classic" or "consumer": the protocol that it speaks. Groups of type "consumer" may have both."""
+    """The member's group protocol, "classic" or "consumer". Groups of type "consumer" may have both kinds of members."""
     member_epoch: _builtins.int
-    """Of members of groups of type "consumer", and what it shall have, written like `assignment`."""
+    """The following fields are set in groups of type "consumer". target_assignment is encoded like `assignment`."""
     target_assignment: _builtins.bytes
     subscribed_regex: _builtins.str
     rack_id: _builtins.str
@@ -1011,15 +848,17 @@ class DescribedGroup(_message.Message):
     type: _builtins.str
     protocol_type: _builtins.str
     protocol_name: _builtins.str
-    """The assignor; of a classic group while it is stable."""
+    """The assignor. In a classic group, set only while the group is stable."""
     state_since_ms: _builtins.int
-    """Since when it is in this state, milliseconds since the epoch; -1: not known."""
+    """When the group entered this state, in milliseconds since the Unix epoch; -1 if unknown."""
     group_epoch: _builtins.int
-    """Of a group of type "consumer": how often what it wants has changed, and for which of these the targets were made."""
+    """For type "consumer": the group epoch, which rises when members or subscriptions change, and the group epoch for
+    which the target assignment was computed (KIP-848).
+    """
     assignment_epoch: _builtins.int
     @_builtins.property
     def error(self) -> _common_pb2.Error:
-        """GROUP_ID_NOT_FOUND when there is none."""
+        """GROUP_ID_NOT_FOUND if the group does not exist."""
 
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___DescribedMember]: ...

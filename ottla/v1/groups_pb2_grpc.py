@@ -26,9 +26,10 @@ if _version_not_supported:
 
 
 class GroupServiceStub:
-    """Consumer groups, as Kafka's classic protocol has them: members of this service and members that speak the Kafka
-    protocol may share a group. FindCoordinator is answered by any node; ListGroups by each node for the groups that it
-    coordinates; everything else goes to the group's coordinator, others answer NOT_COORDINATOR.
+    """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
+    Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
+    the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
+    NOT_COORDINATOR.
     """
 
     def __init__(self, channel):
@@ -42,22 +43,12 @@ class GroupServiceStub:
                 request_serializer=ottla_dot_v1_dot_groups__pb2.FindCoordinatorRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_groups__pb2.FindCoordinatorResponse.FromString,
                 _registered_method=True)
-        self.JoinGroup = channel.unary_unary(
-                '/ottla.v1.GroupService/JoinGroup',
-                request_serializer=ottla_dot_v1_dot_groups__pb2.JoinGroupRequest.SerializeToString,
-                response_deserializer=ottla_dot_v1_dot_groups__pb2.JoinGroupResponse.FromString,
+        self.ConsumerGroupHeartbeat = channel.unary_unary(
+                '/ottla.v1.GroupService/ConsumerGroupHeartbeat',
+                request_serializer=ottla_dot_v1_dot_groups__pb2.ConsumerGroupHeartbeatRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_groups__pb2.ConsumerGroupHeartbeatResponse.FromString,
                 _registered_method=True)
-        self.SyncGroup = channel.unary_unary(
-                '/ottla.v1.GroupService/SyncGroup',
-                request_serializer=ottla_dot_v1_dot_groups__pb2.SyncGroupRequest.SerializeToString,
-                response_deserializer=ottla_dot_v1_dot_groups__pb2.SyncGroupResponse.FromString,
-                _registered_method=True)
-        self.Heartbeat = channel.unary_unary(
-                '/ottla.v1.GroupService/Heartbeat',
-                request_serializer=ottla_dot_v1_dot_groups__pb2.HeartbeatRequest.SerializeToString,
-                response_deserializer=ottla_dot_v1_dot_groups__pb2.HeartbeatResponse.FromString,
-                _registered_method=True)
-        self.Attend = channel.unary_unary(
+        self.Attend = channel.unary_stream(
                 '/ottla.v1.GroupService/Attend',
                 request_serializer=ottla_dot_v1_dot_groups__pb2.AttendRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_groups__pb2.AttendResponse.FromString,
@@ -100,58 +91,46 @@ class GroupServiceStub:
 
 
 class GroupServiceServicer:
-    """Consumer groups, as Kafka's classic protocol has them: members of this service and members that speak the Kafka
-    protocol may share a group. FindCoordinator is answered by any node; ListGroups by each node for the groups that it
-    coordinates; everything else goes to the group's coordinator, others answer NOT_COORDINATOR.
+    """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
+    Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
+    the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
+    NOT_COORDINATOR.
     """
 
     def FindCoordinator(self, request, context):
-        """Which node coordinates a group. The first question makes the topic that groups are kept in.
+        """Find the nodes that coordinate groups. The first call creates the topic __consumer_offsets.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def JoinGroup(self, request, context):
-        """Become a member, or stay one in the next generation. Waits until the others have joined, too, for as long as the
-        longest rebalance timeout of a member.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def SyncGroup(self, request, context):
-        """Learn what to read. The leader says it for all; the others wait for that.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def Heartbeat(self, request, context):
-        """A sign of life. REBALANCE_IN_PROGRESS: join again.
+    def ConsumerGroupHeartbeat(self, request, context):
+        """Join a group, stay in it, release partitions, or leave. Each request contains the member's full state, and each
+        response its full assignment.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Attend(self, request, context):
-        """Held open by a member for as long as it is one, and not answered. When it breaks because the process is gone, the
-        coordinator waits for the member only until its next sign of life is overdue, and no whole session. A member need
-        not: then its session says it. NOT_COORDINATOR: ask the new one.
+        """A member keeps this call open while it is in the group. Each response asks it to send a heartbeat at once, because
+        its assignment has changed. A member without this call learns of changes with its next regular heartbeat. When the
+        call breaks because the process has died, the coordinator removes the member as soon as its next heartbeat is
+        overdue, instead of after the session timeout. NOT_COORDINATOR ends the call; open it at the new coordinator.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def LeaveGroup(self, request, context):
-        """Go, or make others go.
+        """Remove members. They may use any group protocol.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CommitOffsets(self, request, context):
-        """Keep positions. Answered when they are durable on all in-sync replicas.
+        """Commit offsets. The response is sent when all in-sync replicas have persisted them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -164,7 +143,7 @@ class GroupServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DeleteOffsets(self, request, context):
-        """Forget positions of topics that no member reads.
+        """Delete the offsets of topics that no member subscribes to.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -183,7 +162,7 @@ class GroupServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DeleteGroups(self, request, context):
-        """Groups without members, and their positions.
+        """Delete groups that have no members, together with their offsets.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -197,22 +176,12 @@ def add_GroupServiceServicer_to_server(servicer, server):
                     request_deserializer=ottla_dot_v1_dot_groups__pb2.FindCoordinatorRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_groups__pb2.FindCoordinatorResponse.SerializeToString,
             ),
-            'JoinGroup': grpc.unary_unary_rpc_method_handler(
-                    servicer.JoinGroup,
-                    request_deserializer=ottla_dot_v1_dot_groups__pb2.JoinGroupRequest.FromString,
-                    response_serializer=ottla_dot_v1_dot_groups__pb2.JoinGroupResponse.SerializeToString,
+            'ConsumerGroupHeartbeat': grpc.unary_unary_rpc_method_handler(
+                    servicer.ConsumerGroupHeartbeat,
+                    request_deserializer=ottla_dot_v1_dot_groups__pb2.ConsumerGroupHeartbeatRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_groups__pb2.ConsumerGroupHeartbeatResponse.SerializeToString,
             ),
-            'SyncGroup': grpc.unary_unary_rpc_method_handler(
-                    servicer.SyncGroup,
-                    request_deserializer=ottla_dot_v1_dot_groups__pb2.SyncGroupRequest.FromString,
-                    response_serializer=ottla_dot_v1_dot_groups__pb2.SyncGroupResponse.SerializeToString,
-            ),
-            'Heartbeat': grpc.unary_unary_rpc_method_handler(
-                    servicer.Heartbeat,
-                    request_deserializer=ottla_dot_v1_dot_groups__pb2.HeartbeatRequest.FromString,
-                    response_serializer=ottla_dot_v1_dot_groups__pb2.HeartbeatResponse.SerializeToString,
-            ),
-            'Attend': grpc.unary_unary_rpc_method_handler(
+            'Attend': grpc.unary_stream_rpc_method_handler(
                     servicer.Attend,
                     request_deserializer=ottla_dot_v1_dot_groups__pb2.AttendRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_groups__pb2.AttendResponse.SerializeToString,
@@ -261,9 +230,10 @@ def add_GroupServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class GroupService:
-    """Consumer groups, as Kafka's classic protocol has them: members of this service and members that speak the Kafka
-    protocol may share a group. FindCoordinator is answered by any node; ListGroups by each node for the groups that it
-    coordinates; everything else goes to the group's coordinator, others answer NOT_COORDINATOR.
+    """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
+    Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
+    the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
+    NOT_COORDINATOR.
     """
 
     @staticmethod
@@ -294,7 +264,7 @@ class GroupService:
             _registered_method=True)
 
     @staticmethod
-    def JoinGroup(request,
+    def ConsumerGroupHeartbeat(request,
             target,
             options=(),
             channel_credentials=None,
@@ -307,63 +277,9 @@ class GroupService:
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/ottla.v1.GroupService/JoinGroup',
-            ottla_dot_v1_dot_groups__pb2.JoinGroupRequest.SerializeToString,
-            ottla_dot_v1_dot_groups__pb2.JoinGroupResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def SyncGroup(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/ottla.v1.GroupService/SyncGroup',
-            ottla_dot_v1_dot_groups__pb2.SyncGroupRequest.SerializeToString,
-            ottla_dot_v1_dot_groups__pb2.SyncGroupResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def Heartbeat(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/ottla.v1.GroupService/Heartbeat',
-            ottla_dot_v1_dot_groups__pb2.HeartbeatRequest.SerializeToString,
-            ottla_dot_v1_dot_groups__pb2.HeartbeatResponse.FromString,
+            '/ottla.v1.GroupService/ConsumerGroupHeartbeat',
+            ottla_dot_v1_dot_groups__pb2.ConsumerGroupHeartbeatRequest.SerializeToString,
+            ottla_dot_v1_dot_groups__pb2.ConsumerGroupHeartbeatResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -385,7 +301,7 @@ class GroupService:
             wait_for_ready=None,
             timeout=None,
             metadata=None):
-        return grpc.experimental.unary_unary(
+        return grpc.experimental.unary_stream(
             request,
             target,
             '/ottla.v1.GroupService/Attend',

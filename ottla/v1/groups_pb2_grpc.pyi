@@ -27,9 +27,10 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class GroupServiceStub:
-    """Consumer groups, as Kafka's classic protocol has them: members of this service and members that speak the Kafka
-    protocol may share a group. FindCoordinator is answered by any node; ListGroups by each node for the groups that it
-    coordinates; everything else goes to the group's coordinator, others answer NOT_COORDINATOR.
+    """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
+    Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
+    the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
+    NOT_COORDINATOR.
     """
 
     @_typing.overload
@@ -37,71 +38,67 @@ class GroupServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> GroupServiceAsyncStub: ...
     FindCoordinator: _grpc.UnaryUnaryMultiCallable[_groups_pb2.FindCoordinatorRequest, _groups_pb2.FindCoordinatorResponse]
-    """Which node coordinates a group. The first question makes the topic that groups are kept in."""
-    JoinGroup: _grpc.UnaryUnaryMultiCallable[_groups_pb2.JoinGroupRequest, _groups_pb2.JoinGroupResponse]
-    """Become a member, or stay one in the next generation. Waits until the others have joined, too, for as long as the
-    longest rebalance timeout of a member.
+    """Find the nodes that coordinate groups. The first call creates the topic __consumer_offsets."""
+    ConsumerGroupHeartbeat: _grpc.UnaryUnaryMultiCallable[_groups_pb2.ConsumerGroupHeartbeatRequest, _groups_pb2.ConsumerGroupHeartbeatResponse]
+    """Join a group, stay in it, release partitions, or leave. Each request contains the member's full state, and each
+    response its full assignment.
     """
-    SyncGroup: _grpc.UnaryUnaryMultiCallable[_groups_pb2.SyncGroupRequest, _groups_pb2.SyncGroupResponse]
-    """Learn what to read. The leader says it for all; the others wait for that."""
-    Heartbeat: _grpc.UnaryUnaryMultiCallable[_groups_pb2.HeartbeatRequest, _groups_pb2.HeartbeatResponse]
-    """A sign of life. REBALANCE_IN_PROGRESS: join again."""
-    Attend: _grpc.UnaryUnaryMultiCallable[_groups_pb2.AttendRequest, _groups_pb2.AttendResponse]
-    """Held open by a member for as long as it is one, and not answered. When it breaks because the process is gone, the
-    coordinator waits for the member only until its next sign of life is overdue, and no whole session. A member need
-    not: then its session says it. NOT_COORDINATOR: ask the new one.
+    Attend: _grpc.UnaryStreamMultiCallable[_groups_pb2.AttendRequest, _groups_pb2.AttendResponse]
+    """A member keeps this call open while it is in the group. Each response asks it to send a heartbeat at once, because
+    its assignment has changed. A member without this call learns of changes with its next regular heartbeat. When the
+    call breaks because the process has died, the coordinator removes the member as soon as its next heartbeat is
+    overdue, instead of after the session timeout. NOT_COORDINATOR ends the call; open it at the new coordinator.
     """
     LeaveGroup: _grpc.UnaryUnaryMultiCallable[_groups_pb2.LeaveGroupRequest, _groups_pb2.LeaveGroupResponse]
-    """Go, or make others go."""
+    """Remove members. They may use any group protocol."""
     CommitOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.CommitOffsetsRequest, _groups_pb2.CommitOffsetsResponse]
-    """Keep positions. Answered when they are durable on all in-sync replicas."""
+    """Commit offsets. The response is sent when all in-sync replicas have persisted them."""
     FetchOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.FetchOffsetsRequest, _groups_pb2.FetchOffsetsResponse]
     DeleteOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteOffsetsRequest, _groups_pb2.DeleteOffsetsResponse]
-    """Forget positions of topics that no member reads."""
+    """Delete the offsets of topics that no member subscribes to."""
     ListGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.ListGroupsRequest, _groups_pb2.ListGroupsResponse]
     DescribeGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupsRequest, _groups_pb2.DescribeGroupsResponse]
     DeleteGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]
-    """Groups without members, and their positions."""
+    """Delete groups that have no members, together with their offsets."""
 
 @_typing.type_check_only
 class GroupServiceAsyncStub(GroupServiceStub):
-    """Consumer groups, as Kafka's classic protocol has them: members of this service and members that speak the Kafka
-    protocol may share a group. FindCoordinator is answered by any node; ListGroups by each node for the groups that it
-    coordinates; everything else goes to the group's coordinator, others answer NOT_COORDINATOR.
+    """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
+    Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
+    the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
+    NOT_COORDINATOR.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     FindCoordinator: _aio.UnaryUnaryMultiCallable[_groups_pb2.FindCoordinatorRequest, _groups_pb2.FindCoordinatorResponse]  # type: ignore[assignment]
-    """Which node coordinates a group. The first question makes the topic that groups are kept in."""
-    JoinGroup: _aio.UnaryUnaryMultiCallable[_groups_pb2.JoinGroupRequest, _groups_pb2.JoinGroupResponse]  # type: ignore[assignment]
-    """Become a member, or stay one in the next generation. Waits until the others have joined, too, for as long as the
-    longest rebalance timeout of a member.
+    """Find the nodes that coordinate groups. The first call creates the topic __consumer_offsets."""
+    ConsumerGroupHeartbeat: _aio.UnaryUnaryMultiCallable[_groups_pb2.ConsumerGroupHeartbeatRequest, _groups_pb2.ConsumerGroupHeartbeatResponse]  # type: ignore[assignment]
+    """Join a group, stay in it, release partitions, or leave. Each request contains the member's full state, and each
+    response its full assignment.
     """
-    SyncGroup: _aio.UnaryUnaryMultiCallable[_groups_pb2.SyncGroupRequest, _groups_pb2.SyncGroupResponse]  # type: ignore[assignment]
-    """Learn what to read. The leader says it for all; the others wait for that."""
-    Heartbeat: _aio.UnaryUnaryMultiCallable[_groups_pb2.HeartbeatRequest, _groups_pb2.HeartbeatResponse]  # type: ignore[assignment]
-    """A sign of life. REBALANCE_IN_PROGRESS: join again."""
-    Attend: _aio.UnaryUnaryMultiCallable[_groups_pb2.AttendRequest, _groups_pb2.AttendResponse]  # type: ignore[assignment]
-    """Held open by a member for as long as it is one, and not answered. When it breaks because the process is gone, the
-    coordinator waits for the member only until its next sign of life is overdue, and no whole session. A member need
-    not: then its session says it. NOT_COORDINATOR: ask the new one.
+    Attend: _aio.UnaryStreamMultiCallable[_groups_pb2.AttendRequest, _groups_pb2.AttendResponse]  # type: ignore[assignment]
+    """A member keeps this call open while it is in the group. Each response asks it to send a heartbeat at once, because
+    its assignment has changed. A member without this call learns of changes with its next regular heartbeat. When the
+    call breaks because the process has died, the coordinator removes the member as soon as its next heartbeat is
+    overdue, instead of after the session timeout. NOT_COORDINATOR ends the call; open it at the new coordinator.
     """
     LeaveGroup: _aio.UnaryUnaryMultiCallable[_groups_pb2.LeaveGroupRequest, _groups_pb2.LeaveGroupResponse]  # type: ignore[assignment]
-    """Go, or make others go."""
+    """Remove members. They may use any group protocol."""
     CommitOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.CommitOffsetsRequest, _groups_pb2.CommitOffsetsResponse]  # type: ignore[assignment]
-    """Keep positions. Answered when they are durable on all in-sync replicas."""
+    """Commit offsets. The response is sent when all in-sync replicas have persisted them."""
     FetchOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.FetchOffsetsRequest, _groups_pb2.FetchOffsetsResponse]  # type: ignore[assignment]
     DeleteOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteOffsetsRequest, _groups_pb2.DeleteOffsetsResponse]  # type: ignore[assignment]
-    """Forget positions of topics that no member reads."""
+    """Delete the offsets of topics that no member subscribes to."""
     ListGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.ListGroupsRequest, _groups_pb2.ListGroupsResponse]  # type: ignore[assignment]
     DescribeGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupsRequest, _groups_pb2.DescribeGroupsResponse]  # type: ignore[assignment]
     DeleteGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]  # type: ignore[assignment]
-    """Groups without members, and their positions."""
+    """Delete groups that have no members, together with their offsets."""
 
 class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Consumer groups, as Kafka's classic protocol has them: members of this service and members that speak the Kafka
-    protocol may share a group. FindCoordinator is answered by any node; ListGroups by each node for the groups that it
-    coordinates; everything else goes to the group's coordinator, others answer NOT_COORDINATOR.
+    """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
+    Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
+    the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
+    NOT_COORDINATOR.
     """
 
     @_abc_1.abstractmethod
@@ -110,43 +107,28 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.FindCoordinatorRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.FindCoordinatorResponse, _abc.Awaitable[_groups_pb2.FindCoordinatorResponse]]:
-        """Which node coordinates a group. The first question makes the topic that groups are kept in."""
+        """Find the nodes that coordinate groups. The first call creates the topic __consumer_offsets."""
 
     @_abc_1.abstractmethod
-    def JoinGroup(
+    def ConsumerGroupHeartbeat(
         self,
-        request: _groups_pb2.JoinGroupRequest,
+        request: _groups_pb2.ConsumerGroupHeartbeatRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_groups_pb2.JoinGroupResponse, _abc.Awaitable[_groups_pb2.JoinGroupResponse]]:
-        """Become a member, or stay one in the next generation. Waits until the others have joined, too, for as long as the
-        longest rebalance timeout of a member.
+    ) -> _typing.Union[_groups_pb2.ConsumerGroupHeartbeatResponse, _abc.Awaitable[_groups_pb2.ConsumerGroupHeartbeatResponse]]:
+        """Join a group, stay in it, release partitions, or leave. Each request contains the member's full state, and each
+        response its full assignment.
         """
-
-    @_abc_1.abstractmethod
-    def SyncGroup(
-        self,
-        request: _groups_pb2.SyncGroupRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_groups_pb2.SyncGroupResponse, _abc.Awaitable[_groups_pb2.SyncGroupResponse]]:
-        """Learn what to read. The leader says it for all; the others wait for that."""
-
-    @_abc_1.abstractmethod
-    def Heartbeat(
-        self,
-        request: _groups_pb2.HeartbeatRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_groups_pb2.HeartbeatResponse, _abc.Awaitable[_groups_pb2.HeartbeatResponse]]:
-        """A sign of life. REBALANCE_IN_PROGRESS: join again."""
 
     @_abc_1.abstractmethod
     def Attend(
         self,
         request: _groups_pb2.AttendRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_groups_pb2.AttendResponse, _abc.Awaitable[_groups_pb2.AttendResponse]]:
-        """Held open by a member for as long as it is one, and not answered. When it breaks because the process is gone, the
-        coordinator waits for the member only until its next sign of life is overdue, and no whole session. A member need
-        not: then its session says it. NOT_COORDINATOR: ask the new one.
+    ) -> _typing.Union[_abc.Iterator[_groups_pb2.AttendResponse], _abc.AsyncIterator[_groups_pb2.AttendResponse]]:
+        """A member keeps this call open while it is in the group. Each response asks it to send a heartbeat at once, because
+        its assignment has changed. A member without this call learns of changes with its next regular heartbeat. When the
+        call breaks because the process has died, the coordinator removes the member as soon as its next heartbeat is
+        overdue, instead of after the session timeout. NOT_COORDINATOR ends the call; open it at the new coordinator.
         """
 
     @_abc_1.abstractmethod
@@ -155,7 +137,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.LeaveGroupRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.LeaveGroupResponse, _abc.Awaitable[_groups_pb2.LeaveGroupResponse]]:
-        """Go, or make others go."""
+        """Remove members. They may use any group protocol."""
 
     @_abc_1.abstractmethod
     def CommitOffsets(
@@ -163,7 +145,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.CommitOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.CommitOffsetsResponse, _abc.Awaitable[_groups_pb2.CommitOffsetsResponse]]:
-        """Keep positions. Answered when they are durable on all in-sync replicas."""
+        """Commit offsets. The response is sent when all in-sync replicas have persisted them."""
 
     @_abc_1.abstractmethod
     def FetchOffsets(
@@ -178,7 +160,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.DeleteOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.DeleteOffsetsResponse, _abc.Awaitable[_groups_pb2.DeleteOffsetsResponse]]:
-        """Forget positions of topics that no member reads."""
+        """Delete the offsets of topics that no member subscribes to."""
 
     @_abc_1.abstractmethod
     def ListGroups(
@@ -200,6 +182,6 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.DeleteGroupsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.DeleteGroupsResponse, _abc.Awaitable[_groups_pb2.DeleteGroupsResponse]]:
-        """Groups without members, and their positions."""
+        """Delete groups that have no members, together with their offsets."""
 
 def add_GroupServiceServicer_to_server(servicer: GroupServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

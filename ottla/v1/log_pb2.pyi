@@ -29,23 +29,23 @@ class _AcksEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Acks.ValueType],
     ACKS_UNSPECIFIED: _Acks.ValueType  # 0
     """All in-sync replicas, durably."""
     ACKS_NONE: _Acks.ValueType  # 1
-    """Not waited for: the answer comes at once and carries no offset."""
+    """No acknowledgement: the response comes at once, without an offset."""
     ACKS_LEADER: _Acks.ValueType  # 2
-    """The leader alone."""
+    """Only the leader."""
     ACKS_ALL: _Acks.ValueType  # 3
-    """All in-sync replicas, durably; the same as unspecified."""
+    """All in-sync replicas, durably; the same as ACKS_UNSPECIFIED."""
 
 class Acks(_Acks, metaclass=_AcksEnumTypeWrapper):
-    """Acks as Kafka has them."""
+    """The same as Kafka's acks."""
 
 ACKS_UNSPECIFIED: Acks.ValueType  # 0
 """All in-sync replicas, durably."""
 ACKS_NONE: Acks.ValueType  # 1
-"""Not waited for: the answer comes at once and carries no offset."""
+"""No acknowledgement: the response comes at once, without an offset."""
 ACKS_LEADER: Acks.ValueType  # 2
-"""The leader alone."""
+"""Only the leader."""
 ACKS_ALL: Acks.ValueType  # 3
-"""All in-sync replicas, durably; the same as unspecified."""
+"""All in-sync replicas, durably; the same as ACKS_UNSPECIFIED."""
 Global___Acks: _TypeAlias = Acks  # noqa: Y015
 
 class _RecordForm:
@@ -55,23 +55,23 @@ class _RecordForm:
 class _RecordFormEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_RecordForm.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     RECORD_FORM_UNSPECIFIED: _RecordForm.ValueType  # 0
-    """Whole Kafka record batches, as they lie in the log; the first may begin before the offset asked for."""
+    """Kafka record batches as stored in the log. The first may begin before the requested offset."""
     RECORD_FORM_PLAIN: _RecordForm.ValueType  # 1
-    """Decoded by the broker. All sizes and credit count them unpacked, and an answer may end within a batch: go on at its
-    next_offset. A record that is longer than max_bytes comes alone. One that is longer than 4 MiB, which is what gRPC's
-    clients take when nothing is set, comes only to who asks for as much with max_bytes; others' calls end with
+    """Records decoded by the broker. All sizes and credits count uncompressed records. A response may end within a batch:
+    continue at its next_offset. A record larger than max_bytes is sent alone. A record larger than 4 MiB, the default
+    message limit of gRPC clients, is sent only if max_bytes allows it; otherwise the call ends with
     RESOURCE_EXHAUSTED, which names its offset and size.
     """
 
 class RecordForm(_RecordForm, metaclass=_RecordFormEnumTypeWrapper):
-    """How records come back."""
+    """The form in which records are returned."""
 
 RECORD_FORM_UNSPECIFIED: RecordForm.ValueType  # 0
-"""Whole Kafka record batches, as they lie in the log; the first may begin before the offset asked for."""
+"""Kafka record batches as stored in the log. The first may begin before the requested offset."""
 RECORD_FORM_PLAIN: RecordForm.ValueType  # 1
-"""Decoded by the broker. All sizes and credit count them unpacked, and an answer may end within a batch: go on at its
-next_offset. A record that is longer than max_bytes comes alone. One that is longer than 4 MiB, which is what gRPC's
-clients take when nothing is set, comes only to who asks for as much with max_bytes; others' calls end with
+"""Records decoded by the broker. All sizes and credits count uncompressed records. A response may end within a batch:
+continue at its next_offset. A record larger than max_bytes is sent alone. A record larger than 4 MiB, the default
+message limit of gRPC clients, is sent only if max_bytes allows it; otherwise the call ends with
 RESOURCE_EXHAUSTED, which names its offset and size.
 """
 Global___RecordForm: _TypeAlias = RecordForm  # noqa: Y015
@@ -86,7 +86,7 @@ class _OffsetSpecEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_OffsetSpec
     """By timestamp_ms."""
     OFFSET_SPEC_EARLIEST: _OffsetSpec.ValueType  # 1
     OFFSET_SPEC_LATEST: _OffsetSpec.ValueType  # 2
-    """The high watermark: the offset that the next record readable by consumers will have."""
+    """The high watermark: the offset of the next record that consumers will be able to read."""
     OFFSET_SPEC_MAX_TIMESTAMP: _OffsetSpec.ValueType  # 3
     """The record with the largest timestamp."""
 
@@ -96,7 +96,7 @@ OFFSET_SPEC_UNSPECIFIED: OffsetSpec.ValueType  # 0
 """By timestamp_ms."""
 OFFSET_SPEC_EARLIEST: OffsetSpec.ValueType  # 1
 OFFSET_SPEC_LATEST: OffsetSpec.ValueType  # 2
-"""The high watermark: the offset that the next record readable by consumers will have."""
+"""The high watermark: the offset of the next record that consumers will be able to read."""
 OFFSET_SPEC_MAX_TIMESTAMP: OffsetSpec.ValueType  # 3
 """The record with the largest timestamp."""
 Global___OffsetSpec: _TypeAlias = OffsetSpec  # noqa: Y015
@@ -137,14 +137,16 @@ class Record(_message.Message):
     KEY_TEXT_FIELD_NUMBER: _builtins.int
     VALUE_TEXT_FIELD_NUMBER: _builtins.int
     offset: _builtins.int
-    """Given by the broker; left out when producing."""
+    """Assigned by the broker; ignored when producing."""
     timestamp_ms: _builtins.int
-    """Milliseconds since the epoch; 0 when producing: now."""
+    """Milliseconds since the epoch. 0 when producing: the current time."""
     key: _builtins.bytes
     value: _builtins.bytes
     """Absent: a tombstone."""
     key_text: _builtins.str
-    """In place of key and value, for people and for JSON. An empty text is none: give an empty key or value for that."""
+    """Alternatives to key and value, for text and JSON. An empty text counts as absent; use key or value for an empty
+    one.
+    """
     value_text: _builtins.str
     @_builtins.property
     def headers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Header]: ...
@@ -176,7 +178,7 @@ Global___Record: _TypeAlias = Record  # noqa: Y015
 
 @_typing.final
 class ProducerSequence(_message.Message):
-    """Which records of an idempotent producer these are: sent again, they are not appended again."""
+    """Identifies the records of an idempotent producer, so that a retry does not append them again."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -187,7 +189,9 @@ class ProducerSequence(_message.Message):
     """From InitProducerId."""
     producer_epoch: _builtins.int
     base_sequence: _builtins.int
-    """How many records this producer has sent to this partition before. Requests to one partition go in this order."""
+    """The number of records that this producer has sent to this partition before. Send the requests of a partition in
+    this order.
+    """
     def __init__(
         self,
         *,
@@ -215,14 +219,14 @@ class PartitionProduce(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     batches: _builtins.bytes
-    """Either whole Kafka record batches (magic 2) ..."""
+    """Kafka record batches (magic 2)."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___Record]:
-        """... or plain records, which the broker packs into one batch without compression."""
+        """Alternatively, plain records, which the broker packs into one uncompressed batch."""
 
     @_builtins.property
     def sequence(self) -> Global___ProducerSequence:
-        """Of plain records only; batches carry their own. Absent: a retry may double records."""
+        """For plain records only; batches contain their own. Without it, a retry may duplicate records."""
 
     def __init__(
         self,
@@ -250,7 +254,7 @@ class ProduceRequest(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     acks: Global___Acks.ValueType
     timeout_ms: _builtins.int
-    """How long the leader may wait for the replicas; 0: 30 s. The deadline of a unary call shortens it."""
+    """How long the leader may wait for the replicas. 0: 30 s. The deadline of a unary call shortens it."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionProduce]: ...
     def __init__(
@@ -281,9 +285,9 @@ class PartitionProduced(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     base_offset: _builtins.int
-    """Offset of the first record, -1 with an error or ACKS_NONE."""
+    """The offset of the first record; -1 with an error or ACKS_NONE."""
     log_append_time_ms: _builtins.int
-    """When the broker appended, if the topic stamps records itself (LogAppendTime); otherwise -1."""
+    """The time of the append, if the topic uses LogAppendTime; otherwise -1."""
     log_start_offset: _builtins.int
     @_builtins.property
     def error(self) -> _common_pb2.Error:
@@ -382,13 +386,18 @@ class FetchPartition(_message.Message):
     OFFSET_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     MAX_BYTES_FIELD_NUMBER: _builtins.int
+    SUBSCRIPTION_ID_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     offset: _builtins.int
     leader_epoch: _builtins.int
-    """The leader epoch the client knows, absent for none: a stale or future one is refused."""
+    """The leader epoch that the client knows, if any. A different one is rejected."""
     max_bytes: _builtins.int
     """0: 1 MiB."""
+    subscription_id: _builtins.int
+    """Only in StreamFetch: returned with everything that this subscription reads. A client that restarts a subscription
+    thus recognises data of the old one, which may still arrive.
+    """
     def __init__(
         self,
         *,
@@ -397,10 +406,11 @@ class FetchPartition(_message.Message):
         offset: _builtins.int = ...,
         leader_epoch: _builtins.int | None = ...,
         max_bytes: _builtins.int = ...,
+        subscription_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "leader_epoch", b"leader_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "leader_epoch", b"leader_epoch", "max_bytes", b"max_bytes", "offset", b"offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "leader_epoch", b"leader_epoch", "max_bytes", b"max_bytes", "offset", b"offset", "partition", b"partition", "subscription_id", b"subscription_id", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__leader_epoch: _TypeAlias = _typing.Literal["leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__leader_epoch: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch"]  # noqa: Y015
@@ -418,11 +428,11 @@ class FetchRequest(_message.Message):
     MAX_BYTES_FIELD_NUMBER: _builtins.int
     FORM_FIELD_NUMBER: _builtins.int
     max_wait_ms: _builtins.int
-    """How long to wait for min_bytes."""
+    """How long to wait until min_bytes are available."""
     min_bytes: _builtins.int
     """0: 1."""
     max_bytes: _builtins.int
-    """Over all partitions; 0: 3 MiB. At least one batch, or one plain record, is always returned."""
+    """For all partitions together. 0: 3 MiB. At least one batch or plain record is always returned."""
     form: Global___RecordForm.ValueType
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchPartition]: ...
@@ -455,13 +465,15 @@ class PartitionFetched(_message.Message):
     BATCHES_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
     NEXT_OFFSET_FIELD_NUMBER: _builtins.int
+    SUBSCRIPTION_ID_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     high_watermark: _builtins.int
     log_start_offset: _builtins.int
     batches: _builtins.bytes
     next_offset: _builtins.int
-    """Where to go on reading."""
+    """The offset at which to continue."""
+    subscription_id: _builtins.int
     @_builtins.property
     def error(self) -> _common_pb2.Error: ...
     @_builtins.property
@@ -477,10 +489,11 @@ class PartitionFetched(_message.Message):
         batches: _builtins.bytes = ...,
         records: _abc.Iterable[Global___Record] | None = ...,
         next_offset: _builtins.int = ...,
+        subscription_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "error", b"error", "high_watermark", b"high_watermark", "log_start_offset", b"log_start_offset", "next_offset", b"next_offset", "partition", b"partition", "records", b"records", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "error", b"error", "high_watermark", b"high_watermark", "log_start_offset", b"log_start_offset", "next_offset", b"next_offset", "partition", b"partition", "records", b"records", "subscription_id", b"subscription_id", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -516,16 +529,14 @@ class StreamFetchRequest(_message.Message):
     FORM_FIELD_NUMBER: _builtins.int
     MAX_BYTES_FIELD_NUMBER: _builtins.int
     credit_bytes: _builtins.int
-    """Bytes of records that the server may send in addition to what it may send already. The first message
-    must give some.
-    """
+    """Additional bytes of records that the server may send. The first message must grant some."""
     form: Global___RecordForm.ValueType
-    """Of the first message only."""
+    """Only in the first message."""
     max_bytes: _builtins.int
-    """Of the first message only: the longest single response; 0: 1 MiB."""
+    """Only in the first message: the maximum size of a response. 0: 1 MiB."""
     @_builtins.property
     def subscribe(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchPartition]:
-        """Begin, or begin again at another offset."""
+        """Starts subscriptions, or restarts them at another offset."""
 
     @_builtins.property
     def unsubscribe(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.TopicPartition]: ...
@@ -553,10 +564,10 @@ class StreamFetchResponse(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     CREDIT_SPENT_BYTES_FIELD_NUMBER: _builtins.int
     credit_spent_bytes: _builtins.int
-    """What this response cost of the credit."""
+    """The credit that this response has used."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionFetched]:
-        """None: a sign of life."""
+        """Empty for a keepalive."""
 
     def __init__(
         self,

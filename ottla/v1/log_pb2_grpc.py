@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class LogServiceStub:
-    """Records in, records out: the hot path. Produce and Fetch go to the partition's leader.
+    """Produces and fetches records. Produce and Fetch must go to the partition's leader.
     """
 
     def __init__(self, channel):
@@ -68,50 +68,50 @@ class LogServiceStub:
 
 
 class LogServiceServicer:
-    """Records in, records out: the hot path. Produce and Fetch go to the partition's leader.
+    """Produces and fetches records. Produce and Fetch must go to the partition's leader.
     """
 
     def Produce(self, request, context):
-        """One produce request and its acknowledgement. The deadline of the call bounds the wait for the replicas.
+        """Produces records and waits for the acknowledgement. The call's deadline bounds the wait for the replicas.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def StreamProduce(self, request_iterator, context):
-        """Many produce requests on one stream, answered in order of completion and told apart by correlation_id.
-        An empty request is answered by an empty response: proxies end a call on which they hear nothing.
+        """Handles many produce requests on one stream. Responses come in order of completion and are matched by
+        correlation_id. An empty request gets an empty response, which keeps proxies from closing an idle stream.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Fetch(self, request, context):
-        """One long-polling read.
+        """Fetches records by long polling.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def StreamFetch(self, request_iterator, context):
-        """A subscription to partitions led by this node; the server sends no more than the credit it was given. Cancel the
-        call to leave. A client that has ended its side gives no more credit: the call ends when what it gave is used up.
-        When there is nothing to say, an empty message comes every 10 s: proxies end a call on which they hear nothing. An
-        error of a partition ends its subscription; the call ends a second after the last of them.
+        """Subscribes to partitions that this node leads. The server sends no more bytes than the client has granted as
+        credit. Cancel the call to stop. If the client half-closes the stream, the call ends when the granted credit is
+        used up. An idle stream gets an empty message every 10 s, which keeps proxies from closing it. An error of a
+        partition ends its subscription; the call ends a second after the last subscription.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListOffsets(self, request, context):
-        """Offsets by position or by time, for partitions led by this node.
+        """Looks up offsets by position or by time, for partitions that this node leads.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def InitProducerId(self, request, context):
-        """A producer id and epoch for an idempotent producer. Any node answers.
+        """Returns a producer id and epoch for an idempotent producer. Any node answers.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -159,7 +159,7 @@ def add_LogServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class LogService:
-    """Records in, records out: the hot path. Produce and Fetch go to the partition's leader.
+    """Produces and fetches records. Produce and Fetch must go to the partition's leader.
     """
 
     @staticmethod

@@ -27,57 +27,57 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class LogServiceStub:
-    """Records in, records out: the hot path. Produce and Fetch go to the partition's leader."""
+    """Produces and fetches records. Produce and Fetch must go to the partition's leader."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> LogServiceAsyncStub: ...
     Produce: _grpc.UnaryUnaryMultiCallable[_log_pb2.ProduceRequest, _log_pb2.ProduceResponse]
-    """One produce request and its acknowledgement. The deadline of the call bounds the wait for the replicas."""
+    """Produces records and waits for the acknowledgement. The call's deadline bounds the wait for the replicas."""
     StreamProduce: _grpc.StreamStreamMultiCallable[_log_pb2.StreamProduceRequest, _log_pb2.StreamProduceResponse]
-    """Many produce requests on one stream, answered in order of completion and told apart by correlation_id.
-    An empty request is answered by an empty response: proxies end a call on which they hear nothing.
+    """Handles many produce requests on one stream. Responses come in order of completion and are matched by
+    correlation_id. An empty request gets an empty response, which keeps proxies from closing an idle stream.
     """
     Fetch: _grpc.UnaryUnaryMultiCallable[_log_pb2.FetchRequest, _log_pb2.FetchResponse]
-    """One long-polling read."""
+    """Fetches records by long polling."""
     StreamFetch: _grpc.StreamStreamMultiCallable[_log_pb2.StreamFetchRequest, _log_pb2.StreamFetchResponse]
-    """A subscription to partitions led by this node; the server sends no more than the credit it was given. Cancel the
-    call to leave. A client that has ended its side gives no more credit: the call ends when what it gave is used up.
-    When there is nothing to say, an empty message comes every 10 s: proxies end a call on which they hear nothing. An
-    error of a partition ends its subscription; the call ends a second after the last of them.
+    """Subscribes to partitions that this node leads. The server sends no more bytes than the client has granted as
+    credit. Cancel the call to stop. If the client half-closes the stream, the call ends when the granted credit is
+    used up. An idle stream gets an empty message every 10 s, which keeps proxies from closing it. An error of a
+    partition ends its subscription; the call ends a second after the last subscription.
     """
     ListOffsets: _grpc.UnaryUnaryMultiCallable[_log_pb2.ListOffsetsRequest, _log_pb2.ListOffsetsResponse]
-    """Offsets by position or by time, for partitions led by this node."""
+    """Looks up offsets by position or by time, for partitions that this node leads."""
     InitProducerId: _grpc.UnaryUnaryMultiCallable[_log_pb2.InitProducerIdRequest, _log_pb2.InitProducerIdResponse]
-    """A producer id and epoch for an idempotent producer. Any node answers."""
+    """Returns a producer id and epoch for an idempotent producer. Any node answers."""
 
 @_typing.type_check_only
 class LogServiceAsyncStub(LogServiceStub):
-    """Records in, records out: the hot path. Produce and Fetch go to the partition's leader."""
+    """Produces and fetches records. Produce and Fetch must go to the partition's leader."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Produce: _aio.UnaryUnaryMultiCallable[_log_pb2.ProduceRequest, _log_pb2.ProduceResponse]  # type: ignore[assignment]
-    """One produce request and its acknowledgement. The deadline of the call bounds the wait for the replicas."""
+    """Produces records and waits for the acknowledgement. The call's deadline bounds the wait for the replicas."""
     StreamProduce: _aio.StreamStreamMultiCallable[_log_pb2.StreamProduceRequest, _log_pb2.StreamProduceResponse]  # type: ignore[assignment]
-    """Many produce requests on one stream, answered in order of completion and told apart by correlation_id.
-    An empty request is answered by an empty response: proxies end a call on which they hear nothing.
+    """Handles many produce requests on one stream. Responses come in order of completion and are matched by
+    correlation_id. An empty request gets an empty response, which keeps proxies from closing an idle stream.
     """
     Fetch: _aio.UnaryUnaryMultiCallable[_log_pb2.FetchRequest, _log_pb2.FetchResponse]  # type: ignore[assignment]
-    """One long-polling read."""
+    """Fetches records by long polling."""
     StreamFetch: _aio.StreamStreamMultiCallable[_log_pb2.StreamFetchRequest, _log_pb2.StreamFetchResponse]  # type: ignore[assignment]
-    """A subscription to partitions led by this node; the server sends no more than the credit it was given. Cancel the
-    call to leave. A client that has ended its side gives no more credit: the call ends when what it gave is used up.
-    When there is nothing to say, an empty message comes every 10 s: proxies end a call on which they hear nothing. An
-    error of a partition ends its subscription; the call ends a second after the last of them.
+    """Subscribes to partitions that this node leads. The server sends no more bytes than the client has granted as
+    credit. Cancel the call to stop. If the client half-closes the stream, the call ends when the granted credit is
+    used up. An idle stream gets an empty message every 10 s, which keeps proxies from closing it. An error of a
+    partition ends its subscription; the call ends a second after the last subscription.
     """
     ListOffsets: _aio.UnaryUnaryMultiCallable[_log_pb2.ListOffsetsRequest, _log_pb2.ListOffsetsResponse]  # type: ignore[assignment]
-    """Offsets by position or by time, for partitions led by this node."""
+    """Looks up offsets by position or by time, for partitions that this node leads."""
     InitProducerId: _aio.UnaryUnaryMultiCallable[_log_pb2.InitProducerIdRequest, _log_pb2.InitProducerIdResponse]  # type: ignore[assignment]
-    """A producer id and epoch for an idempotent producer. Any node answers."""
+    """Returns a producer id and epoch for an idempotent producer. Any node answers."""
 
 class LogServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Records in, records out: the hot path. Produce and Fetch go to the partition's leader."""
+    """Produces and fetches records. Produce and Fetch must go to the partition's leader."""
 
     @_abc_1.abstractmethod
     def Produce(
@@ -85,7 +85,7 @@ class LogServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _log_pb2.ProduceRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_log_pb2.ProduceResponse, _abc.Awaitable[_log_pb2.ProduceResponse]]:
-        """One produce request and its acknowledgement. The deadline of the call bounds the wait for the replicas."""
+        """Produces records and waits for the acknowledgement. The call's deadline bounds the wait for the replicas."""
 
     @_abc_1.abstractmethod
     def StreamProduce(
@@ -93,8 +93,8 @@ class LogServiceServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_log_pb2.StreamProduceRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_log_pb2.StreamProduceResponse], _abc.AsyncIterator[_log_pb2.StreamProduceResponse]]:
-        """Many produce requests on one stream, answered in order of completion and told apart by correlation_id.
-        An empty request is answered by an empty response: proxies end a call on which they hear nothing.
+        """Handles many produce requests on one stream. Responses come in order of completion and are matched by
+        correlation_id. An empty request gets an empty response, which keeps proxies from closing an idle stream.
         """
 
     @_abc_1.abstractmethod
@@ -103,7 +103,7 @@ class LogServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _log_pb2.FetchRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_log_pb2.FetchResponse, _abc.Awaitable[_log_pb2.FetchResponse]]:
-        """One long-polling read."""
+        """Fetches records by long polling."""
 
     @_abc_1.abstractmethod
     def StreamFetch(
@@ -111,10 +111,10 @@ class LogServiceServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_log_pb2.StreamFetchRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_log_pb2.StreamFetchResponse], _abc.AsyncIterator[_log_pb2.StreamFetchResponse]]:
-        """A subscription to partitions led by this node; the server sends no more than the credit it was given. Cancel the
-        call to leave. A client that has ended its side gives no more credit: the call ends when what it gave is used up.
-        When there is nothing to say, an empty message comes every 10 s: proxies end a call on which they hear nothing. An
-        error of a partition ends its subscription; the call ends a second after the last of them.
+        """Subscribes to partitions that this node leads. The server sends no more bytes than the client has granted as
+        credit. Cancel the call to stop. If the client half-closes the stream, the call ends when the granted credit is
+        used up. An idle stream gets an empty message every 10 s, which keeps proxies from closing it. An error of a
+        partition ends its subscription; the call ends a second after the last subscription.
         """
 
     @_abc_1.abstractmethod
@@ -123,7 +123,7 @@ class LogServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _log_pb2.ListOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_log_pb2.ListOffsetsResponse, _abc.Awaitable[_log_pb2.ListOffsetsResponse]]:
-        """Offsets by position or by time, for partitions led by this node."""
+        """Looks up offsets by position or by time, for partitions that this node leads."""
 
     @_abc_1.abstractmethod
     def InitProducerId(
@@ -131,6 +131,6 @@ class LogServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _log_pb2.InitProducerIdRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_log_pb2.InitProducerIdResponse, _abc.Awaitable[_log_pb2.InitProducerIdResponse]]:
-        """A producer id and epoch for an idempotent producer. Any node answers."""
+        """Returns a producer id and epoch for an idempotent producer. Any node answers."""
 
 def add_LogServiceServicer_to_server(servicer: LogServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

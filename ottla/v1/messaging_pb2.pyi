@@ -29,15 +29,15 @@ class _StartPosition:
 class _StartPositionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_StartPosition.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     START_POSITION_UNSPECIFIED: _StartPosition.ValueType  # 0
-    """Earliest."""
+    """The same as EARLIEST."""
     START_POSITION_EARLIEST: _StartPosition.ValueType  # 1
     START_POSITION_LATEST: _StartPosition.ValueType  # 2
 
 class StartPosition(_StartPosition, metaclass=_StartPositionEnumTypeWrapper):
-    """Where a group without a position begins."""
+    """Where a group without committed offsets starts."""
 
 START_POSITION_UNSPECIFIED: StartPosition.ValueType  # 0
-"""Earliest."""
+"""The same as EARLIEST."""
 START_POSITION_EARLIEST: StartPosition.ValueType  # 1
 START_POSITION_LATEST: StartPosition.ValueType  # 2
 Global___StartPosition: _TypeAlias = StartPosition  # noqa: Y015
@@ -49,16 +49,16 @@ class _DeliveryOrder:
 class _DeliveryOrderEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_DeliveryOrder.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     DELIVERY_ORDER_UNSPECIFIED: _DeliveryOrder.ValueType  # 0
-    """By key: the next record of a key comes when the last one is acknowledged, a nack holds back its key alone."""
+    """The next record of a key is delivered when the previous one is acknowledged. A nack delays only its key."""
     DELIVERY_ORDER_PIPELINED: _DeliveryOrder.ValueType  # 1
-    """As fast as there is room. Within a partition in order, unless something is delivered again."""
+    """Records are delivered without waiting for acknowledgements, in order within a partition, except for redeliveries."""
 
 class DeliveryOrder(_DeliveryOrder, metaclass=_DeliveryOrderEnumTypeWrapper): ...
 
 DELIVERY_ORDER_UNSPECIFIED: DeliveryOrder.ValueType  # 0
-"""By key: the next record of a key comes when the last one is acknowledged, a nack holds back its key alone."""
+"""The next record of a key is delivered when the previous one is acknowledged. A nack delays only its key."""
 DELIVERY_ORDER_PIPELINED: DeliveryOrder.ValueType  # 1
-"""As fast as there is room. Within a partition in order, unless something is delivered again."""
+"""Records are delivered without waiting for acknowledgements, in order within a partition, except for redeliveries."""
 Global___DeliveryOrder: _TypeAlias = DeliveryOrder  # noqa: Y015
 
 @_typing.final
@@ -73,21 +73,23 @@ class PublishRequest(_message.Message):
     DELAY_MS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     request_id: _builtins.str
-    """A new UUID for each request (AIP-155). Sent again within five minutes, to whichever node, it is kept once; with other
-    records it is refused. A partition with more than 100,000 requests in that time remembers the last 100,000. Absent:
-    what you send again may be doubled.
+    """A new UUID for each request (AIP-155). A request that is repeated within five minutes, at any node, is appended
+    once; the same id with other records is rejected. A partition remembers its last 100,000 requests. Without an id,
+    retries may duplicate records.
     """
     partition: _builtins.int
-    """Absent: by key, as Kafka's clients do. Records without a key go where the request id leads."""
+    """If absent, the key determines the partition, as with Kafka clients. Records without a key are assigned by the
+    request id.
+    """
     delay_ms: _builtins.int
-    """The same, counted from when the request is taken. Give one of them."""
+    """The same as a delay that starts when the request is accepted. Set only one of the two."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[_log_pb2.Record]:
         """offset is ignored."""
 
     @_builtins.property
     def deliver_at(self) -> _timestamp_pb2.Timestamp:
-        """Nobody sees the records before that, a Kafka client neither. Absent: now."""
+        """The records are visible to no consumer, including Kafka clients, before this time. Default: now."""
 
     def __init__(
         self,
@@ -116,7 +118,7 @@ class PublishResponse(_message.Message):
     RECORDS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___PublishedRecord]:
-        """One for each record, in their order."""
+        """One for each record, in order."""
 
     def __init__(
         self,
@@ -139,7 +141,7 @@ class PublishedRecord(_message.Message):
     OFFSET_FIELD_NUMBER: _builtins.int
     partition: _builtins.int
     offset: _builtins.int
-    """-1 for a record that is kept until it is due: it has none yet."""
+    """-1 for a delayed record, which has no offset yet."""
     def __init__(
         self,
         *,
@@ -212,24 +214,28 @@ class Subscription(_message.Message):
     SHOW_ASSIGNMENTS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     topic_pattern: _builtins.str
-    """RE2, for whole names. Give this or topics."""
+    """An RE2 pattern that matches whole topic names. Set either this or topics."""
     start: Global___StartPosition.ValueType
     order: Global___DeliveryOrder.ValueType
     max_outstanding_records: _builtins.int
-    """What may be out unacknowledged: the only flow control. 0: 1,000 records, 4 MiB as they are sent."""
+    """These limit the unacknowledged records of this stream and are the only flow control. 0: 1,000 records, 4 MiB."""
     max_outstanding_bytes: _builtins.int
     max_response_bytes: _builtins.int
-    """Longest answer; 0: 4,000,000, which every client takes by default. A longer record ends the call: RESOURCE_EXHAUSTED
-    and its position.
+    """Maximum size of a response. 0: 4,000,000, which every client accepts by default. A larger record counts as
+    delivered and rejected, and delivery continues. Without max_deliveries, the call ends with RESOURCE_EXHAUSTED and
+    the record's position when no other records are in flight.
     """
     instance_id: _builtins.str
-    """Kafka's group.instance.id: whoever comes back with it in time gets the same partitions."""
+    """Kafka's group.instance.id: a member that rejoins with it before its session expires keeps its partitions."""
     max_deliveries: _builtins.int
-    """Delivered so often without an ack, a record goes to GROUP.dead-letters; 0: never."""
+    """After so many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. Records in flight when the
+    stream ends count as delivered. The last delivery of such a record contains no others; only that one can make it a
+    dead letter. Deliveries during an outage of the client's database count, too: nack with a delay, or use 0.
+    """
     text: _builtins.bool
-    """key_text and value_text in place of bytes."""
+    """Use key_text and value_text instead of bytes."""
     show_assignments: _builtins.bool
-    """Tell in `assigned` what this stream reads."""
+    """Report the partitions of this stream in `assigned`."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -266,16 +272,16 @@ class ConsumeRequest(_message.Message):
     NACK_FIELD_NUMBER: _builtins.int
     DRAIN_FIELD_NUMBER: _builtins.int
     drain: _builtins.bool
-    """Send nothing more; the call ends well when all that is out is settled and kept."""
+    """Deliver no more records. The call ends successfully when all records in flight are settled and committed."""
     @_builtins.property
     def subscribe(self) -> Global___Subscription:
-        """In the first message, and in no other."""
+        """Required in the first message, and only there."""
 
     @_builtins.property
     def ack(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def ack_through(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """This record and all of its partition before it."""
+        """Acknowledges this record and all earlier ones of its partition."""
 
     @_builtins.property
     def nack(self) -> _containers.RepeatedCompositeFieldContainer[Global___Nack]: ...
@@ -305,9 +311,9 @@ class Nack(_message.Message):
     REJECT_FIELD_NUMBER: _builtins.int
     ack_id: _builtins.str
     delay_ms: _builtins.int
-    """Deliver it again so much later; 0: at once. Later records of its key wait for it."""
+    """Delay before the record is delivered again. 0: at once. Later records of its key wait for it."""
     reject: _builtins.bool
-    """Never again: to the dead letters."""
+    """Do not deliver it again: make it a dead letter."""
     def __init__(
         self,
         *,
@@ -337,7 +343,7 @@ class ReceivedRecord(_message.Message):
     ack_id: _builtins.str
     """Opaque."""
     delivery: _builtins.int
-    """1: for the first time, as far as is known."""
+    """The number of this delivery, counted from 1, as far as it is known."""
     @_builtins.property
     def record(self) -> _log_pb2.Record: ...
     def __init__(
@@ -367,22 +373,24 @@ class ConsumeResponse(_message.Message):
     LEAVING_FIELD_NUMBER: _builtins.int
     ASSIGNED_FIELD_NUMBER: _builtins.int
     leaving: _builtins.bool
-    """The node is about to leave: drain, and open the next stream, which any other node takes."""
+    """The node is about to stop: drain this stream, and open a new one at another node."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReceivedRecord]:
-        """None: a sign of life. One comes every 10 s at least; after 30 s of silence open the stream elsewhere."""
+        """Empty for a keepalive, which is sent at least every 10 s. After 30 s without a message, open a new stream at
+        another node.
+        """
 
     @_builtins.property
     def acked(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """These are kept: nobody gets them again."""
+        """These acknowledgements are committed: the records are not delivered again."""
 
     @_builtins.property
     def ack_lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """These came too late: others have the partition, and get the records."""
+        """These acknowledgements came too late: another member has the partition and receives the records."""
 
     @_builtins.property
     def assigned(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.TopicPartition]:
-        """Everything that this stream reads, when show_assignments is set and it has changed."""
+        """All partitions of this stream, after a change. Only with show_assignments."""
 
     def __init__(
         self,
@@ -411,18 +419,24 @@ class PullRequest(_message.Message):
     MAX_WAIT_MS_FIELD_NUMBER: _builtins.int
     ACK_DEADLINE_MS_FIELD_NUMBER: _builtins.int
     TEXT_FIELD_NUMBER: _builtins.int
+    MAX_RESPONSE_BYTES_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     max_records: _builtins.int
     """0: 100."""
     max_wait_ms: _builtins.int
-    """How long to wait for the first one; 0: 20,000, at most 50,000. The deadline of the call shortens it."""
+    """How long to wait for the first record. 0: 20,000; at most 50,000. The call's deadline shortens it."""
     ack_deadline_ms: _builtins.int
-    """Not acknowledged by then, a record goes to somebody else; 0: 30,000."""
+    """After this time without an acknowledgement the record is delivered to another consumer. 0: 30,000."""
     text: _builtins.bool
-    """key_text and value_text in place of bytes."""
+    """Use key_text and value_text instead of bytes."""
+    max_response_bytes: _builtins.int
+    """Maximum size of a response. 0: 4,000,000, which every client accepts by default; at most 18,874,368. A larger
+    record waits for a call that accepts it, and only its key waits with it. When no other records are left, the call
+    ends with RESOURCE_EXHAUSTED and the record's position.
+    """
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Of the first call for a group; others may leave it out."""
+        """Required in the first call for a group; optional afterwards."""
 
     def __init__(
         self,
@@ -433,10 +447,11 @@ class PullRequest(_message.Message):
         max_wait_ms: _builtins.int = ...,
         ack_deadline_ms: _builtins.int = ...,
         text: _builtins.bool = ...,
+        max_response_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_deadline_ms", b"ack_deadline_ms", "group", b"group", "max_records", b"max_records", "max_wait_ms", b"max_wait_ms", "text", b"text", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_deadline_ms", b"ack_deadline_ms", "group", b"group", "max_records", b"max_records", "max_response_bytes", b"max_response_bytes", "max_wait_ms", b"max_wait_ms", "text", b"text", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -477,7 +492,7 @@ class AcknowledgeRequest(_message.Message):
     def nack(self) -> _containers.RepeatedCompositeFieldContainer[Global___Nack]: ...
     @_builtins.property
     def extend(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """These need ack_deadline_ms more."""
+        """Restarts the deadline of these records."""
 
     def __init__(
         self,
@@ -502,7 +517,7 @@ class AcknowledgeResponse(_message.Message):
     ACK_LOST_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def ack_lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """These came too late: others have the records, or get them."""
+        """These came too late: the records have been or will be delivered to another consumer."""
 
     def __init__(
         self,

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class MessagingServiceStub:
-    """Publish and consume without knowing where anything is: every node answers every call. Refusals are gRPC statuses with
-    google.rpc details, never an error inside an answer that says OK. UNAVAILABLE: send the same again, anywhere.
+    """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
+    never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
 
     def __init__(self, channel):
@@ -64,43 +64,45 @@ class MessagingServiceStub:
 
 
 class MessagingServiceServicer:
-    """Publish and consume without knowing where anything is: every node answers every call. Refusals are gRPC statuses with
-    google.rpc details, never an error inside an answer that says OK. UNAVAILABLE: send the same again, anywhere.
+    """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
+    never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
 
     def Publish(self, request, context):
-        """Append records, durably on all in-sync replicas. One key, one partition, in order. After a refusal some of the
-        request's partitions may have their records: sent again with its request id, it is completed.
+        """Appends records durably on all in-sync replicas. Records with the same key go to the same partition, in order.
+        After an error, some partitions may have their records; repeating the request with the same request id completes
+        it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def StreamPublish(self, request_iterator, context):
-        """The same for many requests, answered in their order. A refusal ends the stream: open another, and send again what was
-        not answered, in its order and with its request ids. An empty message is answered by an empty one: proxies end a call
-        on which they hear nothing.
+        """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
+        requests in order, with their request ids. An empty message gets an empty response, which keeps proxies from
+        closing an idle stream.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Consume(self, request_iterator, context):
-        """Be a member of a group as long as the stream is open. Its end gives all records that are not acknowledged to others.
+        """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
+        delivered to other members.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Pull(self, request, context):
-        """Take records of a group by long poll, without being a member oneself: for scripts, timers and functions.
+        """Receives records of a group by long polling, without joining the group: for scripts, timers and functions.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Acknowledge(self, request, context):
-        """What became of pulled records.
+        """Acknowledges, rejects or extends pulled records.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -143,8 +145,8 @@ def add_MessagingServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class MessagingService:
-    """Publish and consume without knowing where anything is: every node answers every call. Refusals are gRPC statuses with
-    google.rpc details, never an error inside an answer that says OK. UNAVAILABLE: send the same again, anywhere.
+    """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
+    never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
 
     @staticmethod

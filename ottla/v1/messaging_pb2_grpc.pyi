@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class MessagingServiceStub:
-    """Publish and consume without knowing where anything is: every node answers every call. Refusals are gRPC statuses with
-    google.rpc details, never an error inside an answer that says OK. UNAVAILABLE: send the same again, anywhere.
+    """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
+    never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
 
     @_typing.overload
@@ -36,47 +36,53 @@ class MessagingServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> MessagingServiceAsyncStub: ...
     Publish: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.PublishRequest, _messaging_pb2.PublishResponse]
-    """Append records, durably on all in-sync replicas. One key, one partition, in order. After a refusal some of the
-    request's partitions may have their records: sent again with its request id, it is completed.
+    """Appends records durably on all in-sync replicas. Records with the same key go to the same partition, in order.
+    After an error, some partitions may have their records; repeating the request with the same request id completes
+    it.
     """
     StreamPublish: _grpc.StreamStreamMultiCallable[_messaging_pb2.StreamPublishRequest, _messaging_pb2.StreamPublishResponse]
-    """The same for many requests, answered in their order. A refusal ends the stream: open another, and send again what was
-    not answered, in its order and with its request ids. An empty message is answered by an empty one: proxies end a call
-    on which they hear nothing.
+    """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
+    requests in order, with their request ids. An empty message gets an empty response, which keeps proxies from
+    closing an idle stream.
     """
     Consume: _grpc.StreamStreamMultiCallable[_messaging_pb2.ConsumeRequest, _messaging_pb2.ConsumeResponse]
-    """Be a member of a group as long as the stream is open. Its end gives all records that are not acknowledged to others."""
+    """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
+    delivered to other members.
+    """
     Pull: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.PullRequest, _messaging_pb2.PullResponse]
-    """Take records of a group by long poll, without being a member oneself: for scripts, timers and functions."""
+    """Receives records of a group by long polling, without joining the group: for scripts, timers and functions."""
     Acknowledge: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.AcknowledgeRequest, _messaging_pb2.AcknowledgeResponse]
-    """What became of pulled records."""
+    """Acknowledges, rejects or extends pulled records."""
 
 @_typing.type_check_only
 class MessagingServiceAsyncStub(MessagingServiceStub):
-    """Publish and consume without knowing where anything is: every node answers every call. Refusals are gRPC statuses with
-    google.rpc details, never an error inside an answer that says OK. UNAVAILABLE: send the same again, anywhere.
+    """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
+    never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Publish: _aio.UnaryUnaryMultiCallable[_messaging_pb2.PublishRequest, _messaging_pb2.PublishResponse]  # type: ignore[assignment]
-    """Append records, durably on all in-sync replicas. One key, one partition, in order. After a refusal some of the
-    request's partitions may have their records: sent again with its request id, it is completed.
+    """Appends records durably on all in-sync replicas. Records with the same key go to the same partition, in order.
+    After an error, some partitions may have their records; repeating the request with the same request id completes
+    it.
     """
     StreamPublish: _aio.StreamStreamMultiCallable[_messaging_pb2.StreamPublishRequest, _messaging_pb2.StreamPublishResponse]  # type: ignore[assignment]
-    """The same for many requests, answered in their order. A refusal ends the stream: open another, and send again what was
-    not answered, in its order and with its request ids. An empty message is answered by an empty one: proxies end a call
-    on which they hear nothing.
+    """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
+    requests in order, with their request ids. An empty message gets an empty response, which keeps proxies from
+    closing an idle stream.
     """
     Consume: _aio.StreamStreamMultiCallable[_messaging_pb2.ConsumeRequest, _messaging_pb2.ConsumeResponse]  # type: ignore[assignment]
-    """Be a member of a group as long as the stream is open. Its end gives all records that are not acknowledged to others."""
+    """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
+    delivered to other members.
+    """
     Pull: _aio.UnaryUnaryMultiCallable[_messaging_pb2.PullRequest, _messaging_pb2.PullResponse]  # type: ignore[assignment]
-    """Take records of a group by long poll, without being a member oneself: for scripts, timers and functions."""
+    """Receives records of a group by long polling, without joining the group: for scripts, timers and functions."""
     Acknowledge: _aio.UnaryUnaryMultiCallable[_messaging_pb2.AcknowledgeRequest, _messaging_pb2.AcknowledgeResponse]  # type: ignore[assignment]
-    """What became of pulled records."""
+    """Acknowledges, rejects or extends pulled records."""
 
 class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Publish and consume without knowing where anything is: every node answers every call. Refusals are gRPC statuses with
-    google.rpc details, never an error inside an answer that says OK. UNAVAILABLE: send the same again, anywhere.
+    """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
+    never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
 
     @_abc_1.abstractmethod
@@ -85,8 +91,9 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _messaging_pb2.PublishRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_messaging_pb2.PublishResponse, _abc.Awaitable[_messaging_pb2.PublishResponse]]:
-        """Append records, durably on all in-sync replicas. One key, one partition, in order. After a refusal some of the
-        request's partitions may have their records: sent again with its request id, it is completed.
+        """Appends records durably on all in-sync replicas. Records with the same key go to the same partition, in order.
+        After an error, some partitions may have their records; repeating the request with the same request id completes
+        it.
         """
 
     @_abc_1.abstractmethod
@@ -95,9 +102,9 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_messaging_pb2.StreamPublishRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_messaging_pb2.StreamPublishResponse], _abc.AsyncIterator[_messaging_pb2.StreamPublishResponse]]:
-        """The same for many requests, answered in their order. A refusal ends the stream: open another, and send again what was
-        not answered, in its order and with its request ids. An empty message is answered by an empty one: proxies end a call
-        on which they hear nothing.
+        """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
+        requests in order, with their request ids. An empty message gets an empty response, which keeps proxies from
+        closing an idle stream.
         """
 
     @_abc_1.abstractmethod
@@ -106,7 +113,9 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_messaging_pb2.ConsumeRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_messaging_pb2.ConsumeResponse], _abc.AsyncIterator[_messaging_pb2.ConsumeResponse]]:
-        """Be a member of a group as long as the stream is open. Its end gives all records that are not acknowledged to others."""
+        """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
+        delivered to other members.
+        """
 
     @_abc_1.abstractmethod
     def Pull(
@@ -114,7 +123,7 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _messaging_pb2.PullRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_messaging_pb2.PullResponse, _abc.Awaitable[_messaging_pb2.PullResponse]]:
-        """Take records of a group by long poll, without being a member oneself: for scripts, timers and functions."""
+        """Receives records of a group by long polling, without joining the group: for scripts, timers and functions."""
 
     @_abc_1.abstractmethod
     def Acknowledge(
@@ -122,6 +131,6 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _messaging_pb2.AcknowledgeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_messaging_pb2.AcknowledgeResponse, _abc.Awaitable[_messaging_pb2.AcknowledgeResponse]]:
-        """What became of pulled records."""
+        """Acknowledges, rejects or extends pulled records."""
 
 def add_MessagingServiceServicer_to_server(servicer: MessagingServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

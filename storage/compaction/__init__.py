@@ -1,1 +1,1 @@
-"""A compacted log keeps the last record of each key: what to compact, which records stay, and the doing of it."""
+"""Log compaction, which keeps the last record of each key: the choice of segments, the rules, and the rewriting."""

@@ -1,4 +1,4 @@
-"""Which segments of a log to compact, and which of them become one. Pure."""
+"""Chooses the segments of a log to compact, and which of them are merged. Pure."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -8,11 +8,11 @@ from ottla.storage.indexes.offset_index import ENTRY_BYTES
 from ottla.storage.log_config import LogConfig
 
 OFFSETS_MAX = 2**31 - 1
-"""Of one segment: its indexes count from its base offset in four bytes."""
+"""The maximum range of offsets in a segment, because its indexes store relative offsets in four bytes."""
 
 
 class DirtyFacts(NamedTuple):
-    """One closed segment: where it lies, its bytes, first and last append (wall clock)."""
+    """One closed segment: its offsets, its size, and its first and last append (wall clock)."""
 
     base_offset: int
     end_offset: int
@@ -22,14 +22,9 @@ class DirtyFacts(NamedTuple):
 
 
 def worth_compacting(
-    segments: Sequence[DirtyFacts],
-    config: LogConfig,
-    *,
-    first_dirty_offset: int,
-    high_watermark: int,
-    now_ms: int,
+    segments: Sequence[DirtyFacts], config: LogConfig, *, first_dirty_offset: int, high_watermark: int, now_ms: int
 ) -> int:
-    """How many of the oldest closed segments to compact now; 0 when too little of them is new."""
+    """Return how many of the oldest closed segments to compact now; 0 if too little of them is new."""
     count = dirty = total = 0
     overdue = False
     for segment in segments:
@@ -47,7 +42,9 @@ def worth_compacting(
 
 
 def grouped(segments: Sequence[DirtyFacts], config: LogConfig) -> list[int]:
-    """How many neighbours become one segment each time, from the oldest on: as many as fit by their present sizes."""
+    """Return how many adjacent segments to merge into each new one, from the oldest on: as many as fit into one segment
+    at their present sizes.
+    """
     groups: list[int] = []
     size = base = 0
     for segment in segments:

@@ -1,12 +1,12 @@
-"""Compaction, the doing part: closed segments are rewritten beside the loop, neighbours become one, and each new one is
-swapped in by one rename.
+"""Rewrites closed segments in a background thread, and merges adjacent ones that fit into one, even if they do so only
+after the rewriting. Each result replaces its originals with one rename.
 
-It has the name of the last segment that it was made of, with the next revision, and the base offset of the first: so on
-a start it makes void all that it stands for (storage.segment_name), and a crash between the rename and the removal of
-the old files leaves nothing to repair. The last batch of a segment always stays, if only as a shell, so that every
-segment still ends where the next one begins.
+A rewritten segment has the name of the last segment that it was made from, with the next revision, and the base offset
+of the first one. By these names, the next start recognises the replaced segments as void (storage.segment_name), so a
+crash between the rename and the removal of the old files needs no repair. The last batch of a segment is always kept,
+if only as an empty batch, so that every segment ends where the next one begins.
 
-Nothing is locked meanwhile: who cuts, deletes or closes the log does so, and the run ends and leaves the log as it is.
+The log is not locked: if it is truncated, closed, or segments are deleted, the run ends and leaves the log unchanged.
 """
 
 import asyncio
@@ -18,20 +18,20 @@ from ottla.errors import OttlaError
 from ottla.storage.compaction.choice import DirtyFacts, grouped, worth_compacting
 from ottla.storage.compaction.latest_offsets import LatestOffsets
 from ottla.storage.compaction.rewriting import Rules
-from ottla.storage.compaction.segment_work import Copying, Source, note_keys, unchanged_bytes
+from ottla.storage.compaction.segment_work import Copying, SegmentSource, note_keys, unchanged_bytes
 from ottla.storage.log_maintenance import LogMaintenance
 from ottla.storage.log_state import LogState
 from ottla.storage.segment import Segment
-from ottla.storage.steps import Steps
+from ottla.storage.work_steps import Steps
 
 T = TypeVar("T")
 
 
 class CompactionResult(NamedTuple):
-    """What one run did: segments rewritten, bytes before and after.
+    """The result of one run: the number of rewritten segments, and their size before and after.
 
-    unreadable: batches that no earlier run had met and that cannot be decoded, by base offset, with the reason.
-    They stay as they are.
+    unreadable: batches that cannot be decoded and were not reported by an earlier run, by base offset, with the
+    reason. They are kept unchanged.
     """
 
     segments: int
@@ -54,14 +54,16 @@ class Compactor:
         self._unreadable: set[int] = set()  # Batches that could not be decoded.
 
     async def run(self, *, high_watermark: int, now_ms: int) -> CompactionResult:
-        """Compact what is worth it; `now_ms` is wall clock. Raises LogDamagedError, DiskFullError, LogOfflineError."""
+        """Compact the log if it is worthwhile. now_ms: wall clock. Raises LogDamagedError, DiskFullError,
+        LogOfflineError.
+        """
         async with self._turn:
             segments = _candidates(self.log, high_watermark, now_ms)
             if not segments or self.is_over:
                 return NOTHING
             run = _Run(self, segments, now_ms)
             if not self.maintenance.has_noted(segments[-1]):
-                # A start takes segments that the checkpoint does not know for cuts at their base offsets.
+                # At a start, a segment that is newer than the checkpoint counts as a truncation to its base offset.
                 await self.maintenance.checkpoint()
             try:
                 done = await run.compact()
@@ -70,21 +72,21 @@ class Compactor:
             return self._without_old_news(done)
 
     def _without_old_news(self, done: CompactionResult) -> CompactionResult:
-        """Each batch that cannot be read is told of once."""
+        """Report each unreadable batch only once."""
         found = done.unreadable.items()
         news = {base: reason for base, reason in found if base not in self._unreadable}
         self._unreadable.update(news)
         return done._replace(unreadable=news)
 
     async def stop(self) -> None:
-        """For good; when it returns no file of the log is in use here. It takes some milliseconds."""
+        """Stop permanently; on return this object uses no file of the log. This takes some milliseconds."""
         self._stopped = True
         async with self._turn:
             pass
 
     @property
     def is_over(self) -> bool:
-        """Whether the log is no longer ours to compact."""
+        """Whether compaction was stopped or the log is offline."""
         return self._stopped or self.log.offline is not None
 
 
@@ -103,13 +105,11 @@ def _candidates(log: LogState, high_watermark: int, now_ms: int) -> list[Segment
 
 def _facts(segment: Segment) -> DirtyFacts:
     first_ms = min(segment.created_ms, segment.last_append_ms)
-    return DirtyFacts(
-        segment.base_offset, segment.end_offset, segment.size, first_ms, segment.last_append_ms
-    )
+    return DirtyFacts(segment.base_offset, segment.end_offset, segment.size, first_ms, segment.last_append_ms)
 
 
 class _Interrupted(Exception):  # noqa: N818 - no error
-    """The log was cut or closed meanwhile: what was read of it proves nothing any more."""
+    """The log was truncated or closed in the meantime, so the data read from it is no longer valid."""
 
 
 class _Run:
@@ -119,47 +119,52 @@ class _Run:
         self._compactor = compactor
         self._log = compactor.log
         self._left = segments
+        self._found = frozenset(segments)
         self._now_ms = now_ms
         self._cuts = self._log.cuts
         self._done = self._before = self._after = 0
 
     async def compact(self) -> CompactionResult:
-        """Raises LogDamagedError, OSError."""
+        """Compact the segments. Raises LogDamagedError, OSError."""
         log, unreadable = self._log, dict[int, str]()
         try:
+            begin = self._left[0].base_offset
             latest = await self._latest_offsets(unreadable)
-            known = [s for s in self._left if s.base_offset < latest.end_offset]
-            last_of_producers = log.producers.last_offsets()
-            for count in grouped([_facts(segment) for segment in known], log.config):
-                group = self._left[:count]
-                last_offset = group[-1].end_offset - 1
-                retention_ms = log.config.delete_retention_ms
-                await self._rewrite(
-                    group, Rules(latest, self._now_ms, retention_ms, last_offset, last_of_producers)
-                )
-                self._left = self._left[count:]
+            await self._rewrite_groups(latest)
             log.compacted_to(latest.end_offset)
+            # Segments that were full may be small now.
+            self._left = [s for s in log.segments[:-1] if s.base_offset >= begin]
+            await self._rewrite_groups(latest, only_merge=True)
         except _Interrupted:
-            # What was swapped in so far stands; the next run begins anew.
+            # The segments swapped in so far are valid; the next run starts over.
             pass
         except OttlaError:
-            # What was cut away or deleted need not be readable.
-            if self._goes_on():
+            # Damage is irrelevant in data that was truncated or deleted.
+            if self._is_valid():
                 raise
         return CompactionResult(self._done, self._before, self._after, unreadable)
 
-    def _goes_on(self) -> bool:
+    async def _rewrite_groups(self, latest: LatestOffsets, *, only_merge: bool = False) -> None:
+        """Merge adjacent segments that fit into one. only_merge: skip segments that have no neighbour to merge with."""
         log = self._log
-        return (
-            not self._compactor.is_over
-            and log.cuts == self._cuts
-            and set(self._left).issubset(log.segments)
-        )
+        known = [s for s in self._left if s.base_offset < latest.end_offset]
+        last_of_producers = log.producers.last_offsets()
+        for count in grouped([_facts(segment) for segment in known], log.config):
+            group = self._left[:count]
+            if count > 1 or not only_merge:
+                last_offset = group[-1].end_offset - 1
+                retention_ms = log.config.delete_retention_ms
+                await self._rewrite(group, Rules(latest, self._now_ms, retention_ms, last_offset, last_of_producers))
+            self._left = self._left[count:]
+
+    def _is_valid(self) -> bool:
+        log = self._log
+        return not self._compactor.is_over and log.cuts == self._cuts and set(self._left).issubset(log.segments)
 
     async def _beside(self, steps: Steps[T]) -> T:
-        """The result, if the log is still the one that was read."""
-        result = await self._log.disk.in_background(steps, self._goes_on)
-        if result is None or not self._goes_on():
+        """Run steps in the background. Returns the result if the log has not changed in the meantime."""
+        result = await self._log.disk.in_background(steps, self._is_valid)
+        if result is None or not self._is_valid():
             raise _Interrupted
         return result
 
@@ -175,17 +180,17 @@ class _Run:
         return latest
 
     @contextmanager
-    def _opened(self, segment: Segment) -> Iterator[Source]:
-        if not self._goes_on():
+    def _opened(self, segment: Segment) -> Iterator[SegmentSource]:
+        if not self._is_valid():
             raise _Interrupted
         file = self._log.files.open_again(segment)
         try:
-            yield Source(segment.path, file, segment.size)
+            yield SegmentSource(segment.path, file, segment.size)
         finally:
             file.close()
 
     async def _rewrite(self, group: Sequence[Segment], rules: Rules) -> None:
-        """Put one segment in the place of a group, unless there is nothing to be gained."""
+        """Replace a group with one rewritten segment, unless nothing would change."""
         log, unchanged = self._log, 0
         if len(group) == 1:
             with self._opened(group[0]) as source:
@@ -193,12 +198,7 @@ class _Run:
             if unchanged == group[0].size:
                 return
         first, last = group[0].name, group[-1].name
-        name = last._replace(
-            base_offset=first.base_offset,
-            revision=last.revision + 1,
-            resets=first.resets,
-            gaps=True,
-        )
+        name = last._replace(base_offset=first.base_offset, revision=last.revision + 1, resets=first.resets, gaps=True)
         fresh = await log.files.begin_rewritten(name, log.config.index_interval_bytes)
         try:
             for segment in group:
@@ -207,12 +207,14 @@ class _Run:
                     while not await self._beside(copying.part()):
                         await log.disk.write_out(fresh.file)
             await log.disk.sync([fresh.file])
-            if not await self._compactor.maintenance.replace(group, fresh, self._goes_on):
+            if not await self._compactor.maintenance.replace(group, fresh, self._is_valid):
                 raise _Interrupted
         finally:
             if fresh not in log.segments:
                 fresh.file.close()
                 await log.files.remove_rewritten()
-        self._done += len(group)
-        self._before += sum(segment.size for segment in group)
-        self._after += fresh.size
+        found = [segment.size for segment in group if segment in self._found]
+        made = sum(segment.size for segment in group) - sum(found)
+        self._done += len(found)
+        self._before += sum(found)
+        self._after += fresh.size - made

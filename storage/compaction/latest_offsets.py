@@ -1,7 +1,7 @@
-"""The last offset of every key in a stretch of a log, in memory that is bounded and small. Pure.
+"""The last offset of every key in a part of a log, in a small, bounded amount of memory. Pure.
 
-Instead of a key 128 bits of hashes are kept, as Kafka does. Ours are SipHash with the secret of this process, of the
-key and of the key behind a zero, so that nobody can make two keys that are taken for one.
+Instead of each key, 128 bits of hashes are stored, as in Kafka: the SipHash of the key, and that of a zero byte and the
+key. Both use a secret of this process, so that nobody can construct two keys that collide.
 """
 
 from array import array
@@ -9,21 +9,21 @@ from array import array
 from ottla.records.batch import HEADER_BYTES, BatchHeader
 from ottla.records.compression import codec, decompress
 from ottla.records.record import keyed_records
-from ottla.storage.steps import Steps
+from ottla.storage.work_steps import Steps
 
 KEYS_MAX = (3 << 18) - 1
-"""Keys remembered in one run, in 25 MB; a log with more is compacted in several."""
+"""The maximum number of keys in one run, which take 25 MB; a log with more keys is compacted in several runs."""
 RECORDS_PER_STEP = 64
-"""A fraction of a millisecond."""
+"""The number of records processed in one step, which takes a fraction of a millisecond."""
 
 
 def _zeros(count: int) -> "memoryview[int]":
-    """Numbers of 64 bits. The system gives a page when it is written to: a few keys cost little."""
+    """Return 64-bit zeros. The system allocates each page only when it is written, so a few keys take little memory."""
     return memoryview(bytearray(8 * count)).cast("q")
 
 
 class LatestOffsets:
-    """Notes batches from `start` on. The table is made for the keys of at most `offsets` records."""
+    """Records the last offset of each key from `start` on, in a table for the keys of at most `offsets` records."""
 
     __slots__ = ("_first", "_keys", "_mask", "_offsets", "_room", "_second", "end_offset")
 
@@ -33,14 +33,14 @@ class LatestOffsets:
         self._mask = slots - 1
         self._keys = 0
         self._first, self._second = _zeros(slots), _zeros(slots)
-        self._offsets = _zeros(slots)  # Plus one: 0 is an empty slot.
+        self._offsets = _zeros(slots)  # Stored plus one: 0 is an empty slot.
         self.end_offset = start
-        """Everything noted lies before it."""
+        """Everything before this offset was processed."""
 
     def note(self, header: BatchHeader, batch: bytes) -> Steps[bool]:
-        """Take a batch in, in the log's order, all of it or nothing; False when there is no room for its keys.
+        """Add all keys of the next batch of the log. Returns False, and adds none, if there is no space for them.
 
-        Raises as decoding does.
+        Raises the errors of decoding.
         """
         found = array("q")
         if not header.is_control:
@@ -57,14 +57,14 @@ class LatestOffsets:
         if self._keys + len(found) // 3 > self._room:
             if self._keys:
                 return False
-            # It would never fit: it supersedes nothing.
+            # The batch can never fit, so its keys are ignored: it supersedes nothing.
             found = array("q")
         yield from self._put(found)
         self.end_offset = header.next_offset
         return True
 
     def skip(self, header: BatchHeader) -> None:
-        """Pass over a batch that cannot be read: it supersedes nothing."""
+        """Skip an unreadable batch: it supersedes nothing."""
         self.end_offset = header.next_offset
 
     def _put(self, found: "array[int]") -> Steps[None]:
@@ -78,7 +78,7 @@ class LatestOffsets:
                 yield
 
     def _slot(self, first: int, second: int) -> int:
-        """Where a key is, or the empty slot where it belongs: a quarter of them always is."""
+        """Return the slot of a key, or the empty slot for it; at least a quarter of the slots is always empty."""
         offsets, mask = self._offsets, self._mask
         slot, leap = first & mask, second | 1
         while offsets[slot] and (self._first[slot] != first or self._second[slot] != second):
@@ -86,7 +86,7 @@ class LatestOffsets:
         return slot
 
     def supersede(self, offset: int, key: bytes | None) -> bool:
-        """Whether a later record has this one's key; a record without key has no place in a compacted log."""
+        """Return whether a later record has the same key. A record without a key always counts as superseded."""
         if key is None:
             return offset < self.end_offset
         return self._offsets[self._slot(hash(key), hash(b"\0" + key))] > offset + 1

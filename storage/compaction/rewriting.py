@@ -1,32 +1,26 @@
-"""Which records of a compacted log stay: the last of each key, and tombstones until readers had time to see them. Pure.
+"""Decides which records of a compacted log are kept: the last one of each key, and tombstones until readers had time to
+see them. Pure.
 
-Offsets never change: a batch keeps its base offset, its last offset delta and its producer's sequence numbers, also
-when records between are gone. Tombstones go after `delete_retention_ms`, counted from the first compaction that met
-them and written down in the batch as its delete horizon (KIP-534).
+Offsets never change: a batch keeps its base offset, its last offset delta and its producer's sequence numbers, even if
+records in between were removed. Tombstones are removed `delete_retention_ms` after the first compaction that read them.
+That compaction writes the time of their removal into the batch as its delete horizon (KIP-534).
 """
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ottla.records.batch import (
-    COMPRESSION_MASK,
-    DELETE_HORIZON_BIT,
-    HEADER_BYTES,
-    NO_TIMESTAMP,
-    BatchHeader,
-    seal,
-)
+from ottla.records.batch import COMPRESSION_MASK, DELETE_HORIZON_BIT, HEADER_BYTES, NO_TIMESTAMP, BatchHeader, seal
 from ottla.records.compression import Compression, codec, compress, decompress
 from ottla.records.record import keyed_records, read_varint, varint
 from ottla.storage.compaction.latest_offsets import RECORDS_PER_STEP, LatestOffsets
-from ottla.storage.steps import Steps
+from ottla.storage.work_steps import Steps
 
 
 class Rules(NamedTuple):
-    """What decides about one rewritten segment, which ends with `last_offset`.
+    """The rules for one rewritten segment, which ends with `last_offset`.
 
-    last_of_producers: the last offset of each idempotent producer. That batch and the segment's last one stay, if only
-    as empty shells: the producer's retry must be known, and a segment ends where the next one begins.
+    last_of_producers: the last offset of each idempotent producer. These batches and the segment's last one are kept,
+    if only as empty batches: a producer's retry must be recognised, and a segment must end where the next one begins.
     """
 
     latest: LatestOffsets
@@ -36,13 +30,15 @@ class Rules(NamedTuple):
     last_of_producers: Mapping[int, int]
 
     def must_keep(self, header: BatchHeader) -> bool:
-        """Whether the batch stays whatever becomes of its records."""
+        """Return whether the batch is kept even if all its records are removed."""
         last_of_producer = self.last_of_producers.get(header.producer_id)
         return header.last_offset in (self.last_offset, last_of_producer)
 
 
 def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | None]:
-    """The batch as it goes on: the same object when nothing changes, None when it goes. Raises as decoding does."""
+    """Return the compacted batch: the same object if nothing changes, None if it is removed. Raises the errors of
+    decoding.
+    """
     if header.is_control:
         return batch
     packed = memoryview(batch)[HEADER_BYTES:]
@@ -69,9 +65,7 @@ def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | No
     if horizon is None and tombstones:
         horizon = rules.now_ms + rules.delete_retention_ms
         kept = yield from _counted_from(kept, header.base_timestamp - horizon)
-        header = header._replace(
-            base_timestamp=horizon, attributes=header.attributes | DELETE_HORIZON_BIT
-        )
+        header = header._replace(base_timestamp=horizon, attributes=header.attributes | DELETE_HORIZON_BIT)
     elif count == header.records_count:
         return batch
     header = header._replace(max_timestamp=newest, records_count=count)
@@ -84,7 +78,7 @@ def _shell(header: BatchHeader) -> bytes:
 
 
 def _counted_from(records: bytearray, difference_ms: int) -> Steps[bytearray]:
-    """Records whose batch gets another base timestamp: their deltas change by the difference."""
+    """Rewrite the timestamp deltas of records whose batch gets another base timestamp."""
     moved, position, count = bytearray(), 0, 0
     while position < len(records):
         length, begin = read_varint(records, position)

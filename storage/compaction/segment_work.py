@@ -1,4 +1,6 @@
-"""The long work of compaction on whole segments, in steps, for a thread: on files that nobody else uses meanwhile."""
+"""The part of compaction that reads and writes whole segments, in steps, for a thread. Nothing else uses these files in
+the meantime.
+"""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -11,32 +13,31 @@ from ottla.storage.compaction.rewriting import Rules, rewrite
 from ottla.storage.disk import DiskFile
 from ottla.storage.errors import LogDamagedError
 from ottla.storage.segment import Segment
-from ottla.storage.steps import Steps
+from ottla.storage.work_steps import Steps
 
 PART_BYTES = 1 << 20
-"""Written in one part. It is written out then: no acknowledgement waits behind a whole segment."""
+"""The data is written to the device after this many bytes, so that no acknowledgement waits for a whole segment."""
 
 
-class Source(NamedTuple):
-    """The first `size` bytes of a closed segment, through a handle of the compactor's own."""
+class SegmentSource(NamedTuple):
+    """The first `size` bytes of a closed segment, read through a separate file handle."""
 
     path: str
     file: DiskFile
     size: int
 
     def batches(self) -> Iterator[tuple[int, BatchHeader, bytes]]:
-        """(position, header, batch), CRCs checked. Raises LogDamagedError, OSError."""
+        """Return (position, header, batch) with checked CRCs. Raises LogDamagedError, OSError."""
         try:
             for position, header in scan_batches(self.file, 0, self.size, verify=True):
                 yield position, header, bytes(self.file.read(position, header.size))
         except DamageError as error:
-            raise LogDamagedError(
-                f"{self.path} is damaged: {error}; it is not compacted"
-            ) from error
+            raise LogDamagedError(f"{self.path} is damaged: {error}; it is not compacted") from error
 
 
-def note_keys(source: Source, latest: LatestOffsets, unreadable: dict[int, str]) -> Steps[bool]:
-    """Whether there was room for all keys. `unreadable` gets the batches that cannot be decoded, and why.
+def note_keys(source: SegmentSource, latest: LatestOffsets, unreadable: dict[int, str]) -> Steps[bool]:
+    """Add all keys of a segment; returns whether there was space for them. Adds undecodable batches to `unreadable`,
+    with the reason.
 
     Raises LogDamagedError, OSError.
     """
@@ -53,8 +54,8 @@ def note_keys(source: Source, latest: LatestOffsets, unreadable: dict[int, str])
     return True
 
 
-def unchanged_bytes(source: Source, rules: Rules) -> Steps[int]:
-    """How much of a segment stays as it is, from its beginning on. Raises LogDamagedError, OSError."""
+def unchanged_bytes(source: SegmentSource, rules: Rules) -> Steps[int]:
+    """Return how many bytes at the beginning of a segment stay unchanged. Raises LogDamagedError, OSError."""
     for position, header, batch in source.batches():
         if (yield from _rewritten(header, batch, rules)) is not batch:
             return position
@@ -63,16 +64,18 @@ def unchanged_bytes(source: Source, rules: Rules) -> Steps[int]:
 
 
 class Copying:
-    """Adds what stays of one segment to another; of the first `unchanged` bytes that is everything."""
+    """Copies the kept records of one segment to another; the first `unchanged` bytes are copied as they are."""
 
-    def __init__(self, source: Source, unchanged: int, rules: Rules, into: Segment) -> None:
+    def __init__(self, source: SegmentSource, unchanged: int, rules: Rules, into: Segment) -> None:
         self._batches = source.batches()
         self._unchanged = unchanged
         self._rules = rules
         self._into = into
 
     def part(self) -> Steps[bool]:
-        """Go on until PART_BYTES more are written; whether that was all. Raises LogDamagedError, OSError."""
+        """Copy until PART_BYTES more are written; returns whether everything was copied. Raises LogDamagedError,
+        OSError.
+        """
         into = self._into
         enough = into.size + PART_BYTES
         for position, header, batch in self._batches:
@@ -89,7 +92,7 @@ class Copying:
 
 
 def _rewritten(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | None]:
-    """As `rewrite`; what cannot be read stays whole."""
+    """Apply `rewrite`, but keep an unreadable batch unchanged."""
     try:
         return (yield from rewrite(header, batch, rules))
     except UNREADABLE:

@@ -1,1 +1,1 @@
-"""Where in a segment an offset or a time lies."""
+"""Indexes that map offsets and timestamps to positions in a segment."""

@@ -1,6 +1,7 @@
-"""Sparse index of one segment: offset -> position of a batch, Kafka's `.index` entries (relative offset 4, position 4).
+"""Sparse offset index of a segment: offset -> position of a batch, in Kafka's `.index` format (relative offset 4,
+position 4).
 
-It lives in memory and is written when a segment is done with; lost or damaged, it is rebuilt from the segment.
+It is kept in memory and written when the segment is closed; if it is lost or damaged, it is rebuilt from the segment.
 """
 
 import sys
@@ -14,7 +15,7 @@ ENTRY_BYTES = 8
 
 
 class OffsetIndex:
-    """Positions of some batches of a segment, both columns strictly rising."""
+    """The positions of some batches of a segment, both columns strictly increasing."""
 
     __slots__ = ("_offsets", "_positions", "base_offset")
 
@@ -27,16 +28,18 @@ class OffsetIndex:
         return len(self._offsets)
 
     def entry(self, index: int) -> tuple[int, int]:
-        """(offset, position) of an entry."""
+        """Return (offset, position) of an entry."""
         return self._offsets[index] + self.base_offset, self._positions[index]
 
     def append(self, offset: int, position: int) -> None:
-        """The batch that begins with `offset` lies at `position`."""
+        """Add the position of the batch that begins with `offset`."""
         self._offsets.append(offset - self.base_offset)
         self._positions.append(position)
 
     def floor(self, offset: int) -> tuple[int, int]:
-        """(offset, position) of the last known batch that begins at or before `offset`; (base offset, 0) if none."""
+        """Return (offset, position) of the last indexed batch that begins at or before `offset`; (base offset, 0) if
+        none.
+        """
         relative = offset - self.base_offset
         index = bisect_right(self._offsets, relative) if relative >= 0 else 0
         if not index:
@@ -44,13 +47,13 @@ class OffsetIndex:
         return self._offsets[index - 1] + self.base_offset, self._positions[index - 1]
 
     def truncate(self, offset: int) -> None:
-        """Forget batches that begin at or after `offset`."""
+        """Remove the entries of batches that begin at or after `offset`."""
         relative = offset - self.base_offset
         keep = bisect_right(self._offsets, relative - 1) if relative > 0 else 0
         del self._offsets[keep:], self._positions[keep:]
 
     def encode(self) -> bytes:
-        """Kafka's bytes: big-endian pairs."""
+        """Encode the index in Kafka's format: big-endian pairs."""
         pairs = array("I", bytes(len(self) * ENTRY_BYTES))
         pairs[0::2], pairs[1::2] = self._offsets, self._positions
         if sys.byteorder == "little":
@@ -59,18 +62,18 @@ class OffsetIndex:
 
     @classmethod
     def decode(cls, base_offset: int, data: bytes, segment_bytes: int) -> "OffsetIndex":
-        """From `encode`'s bytes. Raises UnreadableFileError when they can't belong to such a segment."""
+        """Decode an index. Raises UnreadableFileError if it can't belong to a segment of this size."""
         if len(data) % ENTRY_BYTES:
-            raise UnreadableFileError(f"offset index of {len(data)} bytes has a part of an entry")
+            raise UnreadableFileError(f"offset index of {len(data)} bytes has an incomplete entry")
         pairs = array("I", data)
         if sys.byteorder == "little":
             pairs.byteswap()
         index = cls(base_offset)
         index._offsets, index._positions = pairs[0::2], pairs[1::2]
         if not _rising(index._offsets) or not _rising(index._positions):
-            raise UnreadableFileError("offset index does not rise")
+            raise UnreadableFileError("offset index is not increasing")
         if index._positions and index._positions[-1] >= segment_bytes:
-            raise UnreadableFileError("offset index points behind its segment")
+            raise UnreadableFileError("offset index points past the end of its segment")
         return index
 
 

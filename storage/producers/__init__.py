@@ -1,1 +1,1 @@
-"""What a partition knows of who has written to it."""
+"""The state of the producers that have written to a partition."""

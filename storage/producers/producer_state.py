@@ -1,8 +1,8 @@
-"""What a partition remembers of idempotent producers: epoch and last five batches of each (KIP-98). Pure.
+"""The state of idempotent producers in a partition: the epoch and the last five batches of each (KIP-98). Pure.
 
 The state is a function of the log: `update` with every batch in order, live or replayed, gives the same entries.
-`check` decides about a new batch and changes none of them, so a failed append leaves no trace (KAFKA-9666).
-Producer ids from FIRST_ID on are single requests, which `request_ids` remembers.
+`check` validates a new batch without changing them, so a failed append has no effect (KAFKA-9666). Producer ids from
+FIRST_ID on stand for single requests, which `request_ids` manages.
 """
 
 from collections.abc import Iterator
@@ -12,26 +12,22 @@ import msgspec
 
 from ottla.records.batch import BatchHeader
 from ottla.records.errors import InvalidRecordError
-from ottla.storage.errors import (
-    InvalidProducerEpochError,
-    OutOfOrderSequenceError,
-    UnfamiliarProducerError,
-)
+from ottla.storage.errors import InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError
 from ottla.storage.producers.request_ids import FIRST_ID, KeptRequest, RequestTable, rows_at_end
 
 WINDOW = 5
-"""Batches remembered per producer: what a Kafka client may have in flight."""
+"""The number of batches kept per producer: the maximum that a Kafka client may have in flight."""
 DOUBTS_MAX = 1000
 PRODUCERS_MAX = 100_000
-"""Producers remembered per partition; beyond it those silent for longest (by offset) are forgotten."""
+"""The maximum number of producers per partition; beyond it, those silent for longest (by offset) are removed."""
 SEQUENCE_MAX = 2**31 - 1
 SNAPSHOT_VERSION = 1
 MANY_ROWS = b"\xdd"
-"""How msgpack begins an array whose length takes four bytes."""
+"""The first byte of a msgpack array with a four-byte length."""
 
 
 class BatchMark(NamedTuple):
-    """One appended batch of a producer: its sequence numbers and where it lies."""
+    """One appended batch of a producer: its sequence numbers and offsets."""
 
     first_sequence: int
     last_sequence: int
@@ -40,7 +36,7 @@ class BatchMark(NamedTuple):
 
 
 class ProducerEntry:
-    """One producer. `last_append_ms` is when the log took its last batch, never a record's timestamp (KAFKA-9144)."""
+    """One producer. `last_append_ms` is when the log received its last batch, not a record timestamp (KAFKA-9144)."""
 
     __slots__ = ("epoch", "last_append_ms", "marks")
 
@@ -51,12 +47,12 @@ class ProducerEntry:
 
     @property
     def last_sequence(self) -> int:
-        """Sequence number of the last record."""
+        """The sequence number of the last record."""
         return self.marks[-1].last_sequence
 
 
 def advance_sequence(sequence: int, steps: int) -> int:
-    """`sequence` plus `steps`; after 2^31 - 1 comes 0 (KAFKA-14920)."""
+    """Return `sequence` plus `steps`; 0 follows 2^31 - 1 (KAFKA-14920)."""
     return (sequence + steps) & SEQUENCE_MAX
 
 
@@ -71,7 +67,7 @@ class ProducerStates:
 
     def __init__(self) -> None:
         self._entries: dict[int, ProducerEntry] = {}
-        # Producers that were sent away once: epoch and sequence.
+        # Unknown producers that were refused once: epoch and sequence.
         self._doubts: dict[int, tuple[int, int]] = {}
         self._requests = RequestTable()
 
@@ -79,21 +75,22 @@ class ProducerStates:
         return len(self._entries) + len(self._requests)
 
     def __iter__(self) -> Iterator[tuple[int, ProducerEntry]]:
-        """Without requests."""
+        """Iterate over the producers, without requests."""
         return iter(self._entries.items())
 
     def last_offsets(self) -> dict[int, int]:
-        """Where the last batch of each producer and of each request ends."""
+        """Return the last offset of each producer and of each request."""
         found = {pid: entry.marks[-1].last_offset for pid, entry in self._entries.items()}
         found.update((request, kept.last_offset) for request, kept in self._requests)
         return found
 
     def get(self, producer_id: int) -> ProducerEntry | None:
-        """What is known of a producer."""
+        """Return the state of a producer, or None."""
         return self._entries.get(producer_id)
 
     def check(self, header: BatchHeader) -> BatchMark | None:
-        """Judge a producer's batch before the leader appends it: None to append, the old mark for a duplicate.
+        """Validate a producer's batch before the leader appends it: returns None for a new batch, the old mark for a
+        duplicate.
 
         Raises InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError, InvalidRecordError.
         """
@@ -117,31 +114,35 @@ class ProducerStates:
         return _check_sequence(header, entry)
 
     def _doubt(self, header: BatchHeader) -> None:
-        """A producer goes on of which nothing is known: the topic was made anew, or it was silent for long. Or, after a
-        failover, what it sent before was refused a moment ago and is on its way again. So it is taken when it comes a
-        second time: clients send again in order. Kafka takes it at once, and loses the order in the last case.
+        """Refuse a batch of an unknown producer that does not begin at sequence 0, but only once.
+
+        The topic may have been recreated, or the producer was silent for long. But after a failover, its previous
+        batches may have been refused a moment ago and will be sent again. So the batch is accepted at the second
+        attempt, because clients retry in order. Kafka accepts it at once, and loses the order after such a failover.
         """
         epoch, sequence = header.producer_epoch, header.base_sequence
         doubted = self._doubts.get(header.producer_id)
         if doubted == (epoch, sequence):
             del self._doubts[header.producer_id]
             return
-        # Of several on their way the first is the one that is waited for.
+        # If several batches are in flight, wait for the first one.
         if doubted is None or doubted[0] != epoch or _is_before(sequence, doubted[1]):
             self._doubts[header.producer_id] = epoch, sequence
             if len(self._doubts) > DOUBTS_MAX:
                 del self._doubts[next(iter(self._doubts))]
         raise UnfamiliarProducerError(
-            f"producer {header.producer_id} goes on at sequence {header.base_sequence}, but this log holds nothing of "
-            f"it: it is taken when it is sent again"
+            f"producer {header.producer_id} continues at sequence {header.base_sequence}, but this log has no state "
+            "of it: the batch is accepted when it is sent again"
         )
 
     def forget_doubts(self) -> None:
-        """Something was refused before anybody looked whose it is: what is sent after it is to wait once more."""
+        """Forget which unknown producers were refused once. Called after batches were refused before their producers
+        were checked: later batches must then wait once more.
+        """
         self._doubts.clear()
 
     def update(self, header: BatchHeader, base_offset: int, now_ms: int) -> None:
-        """Remember a batch that lies in the log at `base_offset`. Never judges: the log is right."""
+        """Record a batch that is in the log at `base_offset`. This never validates: the log is right."""
         if header.producer_id < 0 or header.is_control or header.base_sequence < 0:
             return
         last_offset = base_offset + header.last_offset_delta
@@ -167,7 +168,7 @@ class ProducerStates:
             del self._entries[producer_id]
 
     def expire(self, now_ms: int, expiration_ms: int) -> int:
-        """Forget producers that appended nothing for `expiration_ms`, and old requests; returns how many."""
+        """Remove producers that appended nothing for `expiration_ms`, and old requests; returns how many."""
         old = [
             producer_id
             for producer_id, entry in self._entries.items()
@@ -178,69 +179,64 @@ class ProducerStates:
         return len(old) + self._requests.expire(now_ms)
 
     def forget_requests_beyond(self, most: int) -> None:
-        """Remember the newest so many requests, or somewhat more."""
+        """Keep only the newest `most` requests, or somewhat more."""
         self._requests.forget_beyond(most)
 
     @property
     def requests(self) -> int:
-        """How many are remembered."""
+        """The number of requests in memory."""
         return len(self._requests)
 
     def correct_times(self, first_ms: int, last_ms: int, by_ms: int) -> None:
-        """See log_maintenance.correct_times."""
+        """Shift append times that were taken while the clock was wrong."""
         for entry in self._entries.values():
             if first_ms <= entry.last_append_ms <= last_ms:
                 entry.last_append_ms += by_ms
         self._requests.correct_times(first_ms, last_ms, by_ms)
 
     def before(self, offset: int) -> "ProducerStates":
-        """What a log must know that begins at `offset`: with its batches the same comes out as here."""
+        """Return the state that a copy of the log needs if it begins at `offset`. After its batches, the copy has the
+        same state as this log.
+        """
         other = ProducerStates()
         for producer_id, entry in self._entries.items():
             marks = [mark for mark in entry.marks if mark.last_offset < offset]
             if marks:
-                other._entries[producer_id] = ProducerEntry(
-                    entry.epoch, marks, entry.last_append_ms
-                )
+                other._entries[producer_id] = ProducerEntry(entry.epoch, marks, entry.last_append_ms)
         other._requests = self._requests.before(offset)
         return other
 
     def fork(self, producer_ids: set[int]) -> "ProducerStates":
-        """A copy of these producers, to try several batches on."""
+        """Return a copy of these producers, on which several batches can be tried."""
         other = ProducerStates()
         other._doubts = self._doubts
         for producer_id in producer_ids:
             entry = self._entries.get(producer_id)
             if entry is not None:
-                other._entries[producer_id] = ProducerEntry(
-                    entry.epoch, list(entry.marks), entry.last_append_ms
-                )
+                other._entries[producer_id] = ProducerEntry(entry.epoch, list(entry.marks), entry.last_append_ms)
             kept = self._requests.get(producer_id)
             if kept is not None:
                 other._requests.add(producer_id, kept)
         return other
 
     def view(self) -> dict[int, tuple[int, tuple[BatchMark, ...]]]:
-        """Producer id -> (epoch, marks): all that follows from the log alone, for comparing."""
+        """Return producer id -> (epoch, marks): everything that follows from the log alone, for comparisons."""
         found = {pid: (entry.epoch, tuple(entry.marks)) for pid, entry in self._entries.items()}
         found.update((request, (0, (_mark_of(kept),))) for request, kept in self._requests)
         return found
 
     def encode(self) -> bytes:
-        """A snapshot, for `decode`."""
-        rows = [
-            (pid, entry.epoch, entry.last_append_ms, entry.marks)
-            for pid, entry in self._entries.items()
-        ]
+        """Return a snapshot for `decode`."""
+        rows = [(pid, entry.epoch, entry.last_append_ms, entry.marks) for pid, entry in self._entries.items()]
         if not len(self._requests):
             return msgspec.msgpack.encode((SNAPSHOT_VERSION, rows))
-        # An array of two: the version, and an array of so many rows, of which the last are packed already.
+        # An array of two: the version, and an array of this many rows, the last of which are already encoded.
         begin = b"\x92" + bytes((SNAPSHOT_VERSION,)) + MANY_ROWS + len(self).to_bytes(4)
         return b"".join((begin, *map(msgspec.msgpack.encode, rows), self._requests.encode()))
 
     @classmethod
     def decode(cls, data: bytes) -> "ProducerStates":
-        """From a snapshot whose integrity was checked. Raises msgspec.ValidationError for another version's."""
+        """Decode a snapshot whose integrity was checked. Raises msgspec.ValidationError for another version."""
         states = cls()
         if data[2:3] == MANY_ROWS:
             requests = memoryview(data)[rows_at_end(data) :]
@@ -264,15 +260,15 @@ def _mark_of(kept: KeptRequest) -> BatchMark:
 def _check_request(header: BatchHeader, kept: KeptRequest | None) -> BatchMark | None:
     if header.producer_epoch or header.base_sequence:
         raise InvalidRecordError(
-            f"producer id {header.producer_id} is of a single request, and was given epoch {header.producer_epoch} "
-            f"and sequence {header.base_sequence}: ask InitProducerId for an id"
+            f"producer id {header.producer_id} belongs to a single request, but has epoch {header.producer_epoch} and "
+            f"sequence {header.base_sequence}: get a producer id with InitProducerId"
         )
     if kept is None:
         return None
     mark = _mark_of(kept)
     if mark.last_sequence != header.last_offset_delta:
         raise InvalidRecordError(
-            f"a request of this id brought {mark.last_sequence + 1} records for this partition, and now "
+            f"the request with this id had {mark.last_sequence + 1} records for this partition before, and now has "
             f"{header.last_offset_delta + 1}: other records need another request id"
         )
     return mark

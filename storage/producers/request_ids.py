@@ -1,8 +1,8 @@
-"""Which requests a partition holds, each by a number made of its name: what is sent again is found, not appended again.
-Pure.
+"""Deduplicates requests in a partition: a retry has the same request id, and is not appended again. Pure.
 
-A request is an idempotent producer of a single batch. There are many more of them than of other producers, nobody asks
-for them after some minutes, and none may push a real producer out: so they have a table of their own.
+A request is treated as an idempotent producer with a single batch and a producer id derived from the request id. There
+are many more requests than real producers, they are not needed after some minutes, and they must not displace real
+producers, so they have their own table.
 """
 
 import hashlib
@@ -14,39 +14,41 @@ from struct import Struct
 from typing import NamedTuple
 
 FIRST_ID = 2**62
-"""Producer ids from here on are of requests; the controller gives none of them away."""
+"""Producer ids from here on belong to requests; the controller never allocates them."""
 KEPT_MS = 5 * 60_000
 KEPT_MAX = 100_000
-"""Requests remembered per partition, each for KEPT_MS after its append; of more the oldest are forgotten."""
+"""The maximum number of requests per partition. Each is kept for KEPT_MS after its append; beyond the maximum, the
+oldest are removed.
+"""
 CHAPTER_MAX = 5000
 CHAPTER_MS = KEPT_MS // 5
 
-# A row of ProducerStates.encode, as msgpack may write it, with all numbers in full width: producer id, epoch 0, time,
-# and one mark: first sequence 0, last sequence, first offset, last offset.
+# A row of ProducerStates.encode as valid msgpack, with all numbers in full width: producer id, epoch 0, time, and one
+# mark: first sequence 0, last sequence, first offset, last offset.
 _ROW = Struct(">2sQ2sq4sIsQsQ")
 
 
 def id_of(request_id: str) -> int:
-    """The producer id of a request: 62 bits of SHA-256."""
+    """Return the producer id of a request: 62 bits of SHA-256."""
     return FIRST_ID | int.from_bytes(hashlib.sha256(request_id.encode()).digest()[:8]) >> 2
 
 
 class KeptRequest(NamedTuple):
-    """Where a request's records lie, [first_offset, last_offset], and when the log took them."""
+    """The offsets of a request's records, [first_offset, last_offset], and when the log received them."""
 
     first_offset: int
     last_offset: int
     append_ms: int
 
 
-class _Chapter:
-    """Requests that were appended one after the other, packed: 54 bytes each, where a dictionary needs 250."""
+class _Block:
+    """Requests that were appended consecutively, in packed form: 54 bytes each, instead of 250 in a dictionary."""
 
     __slots__ = ("_ids", "first_offset", "last_ms", "last_offset", "rows")
 
     def __init__(self, rows: Iterable[bytes]) -> None:
-        """rows: one a request, in any order."""
-        # Their bytes are in the order of their ids.
+        """rows: one per request, in any order."""
+        # The order of the encoded rows is that of their ids.
         self.rows = b"".join(sorted(rows))
         found = list(_ROW.iter_unpack(self.rows))
         self._ids = array("Q", [each[1] for each in found])
@@ -62,7 +64,7 @@ class _Chapter:
             yield row[1], KeptRequest(row[7], row[9], row[3])
 
     def get(self, request: int) -> KeptRequest | None:
-        """What is known of a request."""
+        """Return a request, or None."""
         place = bisect_left(self._ids, request)
         if place == len(self._ids) or self._ids[place] != request:
             return None
@@ -71,14 +73,14 @@ class _Chapter:
 
 
 class RequestTable:
-    """The requests of one partition: the newest in a dictionary, the others in packed chapters, which are forgotten as
-    a whole.
+    """The requests of one partition: the newest in a dictionary, the others in packed chapters, which are removed as a
+    whole.
     """
 
     __slots__ = ("_chapters", "_newest", "_since_ms")
 
     def __init__(self) -> None:
-        self._chapters: deque[_Chapter] = deque()
+        self._chapters: deque[_Block] = deque()
         self._newest: dict[int, KeptRequest] = {}
         self._since_ms = 0
 
@@ -86,13 +88,13 @@ class RequestTable:
         return sum(map(len, self._chapters)) + len(self._newest)
 
     def __iter__(self) -> Iterator[tuple[int, KeptRequest]]:
-        """From the oldest chapter on."""
+        """Iterate from the oldest chapter on."""
         for chapter in self._chapters:
             yield from chapter
         yield from self._newest.items()
 
     def get(self, request: int) -> KeptRequest | None:
-        """What is known of a request, by its `id_of`."""
+        """Return a request by its `id_of`, or None."""
         found = self._newest.get(request)
         if found is not None:
             return found
@@ -103,7 +105,7 @@ class RequestTable:
         return None
 
     def add(self, request: int, kept: KeptRequest) -> None:
-        """Remember a request; of more than KEPT_MAX the oldest are forgotten."""
+        """Add a request; beyond KEPT_MAX, the oldest are removed."""
         if not self._newest:
             self._since_ms = kept.append_ms
         self._newest[request] = kept
@@ -111,17 +113,17 @@ class RequestTable:
             self._end_chapter()
 
     def _end_chapter(self) -> None:
-        self._chapters.append(_Chapter(_row(*each) for each in self._newest.items()))
+        self._chapters.append(_Block(_row(*each) for each in self._newest.items()))
         self._newest = {}
         self.forget_beyond(KEPT_MAX)
 
     def forget_beyond(self, most: int) -> None:
-        """Remember so many, or somewhat more: the newest."""
+        """Keep only the newest `most` requests, or somewhat more."""
         while self._chapters and len(self) - len(self._chapters[0]) >= most:
             self._chapters.popleft()
 
     def before(self, offset: int) -> "RequestTable":
-        """Those that end before an offset. Chapters that lie on one side of it are not looked into."""
+        """Return the requests that end before an offset. Only the chapter that spans the offset is decoded."""
         other = RequestTable()
         cut = []
         for chapter in self._chapters:
@@ -135,7 +137,9 @@ class RequestTable:
         return other
 
     def expire(self, now_ms: int) -> int:
-        """Forget what was appended more than KEPT_MS ago, some of it up to CHAPTER_MS later; returns how many."""
+        """Remove requests that were appended more than KEPT_MS ago, some of them up to CHAPTER_MS later; returns how
+        many.
+        """
         before = len(self)
         if self._newest and now_ms - self._since_ms >= CHAPTER_MS:
             self._end_chapter()
@@ -144,7 +148,7 @@ class RequestTable:
         return before - len(self)
 
     def correct_times(self, first_ms: int, last_ms: int, by_ms: int) -> None:
-        """See log_maintenance.correct_times."""
+        """Shift append times that were taken while the clock was wrong."""
         if not any(first_ms <= each.append_ms <= last_ms for _, each in self):
             return
         corrected = RequestTable()
@@ -156,22 +160,24 @@ class RequestTable:
         self._since_ms = corrected._since_ms
 
     def take(self, rows: memoryview) -> None:
-        """What `encode` made, into an empty table: chapter by chapter, as there may be 100,000 of them."""
+        """Fill an empty table from the result of `encode`, chapter by chapter, since there may be 100,000 requests."""
         size = CHAPTER_MAX * _ROW.size
         whole = len(rows) - len(rows) % size
         for start in range(0, whole, size):
-            self._chapters.append(_Chapter(_split(rows[start : start + size])))
+            self._chapters.append(_Block(_split(rows[start : start + size])))
         for row in _ROW.iter_unpack(rows[whole:]):
             self.add(row[1], KeptRequest(row[7], row[9], row[3]))
 
     def encode(self) -> bytes:
-        """All of them as rows of `ProducerStates.encode`, one after the other."""
+        """Encode all requests as consecutive rows of `ProducerStates.encode`."""
         newest = b"".join(_row(request, kept) for request, kept in self._newest.items())
         return b"".join((*(each.rows for each in self._chapters), newest))
 
 
 def rows_at_end(data: bytes) -> int:
-    """Where the rows begin that stand at the end of a snapshot. No other producer's row looks like one of them."""
+    """Return where the rows of requests begin, at the end of a snapshot. No other producer's row looks like
+    one of them.
+    """
     low, high = 0, len(data) // _ROW.size
     while low < high:
         middle = (low + high + 1) // 2
@@ -183,7 +189,7 @@ def rows_at_end(data: bytes) -> int:
 
 
 def _are_rows(data: bytes, count: int) -> bool:
-    """Whether so many stand at the end, by the bytes that are the same in all."""
+    """Return whether the last `count` rows are requests, by the bytes that all of these share."""
     start = len(data) - count * _ROW.size
     return (
         all(

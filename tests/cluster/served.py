@@ -2,10 +2,10 @@
 
 from collections.abc import Callable
 
-from ottla.cluster.handlers.served_partitions import ServedPartitions
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.authorizer import Operation
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.served_partitions import ServedPartitions
 
 
 class Served(ServedPartitions):

@@ -10,11 +10,7 @@ from ottla.wire.messages.create_topics import (
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
-from ottla.wire.messages.delete_records import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsTopic,
-)
+from ottla.wire.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from ottla.wire.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from ottla.wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from ottla.wire.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
@@ -59,9 +55,7 @@ def create(target: Target, name: str, **options: Any) -> Any:
         **options,
     )
     request = CreateTopicsRequest(
-        topics=(topic, topic) if twice else (topic,),
-        timeout_ms=100_000,
-        validate_only=validate_only,
+        topics=(topic, topic) if twice else (topic,), timeout_ms=100_000, validate_only=validate_only
     )
 
     def ask() -> Any:
@@ -74,9 +68,7 @@ def create(target: Target, name: str, **options: Any) -> Any:
 
 
 def _create(name: str, topic: str | None = None, **options: Any) -> None:
-    SCENARIOS[f"create: {name}"] = lambda target: create(
-        target, target.name() if topic is None else topic, **options
-    )
+    SCENARIOS[f"create: {name}"] = lambda target: create(target, target.name() if topic is None else topic, **options)
 
 
 _create("a topic", partitions=2)
@@ -219,9 +211,7 @@ def alterations(target: Target) -> Any:
 
 def describe(target: Target, kind: int, name: str, *keys: str) -> Any:
     """[error, [name, value, source, type, read only]]."""
-    resource = DescribeConfigsResource(
-        resource_type=kind, resource_name=name, configuration_keys=keys or None
-    )
+    resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=keys or None)
     request = DescribeConfigsRequest(resources=(resource,))
 
     def ask() -> Any:
@@ -292,22 +282,12 @@ def elections(target: Target) -> Any:
             found = target.call(request, 2)
             return [
                 code(found.error_code),
-                [
-                    code(each.error_code)
-                    for topic in found.replica_election_results
-                    for each in topic.partition_result
-                ],
+                [code(each.error_code) for topic in found.replica_election_results for each in topic.partition_result],
             ]
 
         return closed_or(now)
 
-    return [
-        ask(0, topic, 0),
-        ask(1, topic, 0),
-        ask(0, topic, 9),
-        ask(0, target.name(), 0),
-        ask(7, topic, 0),
-    ]
+    return [ask(0, topic, 0), ask(1, topic, 0), ask(0, topic, 9), ask(0, target.name(), 0), ask(7, topic, 0)]
 
 
 SCENARIOS |= {

@@ -7,15 +7,12 @@ from uuid import UUID
 from ottla.wire.consumer_protocol import (
     ConsumerProtocolAssignment,
     ConsumerProtocolSubscription,
-    Partitions,
+    SubscribedPartitions,
     read,
     write,
 )
 from ottla.wire.messages.consumer_group_describe import ConsumerGroupDescribeRequest
-from ottla.wire.messages.consumer_group_heartbeat import (
-    ConsumerGroupHeartbeatRequest,
-    TopicPartitions,
-)
+from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, TopicPartitions
 from ottla.wire.messages.list_groups import ListGroupsRequest
 from tests.compat.group import Group
 from tests.compat.target import Target, code
@@ -34,7 +31,7 @@ class Mixed:
         self.group = Group(target)
 
     def subscription(self, *owned: int) -> bytes:
-        there = (Partitions(topic=self.topic, partitions=owned),) if owned else ()
+        there = (SubscribedPartitions(topic=self.topic, partitions=owned),) if owned else ()
         wanted = ConsumerProtocolSubscription(topics=(self.topic,), owned_partitions=there)
         return write(wanted, 1)
 
@@ -55,7 +52,7 @@ class Mixed:
     def sync(self, member: str, generation: int, *share: int, **options: Any) -> Any:
         """[error, partitions]."""
         given = ConsumerProtocolAssignment(
-            assigned_partitions=(Partitions(topic=self.topic, partitions=share),)
+            assigned_partitions=(SubscribedPartitions(topic=self.topic, partitions=share),)
         )
         found = self.group.sync(member, generation, write(given, 1), **options)
         if found.error_code or not found.assignment:
@@ -92,11 +89,7 @@ class Mixed:
     def kind(self) -> Any:
         """[state, type] as ListGroups has them."""
         found = self.target.call(ListGroupsRequest(), 5, self.group.node)
-        return [
-            [each.group_state, each.group_type]
-            for each in found.groups
-            if each.group_id == self.group.name
-        ]
+        return [[each.group_state, each.group_type] for each in found.groups if each.group_id == self.group.name]
 
     def described(self) -> Any:
         """ConsumerGroupDescribe."""
@@ -113,12 +106,7 @@ class Mixed:
             found.assignment_epoch,
             found.assignor_name,
             sorted(
-                [
-                    each.member_type,
-                    each.member_epoch,
-                    size(each.assignment),
-                    size(each.target_assignment),
-                ]
+                [each.member_type, each.member_epoch, size(each.assignment), size(each.target_assignment)]
                 for each in found.members
             ),
         ]
@@ -252,11 +240,7 @@ def stranger_ids(target: Target) -> Any:
     """An id that is not known joins, with and without anything that it says it has; and the id of a new member."""
     mixed = Mixed(target)
     mixed.beat(0)
-    return [
-        mixed.joined("somebody")[:3],
-        mixed.joined("somebody else", 0)[0],
-        code(mixed.join(NEW).error_code),
-    ]
+    return [mixed.joined("somebody")[:3], mixed.joined("somebody else", 0)[0], code(mixed.join(NEW).error_code)]
 
 
 def leaves(target: Target) -> Any:
@@ -330,11 +314,7 @@ def empty_groups(target: Target) -> Any:
     mixed.group.leave(old)
     answers = [mixed.kind(), mixed.beat(0)[::2], mixed.kind(), mixed.beat(-1), mixed.kind()]
     joined = mixed.join(mixed.join().member_id)
-    return [
-        *answers,
-        code(joined.error_code),
-        joined.leader == joined.member_id,
-    ]
+    return [*answers, code(joined.error_code), joined.leader == joined.member_id]
 
 
 SCENARIOS: dict[str, Callable[[Target], Any]] = {

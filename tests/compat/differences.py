@@ -43,11 +43,7 @@ DIFFERENCES: dict[str, tuple[Any, str]] = {
         "a session without partitions stays until it is closed or pushed out",
     ),
     "delete offsets": (
-        [
-            ["GROUP_ID_NOT_FOUND", []],
-            ["NONE", ["NONE"]],
-            *[["GROUP_ID_NOT_FOUND", []]] * 3,
-        ],
+        [["GROUP_ID_NOT_FOUND", []], ["NONE", ["NONE"]], *[["GROUP_ID_NOT_FOUND", []]] * 3],
         "a group that has neither members nor positions any more is gone at once, not at the next clean-up",
     ),
     "bridge: a new member among classic ones": (
@@ -92,14 +88,8 @@ DIFFERENCES: dict[str, tuple[Any, str]] = {
         "a wrong value is told as such; what is not known here is not set, so that deleting it does nothing",
     ),
     "throttled rate": (
-        [
-            ["INVALID_CONFIG"] if each == ["INVALID_REQUEST"] else each
-            for each in recorded()["throttled rate"]
-        ],
+        [["INVALID_CONFIG"] if each == ["INVALID_REQUEST"] else each for each in recorded()["throttled rate"]],
         "a wrong value is told as such",
     ),
-    "elect leaders": (
-        _changed("elect leaders", (4, ["INVALID_REQUEST", []])),
-        "the whole request is refused",
-    ),
+    "elect leaders": (_changed("elect leaders", (4, ["INVALID_REQUEST", []])), "the whole request is refused"),
 }

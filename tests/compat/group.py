@@ -12,11 +12,7 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from ottla.wire.messages.offset_fetch import (
-    OffsetFetchRequest,
-    OffsetFetchRequestGroup,
-    OffsetFetchRequestTopics,
-)
+from ottla.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics
 from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tests.compat.target import Target, closed_or, code
 
@@ -43,9 +39,7 @@ class Group:
             member_id=member,
             group_instance_id=instance,
             protocol_type=options.pop("protocol_type", "consumer"),
-            protocols=tuple(
-                JoinGroupRequestProtocol(name=each, metadata=metadata) for each in protocols
-            ),
+            protocols=tuple(JoinGroupRequestProtocol(name=each, metadata=metadata) for each in protocols),
         )
         return self.target.call(request, version, self.node)
 
@@ -63,10 +57,7 @@ class Group:
 
     def heartbeat(self, member: str, generation: int, instance: str | None = None) -> str:
         request = HeartbeatRequest(
-            group_id=self.name,
-            generation_id=generation,
-            member_id=member,
-            group_instance_id=instance,
+            group_id=self.name, generation_id=generation, member_id=member, group_instance_id=instance
         )
         return code(self.target.call(request, 4, self.node).error_code)
 
@@ -124,9 +115,7 @@ class Group:
     def leave(self, *members: str, instance: str | None = None) -> Any:
         request = LeaveGroupRequest(
             group_id=self.name,
-            members=tuple(
-                MemberIdentity(member_id=each, group_instance_id=instance) for each in members
-            ),
+            members=tuple(MemberIdentity(member_id=each, group_instance_id=instance) for each in members),
         )
         found = self.target.call(request, 4, self.node)
         return [code(found.error_code), [code(each.error_code) for each in found.members]]
@@ -140,12 +129,7 @@ class Group:
             found.protocol_type,
             found.protocol_data,
             [
-                [
-                    each.group_instance_id,
-                    each.client_id,
-                    each.client_host,
-                    each.member_assignment.decode(),
-                ]
+                [each.group_instance_id, each.client_id, each.client_host, each.member_assignment.decode()]
                 for each in found.members
             ],
         ]
@@ -161,8 +145,4 @@ def _nobodys(target: Target) -> tuple[str, int]:
     """
     target.coordinator("x")
     leads = target.leader("__consumer_offsets", 0)
-    return next(
-        (each.host, each.port)
-        for each in target.metadata().brokers
-        if (each.host, each.port) != leads
-    )
+    return next((each.host, each.port) for each in target.metadata().brokers if (each.host, each.port) != leads)

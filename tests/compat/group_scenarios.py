@@ -144,7 +144,7 @@ def leaving(target: Target) -> Any:
     ]
 
 
-def commits_of_strangers(target: Target) -> Any:
+def commits_of_non_members(target: Target) -> Any:
     """A group with a member."""
     group, topic = Group(target), target.topic()
     member, generation = group.settled()
@@ -290,26 +290,16 @@ def offset_deletions(target: Target) -> Any:
             group_id=group.name,
             topics=(
                 OffsetDeleteRequestTopic(
-                    name=name,
-                    partitions=(OffsetDeleteRequestPartition(partition_index=partition),),
+                    name=name, partitions=(OffsetDeleteRequestPartition(partition_index=partition),)
                 ),
             ),
         )
         found = target.call(request, 0, group.node)
-        return [
-            code(found.error_code),
-            [code(each.error_code) for topic in found.topics for each in topic.partitions],
-        ]
+        return [code(found.error_code), [code(each.error_code) for topic in found.topics for each in topic.partitions]]
 
     answers = [delete(topic, 0)]
     group.commit(topic)
-    return [
-        *answers,
-        delete(topic, 0),
-        delete(topic, 9),
-        delete(target.name(), 0),
-        delete(topic, 0),
-    ]
+    return [*answers, delete(topic, 0), delete(topic, 9), delete(target.name(), 0), delete(topic, 0)]
 
 
 def wrong_coordinator(target: Target) -> Any:
@@ -317,11 +307,7 @@ def wrong_coordinator(target: Target) -> Any:
     group, topic = Group(target), target.topic()
     member, generation = group.settled()
     here = group.node
-    group.node = next(
-        (each.host, each.port)
-        for each in target.metadata().brokers
-        if (each.host, each.port) != here
-    )
+    group.node = next((each.host, each.port) for each in target.metadata().brokers if (each.host, each.port) != here)
     return [
         code(group.join().error_code),
         code(group.sync(member, generation).error_code),
@@ -357,7 +343,7 @@ SCENARIOS |= {
     "heartbeat": heartbeats,
     "static members": static_members,
     "leave": leaving,
-    "commit: beside a member": commits_of_strangers,
+    "commit: beside a member": commits_of_non_members,
     "commit: without members": commits_without_members,
     "commit: to no group": commits_to_no_group,
     "commit: after the members": commits_after_members,

@@ -3,12 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from ottla.wire.messages.alter_client_quotas import (
-    AlterClientQuotasRequest,
-    EntityData,
-    EntryData,
-    OpData,
-)
+from ottla.wire.messages.alter_client_quotas import AlterClientQuotasRequest, EntityData, EntryData, OpData
 from ottla.wire.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
 from ottla.wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from ottla.wire.messages.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest
@@ -33,9 +28,7 @@ def describe_producers(target: Target) -> Any:
     leader = target.leader(topic)
 
     def ask(name: str, *partitions: int, node: tuple[str, int] | None = None) -> Any:
-        request = DescribeProducersRequest(
-            topics=(TopicRequest(name=name, partition_indexes=partitions),)
-        )
+        request = DescribeProducersRequest(topics=(TopicRequest(name=name, partition_indexes=partitions),))
 
         def now() -> Any:
             return [
@@ -88,12 +81,7 @@ def log_dirs(target: Target) -> Any:
                     each.is_cordoned,
                     each.total_bytes >= each.usable_bytes,
                     sorted(
-                        [
-                            part.partition_index,
-                            part.partition_size > 0,
-                            part.offset_lag,
-                            part.is_future_key,
-                        ]
+                        [part.partition_index, part.partition_size > 0, part.offset_lag, part.is_future_key]
                         for here in each.topics
                         for part in here.partitions
                     ),
@@ -142,11 +130,7 @@ def seen(target: Target, change: Callable[[], Any], look: Callable[[], Any]) -> 
 def shown(target: Target, kind: int, name: str, *keys: str) -> Any:
     """[error, [key, value, source, type, read only, synonyms]]."""
     request = DescribeConfigsRequest(
-        resources=(
-            DescribeConfigsResource(
-                resource_type=kind, resource_name=name, configuration_keys=keys or None
-            ),
-        ),
+        resources=(DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=keys or None),),
         include_synonyms=True,
     )
 
@@ -179,8 +163,7 @@ def listed(target: Target, kind: int, name: str) -> Any:
         answers.append(
             [
                 code(found.error_code),
-                (kind, name)
-                in {(each.resource_type, each.resource_name) for each in found.config_resources},
+                (kind, name) in {(each.resource_type, each.resource_name) for each in found.config_resources},
             ]
         )
     return answers
@@ -208,11 +191,7 @@ def group_settings(target: Target) -> Any:
         alter(target, GROUP, group, ("nonsense", SET, "1")),
         alter(target, GROUP, group, (session, APPEND, "1")),
         alter(target, GROUP, "", (session, SET, "50000")),
-        seen(
-            target,
-            lambda: alter(target, GROUP, group, (session, DELETE, None), (heartbeat, DELETE, None)),
-            look,
-        ),
+        seen(target, lambda: alter(target, GROUP, group, (session, DELETE, None), (heartbeat, DELETE, None)), look),
         shown(target, GROUP, group, session, heartbeat),
         listed(target, GROUP, group),
         shown(target, GROUP, ""),
@@ -225,9 +204,7 @@ def client_metrics(target: Target) -> Any:
 
     def change(*changes: tuple[str, int, str | None]) -> Any:
         return seen(
-            target,
-            lambda: alter(target, CLIENT_METRICS, name, *changes),
-            lambda: shown(target, CLIENT_METRICS, name),
+            target, lambda: alter(target, CLIENT_METRICS, name, *changes), lambda: shown(target, CLIENT_METRICS, name)
         )
 
     return [
@@ -258,11 +235,7 @@ def client_metrics(target: Target) -> Any:
 def dynamic_broker_settings(target: Target) -> Any:
     """Those that people's scripts set."""
     return [
-        [
-            key,
-            alter(target, BROKER, "", (key, SET, value)),
-            alter(target, BROKER, "", (key, DELETE, None)),
-        ]
+        [key, alter(target, BROKER, "", (key, SET, value)), alter(target, BROKER, "", (key, DELETE, None))]
         for key, value in (
             ("log.cleaner.threads", "1"),
             ("log.cleaner.threads", "0"),
@@ -283,19 +256,13 @@ def resource_kinds(target: Target) -> Any:
     return answers
 
 
-def quota(
-    target: Target, entity: dict[str, str | None], *ops: tuple[str, float | None], dry: bool = False
-) -> Any:
+def quota(target: Target, entity: dict[str, str | None], *ops: tuple[str, float | None], dry: bool = False) -> Any:
     """[error] of one alteration; a value of None removes."""
     request = AlterClientQuotasRequest(
         entries=(
             EntryData(
-                entity=tuple(
-                    EntityData(entity_type=kind, entity_name=name) for kind, name in entity.items()
-                ),
-                ops=tuple(
-                    OpData(key=key, value=value or 0.0, remove=value is None) for key, value in ops
-                ),
+                entity=tuple(EntityData(entity_type=kind, entity_name=name) for kind, name in entity.items()),
+                ops=tuple(OpData(key=key, value=value or 0.0, remove=value is None) for key, value in ops),
             ),
         ),
         validate_only=dry,
@@ -303,15 +270,10 @@ def quota(
     return closed_or(lambda: [code(each.error_code) for each in target.call(request, 1).entries])
 
 
-def quotas(
-    target: Target, *components: tuple[str, int, str | None], strict: bool = False, mark: str = ""
-) -> Any:
+def quotas(target: Target, *components: tuple[str, int, str | None], strict: bool = False, mark: str = "") -> Any:
     """[error, [entity, values]] of those whose names have the mark."""
     request = DescribeClientQuotasRequest(
-        components=tuple(
-            ComponentData(entity_type=kind, match_type=how, match=name)
-            for kind, how, name in components
-        ),
+        components=tuple(ComponentData(entity_type=kind, match_type=how, match=name) for kind, how, name in components),
         strict=strict,
     )
 
@@ -319,10 +281,7 @@ def quotas(
         found = target.call(request, 1)
         entries = [
             [
-                sorted(
-                    [part.entity_type, (part.entity_name or "").replace(mark, "*")]
-                    for part in each.entity
-                ),
+                sorted([part.entity_type, (part.entity_name or "").replace(mark, "*")] for part in each.entity),
                 sorted([value.key, value.value] for value in each.values),
             ]
             for each in found.entries or ()

@@ -66,18 +66,13 @@ def main() -> int:
     answers = ask(bootstrap, wanted)
     if verb == "record":
         known = recorded() if ANSWERS.exists() and only else {}
-        lines = [
-            f"{json.dumps(name)}: {json.dumps(answer)}"
-            for name, answer in sorted({**known, **answers}.items())
-        ]
+        lines = [f"{json.dumps(name)}: {json.dumps(answer)}" for name, answer in sorted({**known, **answers}.items())]
         ANSWERS.write_text("{\n" + ",\n".join(lines) + "\n}\n", encoding="utf-8")
         return 0
     known = recorded()
     different = [name for name in wanted if answers[name] != known.get(name)]
     for name in different:
-        print(
-            f"{name}\n  Kafka: {json.dumps(known.get(name))}\n  here:  {json.dumps(answers[name])}"
-        )
+        print(f"{name}\n  Kafka: {json.dumps(known.get(name))}\n  here:  {json.dumps(answers[name])}")
     print(f"{len(wanted) - len(different)} of {len(wanted)} are the same")
     return bool(different)
 

@@ -48,10 +48,7 @@ def send(
         acks=acks,
         timeout_ms=100_000,
         topic_data=(
-            TopicProduceData(
-                name=topic,
-                partition_data=(PartitionProduceData(index=partition, records=data),),
-            ),
+            TopicProduceData(name=topic, partition_data=(PartitionProduceData(index=partition, records=data),)),
         ),
     )
     where = node or target.leader(topic)

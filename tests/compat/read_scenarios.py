@@ -6,11 +6,7 @@ from typing import Any
 from uuid import UUID
 
 from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
-from ottla.wire.messages.list_offsets import (
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsTopic,
-)
+from ottla.wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic
 from ottla.wire.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
@@ -33,9 +29,7 @@ def with_records(target: Target, count: int = 3) -> str:
     return topic
 
 
-def fetch(
-    target: Target, topic: str, *, offset: int = 0, partition: int = 0, **options: Any
-) -> Any:
+def fetch(target: Target, topic: str, *, offset: int = 0, partition: int = 0, **options: Any) -> Any:
     """[error, [error, high watermark, log start, whether there are records]]."""
     epoch = options.pop("epoch", -1)
     node = options.pop("node", None) or target.leader(topic)
@@ -66,12 +60,7 @@ def fetch(
         return [
             code(response.error_code),
             *(
-                [
-                    code(each.error_code),
-                    each.high_watermark,
-                    each.log_start_offset,
-                    bool(each.records),
-                ]
+                [code(each.error_code), each.high_watermark, each.log_start_offset, bool(each.records)]
                 for found in response.responses
                 for each in found.partitions
             ),
@@ -159,9 +148,7 @@ def offsets(target: Target, topic: str, timestamp: int, **options: Any) -> Any:
     node = options.pop("node", None) or target.leader(topic)
     version = options.pop("version", 8)
     partition = ListOffsetsPartition(
-        partition_index=options.pop("partition", 0),
-        current_leader_epoch=options.pop("epoch", -1),
-        timestamp=timestamp,
+        partition_index=options.pop("partition", 0), current_leader_epoch=options.pop("epoch", -1), timestamp=timestamp
     )
     request = ListOffsetsRequest(
         replica_id=-1, topics=(ListOffsetsTopic(name=topic, partitions=(partition,)),), **options
@@ -175,9 +162,7 @@ def offsets(target: Target, topic: str, timestamp: int, **options: Any) -> Any:
 
 
 def _offsets(name: str, timestamp: int, **options: Any) -> None:
-    SCENARIOS[f"offsets: {name}"] = lambda target: offsets(
-        target, with_records(target), timestamp, **options
-    )
+    SCENARIOS[f"offsets: {name}"] = lambda target: offsets(target, with_records(target), timestamp, **options)
 
 
 _offsets("the end", -1)
@@ -214,9 +199,7 @@ def epoch_end(target: Target) -> Any:
                 OffsetForLeaderTopic(
                     topic=topic,
                     partitions=(
-                        OffsetForLeaderPartition(
-                            partition=number, current_leader_epoch=current, leader_epoch=wanted
-                        ),
+                        OffsetForLeaderPartition(partition=number, current_leader_epoch=current, leader_epoch=wanted),
                     ),
                 ),
             ),
@@ -227,9 +210,7 @@ def epoch_end(target: Target) -> Any:
 
 
 def metadata_of(target: Target, version: int, **topic: Any) -> Any:
-    request = MetadataRequest(
-        topics=(MetadataRequestTopic(**topic),), allow_auto_topic_creation=False
-    )
+    request = MetadataRequest(topics=(MetadataRequestTopic(**topic),), allow_auto_topic_creation=False)
 
     def ask() -> Any:
         found = target.call(request, version).topics[0]
@@ -240,9 +221,7 @@ def metadata_of(target: Target, version: int, **topic: Any) -> Any:
 
 def metadata_by_id(target: Target) -> Any:
     topic = target.topic()
-    response = target.call(
-        MetadataRequest(topics=(MetadataRequestTopic(topic_id=target.topic_id(topic)),)), 12
-    )
+    response = target.call(MetadataRequest(topics=(MetadataRequestTopic(topic_id=target.topic_id(topic)),)), 12)
     return [code(response.topics[0].error_code), response.topics[0].name == topic]
 
 

@@ -11,26 +11,13 @@ from uuid import UUID
 
 from ottla.errors import ErrorCode
 from ottla.wire.codec import decode, encode
-from ottla.wire.messages.create_topics import (
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreateTopicsRequest,
-)
+from ottla.wire.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from ottla.wire.messages.describe_groups import DescribeGroupsRequest
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest
-from ottla.wire.messages.list_offsets import (
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsTopic,
-)
-from ottla.wire.messages.metadata import (
-    MetadataRequest,
-    MetadataRequestTopic,
-    MetadataResponse,
-    MetadataResponseTopic,
-)
+from ottla.wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic
 from ottla.wire.schema import Request
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 T = TypeVar("T")
 LENGTH = struct.Struct(">i")
@@ -38,11 +25,7 @@ HEAD = struct.Struct(">hhih")
 CLIENT = b"oracle"
 CLOSED = "the connection is closed"
 PARTITIONS = 2
-MOVING = (
-    ErrorCode.NOT_COORDINATOR,
-    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-    ErrorCode.COORDINATOR_NOT_AVAILABLE,
-)
+MOVING = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
 
 class ClosedError(Exception):
@@ -119,8 +102,7 @@ class Target:
             num_partitions=PARTITIONS,
             replication_factor=3,
             configs=tuple(
-                CreatableTopicConfig(name=key.replace("_", "."), value=value)
-                for key, value in configs.items()
+                CreatableTopicConfig(name=key.replace("_", "."), value=value) for key, value in configs.items()
             ),
         )
         request = CreateTopicsRequest(topics=(wanted,), timeout_ms=100_000)
@@ -132,9 +114,7 @@ class Target:
     def _is_served(self, topic: str, partition: int) -> bool:
         """A leader that is named may not know it yet."""
         wanted = ListOffsetsPartition(partition_index=partition, timestamp=-1)
-        request = ListOffsetsRequest(
-            replica_id=-1, topics=(ListOffsetsTopic(name=topic, partitions=(wanted,)),)
-        )
+        request = ListOffsetsRequest(replica_id=-1, topics=(ListOffsetsTopic(name=topic, partitions=(wanted,)),))
         found = self.call(request, 8, self.leader(topic, partition))
         return bool(found.topics[0].partitions[0].error_code == 0)
 
@@ -142,9 +122,7 @@ class Target:
         for broker in self.metadata().brokers:
             request = MetadataRequest(topics=(MetadataRequestTopic(name=name),))
             found = self.call(request, 12, (broker.host, broker.port)).topics[0]
-            if found.error_code or any(
-                each.leader_id < 0 or len(each.isr_nodes) < 3 for each in found.partitions
-            ):
+            if found.error_code or any(each.leader_id < 0 or len(each.isr_nodes) < 3 for each in found.partitions):
                 return False
         return True
 
@@ -161,21 +139,13 @@ class Target:
     def leader(self, topic: str, partition: int = 0) -> tuple[str, int]:
         """Who leads a partition."""
         found = self.metadata(topic)
-        leads = next(
-            each.leader_id
-            for each in found.topics[0].partitions
-            if each.partition_index == partition
-        )
+        leads = next(each.leader_id for each in found.topics[0].partitions if each.partition_index == partition)
         return next((each.host, each.port) for each in found.brokers if each.node_id == leads)
 
     def follower(self, topic: str) -> tuple[str, int]:
         """Somebody who does not lead partition 0."""
         leads = self.leader(topic)
-        return next(
-            (each.host, each.port)
-            for each in self.metadata().brokers
-            if (each.host, each.port) != leads
-        )
+        return next((each.host, each.port) for each in self.metadata().brokers if (each.host, each.port) != leads)
 
     def coordinator(self, group: str) -> tuple[str, int]:
         """Who coordinates a group, once somebody does."""

@@ -22,9 +22,7 @@ SETTINGS = {"group.initial.rebalance.delay.ms": "0"}
 def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Three nodes."""
     base_port = free_base_port(3, random.Random())
-    made = LocalCluster.init(
-        tmp_path_factory.mktemp("oracle") / "cluster", base_port=base_port, settings=SETTINGS
-    )
+    made = LocalCluster.init(tmp_path_factory.mktemp("oracle") / "cluster", base_port=base_port, settings=SETTINGS)
     try:
         asyncio.run(made.up())
         yield ",".join(node.kafka for node in made.nodes)

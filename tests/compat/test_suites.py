@@ -35,9 +35,7 @@ SETTINGS = {
     "group.consumer.min.session.timeout.ms": "1000",
 }
 MISSING = "Kafka passes these, this broker does not:"
-EXCEPTION = re.compile(
-    r"^\| (?P<suite>[a-z-]+) \| `(?P<test>[^`]+)` \| (?P<why>.+) \|$", re.MULTILINE
-)
+EXCEPTION = re.compile(r"^\| (?P<suite>[a-z-]+) \| `(?P<test>[^`]+)` \| (?P<why>.+) \|$", re.MULTILINE)
 
 
 @pytest.fixture

@@ -13,9 +13,7 @@ RATE = "follower.replication.throttled.rate"
 
 def _entry(target: Target, kind: int, name: str, key: str) -> Any:
     """[error, [value, source, type, synonyms]]."""
-    resource = DescribeConfigsResource(
-        resource_type=kind, resource_name=name, configuration_keys=(key,)
-    )
+    resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=(key,))
     request = DescribeConfigsRequest(resources=(resource,), include_synonyms=True)
     found = target.call(request, 4).results[0]
     return [

@@ -13,7 +13,7 @@ import time
 
 from tests.fuzz.targets import TARGETS
 
-GRPC_DOOR = "grpc_door"
+GRPC_LISTENER = "grpc_door"
 
 
 def main() -> int:
@@ -21,10 +21,10 @@ def main() -> int:
     options = _options()
     names = [each for each in TARGETS if options.only in each]
     found = [_fuzz(name, -(-options.count // len(names)), options.seed) for name in names]
-    if options.only in GRPC_DOOR:
+    if options.only in GRPC_LISTENER:
         found.append(_call(options.count, options.seed))
     if not found:
-        print(f"there is no target {options.only!r}: {', '.join([*TARGETS, GRPC_DOOR])}")
+        print(f"there is no target {options.only!r}: {', '.join([*TARGETS, GRPC_LISTENER])}")
         return 2
     return max(found)
 
@@ -38,11 +38,9 @@ def _options() -> argparse.Namespace:
 
 
 def _call(count: int, seed: int) -> int:
-    print(f"{GRPC_DOOR}: {count} inputs ...", flush=True)
+    print(f"{GRPC_LISTENER}: {count} inputs ...", flush=True)
     options = ["--count", str(count), "--seed", str(seed)]
-    return subprocess.run(
-        [sys.executable, "-m", "tests.fuzz.grpc_door.run", *options], check=False
-    ).returncode
+    return subprocess.run([sys.executable, "-m", "tests.fuzz.grpc_listener.run", *options], check=False).returncode
 
 
 def _fuzz(name: str, count: int, seed: int) -> int:

@@ -25,17 +25,17 @@ from ottla.cluster.groups.records import (
     encode_key,
     encode_value,
 )
-from ottla.cluster.handlers.fetch import FetchHandler
-from ottla.cluster.handlers.produce import ProduceHandler
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
 from ottla.cluster.listeners.kafka.budget import SendBudget
-from ottla.cluster.listeners.kafka.dispatcher import Dispatcher
+from ottla.cluster.listeners.kafka.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client, api
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.services.fetch import FetchService
+from ottla.cluster.services.produce import ProduceService
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import decode, encode
@@ -102,14 +102,10 @@ def oracle(data: bytes) -> None:
         ours = read.written()
         for source in (data[2:], ours):
             theirs = _rewritten_by_kio(read.kind, read.version, source)
-            assert theirs in (None, ours), (
-                f"{read.kind.__name__} v{read.version}: {theirs!r}, not {ours!r}"
-            )
+            assert theirs in (None, ours), f"{read.kind.__name__} v{read.version}: {theirs!r}, not {ours!r}"
 
 
-def _rewritten_by_kio(
-    kind: type[Request] | type[Response], version: int, data: bytes
-) -> bytes | None:
+def _rewritten_by_kio(kind: type[Request] | type[Response], version: int, data: bytes) -> bytes | None:
     entity = kio_entity(kind, version)
     out = io.BytesIO()
     try:
@@ -175,7 +171,7 @@ def _nothing_here(topic: str, index: int) -> Partition:
 
 
 @cache
-def _dispatcher() -> Dispatcher:
+def _dispatcher() -> ApiDispatcher:
     apis = {}
     for kind, _ in kinds():
         if not issubclass(kind, Request) or kind.API_KEY in BY_HAND:
@@ -189,10 +185,10 @@ def _dispatcher() -> Dispatcher:
 
         key, entry = api(kind, answer)
         apis[key] = entry
-    handler = ProduceHandler(Served(_nothing_here), SetClock())
+    handler = ProduceService(Served(_nothing_here), SetClock())
     quotas = ClientQuotas(MetadataCache(), SetClock())
     fetch = KafkaFetch(
-        FetchHandler(Served(_nothing_here)),
+        FetchService(Served(_nothing_here)),
         FetchSessions(random.Random(1), SetClock()),
         MetadataCache(),
         Racks(1, MetadataCache(), {}),
@@ -201,7 +197,7 @@ def _dispatcher() -> Dispatcher:
     )
     nobody: Any = SimpleNamespace(broke=None)
     produce_api = KafkaProduce(handler, MetadataCache(), quotas)
-    return Dispatcher(produce_api, fetch, apis, MetadataCache(), nobody)
+    return ApiDispatcher(produce_api, fetch, apis, MetadataCache(), nobody)
 
 
 @cache
@@ -209,9 +205,7 @@ def _loop() -> asyncio.AbstractEventLoop:
     return asyncio.new_event_loop()
 
 
-async def _served(
-    dispatcher: Dispatcher, client: Client, header: RequestHeader, frame: memoryview
-) -> Any:
+async def _served(dispatcher: ApiDispatcher, client: Client, header: RequestHeader, frame: memoryview) -> Any:
     try:
         async with asyncio.timeout(0):
             return await dispatcher.serve(client, header, frame, lambda _: None)
@@ -290,9 +284,7 @@ def mutated(data: bytes, rng: random.Random) -> bytes:
                 changed[place:place] = rng.randbytes(rng.randrange(1, 5))
             case 3:
                 size = rng.choice((1, 2, 4))
-                changed[place : place + size] = (
-                    rng.choice((b"\0", b"\xff", b"\x7f", b"\x80")) * size
-                )
+                changed[place : place + size] = rng.choice((b"\0", b"\xff", b"\x7f", b"\x80")) * size
             case _:
                 if place < len(changed):
                     changed[place] ^= 1 << rng.randrange(8)

@@ -8,17 +8,22 @@ tests:
     input_series:
       - {series: 'up{job="ottla",instance="a"}', values: "1x30"}
       - {series: 'ottla_ready{instance="a"}', values: "1x30"}
-      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{instance="a"}', values: "1x30"}
-      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{instance="b"}', values: "0x30"}
-      - {series: 'kafka_controller_kafkacontroller_offlinepartitionscount{instance="a"}', values: "0x30"}
-      - {series: 'kafka_server_replicamanager_underminisrpartitioncount{instance="a"}', values: "0x30"}
-      - {series: 'kafka_server_replicamanager_underreplicatedpartitions{instance="a"}', values: "0x30"}
+      - {series: 'ottla_cluster_http_nodes{instance="a"}', values: "1x30"}
+      - {series: 'ottla_cluster_controller{instance="a"}', values: "5x30"}
+      - {series: 'ottla_cluster_controller{instance="b"}', values: "-1x30"}
+      - {series: 'ottla_cluster_offline_partitions{instance="a"}', values: "0x30"}
+      - {series: 'ottla_cluster_under_min_isr_partitions{instance="a"}', values: "0x30"}
+      - {series: 'ottla_cluster_under_replicated_partitions{instance="a"}', values: "0x30"}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: "0x30"}
       - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{instance="a"}', values: "4x30"}
+      - {series: 'ottla_stray_logs{instance="a"}', values: "0x30"}
       - {series: 'ottla_disk_free_bytes{instance="a"}', values: "50x30"}
       - {series: 'ottla_disk_size_bytes{instance="a"}', values: "100x30"}
       - {series: 'ottla_clock_offset_seconds{instance="a"}', values: "0x30"}
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3x30"}
+      - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "0x30"}
+      - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x10 0x20"}
+      - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="0.001"}', values: "0+60x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="+Inf"}', values: "0+60x30"}
       - {series: 'process_open_fds{job="ottla",instance="a"}', values: "100x30"}
@@ -32,16 +37,21 @@ tests:
     input_series:
       - {series: 'up{job="ottla",instance="a"}', values: "0x30"}
       - {series: 'ottla_ready{instance="a"}', values: "0x30"}
-      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{instance="a"}', values: "0x30"}
-      - {series: 'kafka_controller_kafkacontroller_offlinepartitionscount{instance="a"}', values: "2x30"}
-      - {series: 'kafka_server_replicamanager_underminisrpartitioncount{instance="a"}', values: "3x30"}
-      - {series: 'kafka_server_replicamanager_underreplicatedpartitions{instance="a"}', values: "4x30"}
+      - {series: 'ottla_cluster_http_nodes{instance="a"}', values: "2x30"}
+      - {series: 'ottla_cluster_controller{instance="a"}', values: "-1x30"}
+      - {series: 'ottla_cluster_offline_partitions{instance="a"}', values: "2x30"}
+      - {series: 'ottla_cluster_under_min_isr_partitions{instance="a"}', values: "3x30"}
+      - {series: 'ottla_cluster_under_replicated_partitions{instance="a"}', values: "4x30"}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: "1x30"}
       - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{instance="a"}', values: "4x25 5x5"}
+      - {series: 'ottla_stray_logs{instance="a"}', values: "2x30"}
       - {series: 'ottla_disk_free_bytes{instance="a"}', values: "5x30"}
       - {series: 'ottla_disk_size_bytes{instance="a"}', values: "100x30"}
       - {series: 'ottla_clock_offset_seconds{instance="a"}', values: "-90x30"}
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3600x30"}
+      - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "1x30"}
+      - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x30"}
+      - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x20 4x10"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="0.5"}', values: "0x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="1"}', values: "0+60x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="+Inf"}', values: "0+60x30"}
@@ -54,15 +64,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="OttlaNodeDown"}', value: 1}
           - {labels: '{alertname="OttlaNodeNotServing"}', value: 1}
+          - {labels: '{alertname="OttlaNodeNotScraped"}', value: 1}
           - {labels: '{alertname="OttlaNoController"}', value: 1}
           - {labels: '{alertname="OttlaPartitionsOffline"}', value: 1}
           - {labels: '{alertname="OttlaWritesRefused"}', value: 1}
           - {labels: '{alertname="OttlaUnderReplicated"}', value: 1}
           - {labels: '{alertname="OttlaLogLost"}', value: 1}
           - {labels: '{alertname="OttlaUncleanElection"}', value: 1}
+          - {labels: '{alertname="OttlaStrayLogs"}', value: 1}
           - {labels: '{alertname="OttlaDiskFillsUp"}', value: 1}
           - {labels: '{alertname="OttlaClockIsWrong"}', value: 1}
           - {labels: '{alertname="OttlaGroupIsBehind"}', value: 1}
+          - {labels: '{alertname="OttlaHandlersFail"}', value: 1}
+          - {labels: '{alertname="OttlaRetriesWait"}', value: 1}
+          - {labels: '{alertname="OttlaDeadLetters"}', value: 1}
           - {labels: '{alertname="OttlaNodeIsSlow"}', value: 1}
           - {labels: '{alertname="OttlaFilesRunOut"}', value: 1}
           - {labels: '{alertname="OttlaMetricsIncomplete"}', value: 1}

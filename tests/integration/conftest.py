@@ -29,9 +29,7 @@ def own_cluster(tmp_path: Path) -> Iterator[LocalCluster]:
 
 def running(folder: Path, settings: Mapping[str, str] | None = None) -> Iterator[LocalCluster]:
     """Start, hand over, stop; whatever happened, no node has complained."""
-    made = LocalCluster.init(
-        folder, base_port=free_base_port(3, random.Random()), settings=settings or {}
-    )
+    made = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()), settings=settings or {})
     try:
         asyncio.run(made.up())
         yield made

@@ -69,9 +69,7 @@ class Account:
                 last = commits[-1] if commits else None
                 commits.append(Commit(time.monotonic(), name, generation, offset))
                 if owner != name:
-                    self._failures.append(
-                        f"{name} commits partition {partition} of {owner} in generation {generation}"
-                    )
+                    self._failures.append(f"{name} commits partition {partition} of {owner} in generation {generation}")
                 elif last is not None and generation >= last.generation and offset < last.offset:
                     self._failures.append(f"partition {partition} goes back: {[*commits]}")
                 self.committed[partition] = max(self.committed[partition], offset)
@@ -82,9 +80,7 @@ class Account:
             for each in partitions:
                 owner = self._owners.setdefault((generation, each), name)
                 if owner != name:
-                    self._failures.append(
-                        f"partition {each} belongs to {owner} and {name} in generation {generation}"
-                    )
+                    self._failures.append(f"partition {each} belongs to {owner} and {name} in generation {generation}")
 
     def known(self) -> dict[int, int]:
         """What is acknowledged now."""

@@ -16,24 +16,15 @@ from ottla import Admin, BrokerError, Consumer, ConsumerRecord, ErrorCode, Produ
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.node_logs import assert_quiet
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-SETTINGS = {
-    "group.initial.rebalance.delay.ms": "0",
-    "group.min.session.timeout.ms": "500",
-}
-MEMBER: dict[str, Any] = {
-    "session_timeout_ms": 20_000,
-    "heartbeat_interval_ms": 200,
-    "metadata_max_age_ms": 500,
-}
+SETTINGS = {"group.initial.rebalance.delay.ms": "0", "group.min.session.timeout.ms": "500"}
+MEMBER: dict[str, Any] = {"session_timeout_ms": 20_000, "heartbeat_interval_ms": 200, "metadata_max_age_ms": 500}
 
 
 def quick_cluster(folder: Path, settings: dict[str, str] | None = None) -> Iterator[LocalCluster]:
     """Three nodes whose groups rebalance without delay."""
-    made = LocalCluster.init(
-        folder, base_port=free_base_port(3, random.Random()), settings=SETTINGS | (settings or {})
-    )
+    made = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()), settings=SETTINGS | (settings or {}))
     try:
         asyncio.run(made.up())
         yield made
@@ -178,9 +169,7 @@ async def until(true: Callable[[], bool], what: str) -> None:
         raise AssertionError(f"not within {LIMIT_S:g} s: {what}") from None
 
 
-async def filled(
-    cluster: LocalCluster, admin: Admin, topic: str, *, partitions: int, records: int
-) -> None:
+async def filled(cluster: LocalCluster, admin: Admin, topic: str, *, partitions: int, records: int) -> None:
     """A topic with numbered records, as many in each partition."""
     await admin.create_topic(topic, partitions=partitions, replication_factor=3)
     await send(cluster, topic, range(records), partitions)

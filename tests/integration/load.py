@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from ottla import Admin, Consumer, Producer
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 RATE = 300
 
@@ -16,10 +16,11 @@ class Load:
     longest time between two acknowledgements.
     """
 
-    def __init__(self, bootstrap: str, topic: str, *, rate: int = RATE) -> None:
+    def __init__(self, bootstrap: str, topic: str, *, rate: int = RATE, delivery_timeout_s: float = 120) -> None:
         """`rate`: records a second."""
         self._bootstrap = bootstrap
         self._rate = rate
+        self._delivery_timeout_s = delivery_timeout_s
         self.topic = topic
         self.acked: dict[int, int] = {}
         self.sent = 0
@@ -30,7 +31,7 @@ class Load:
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Send all the time; at the end everything sent must be acknowledged."""
-        async with Producer(self._bootstrap, linger_ms=1) as producer:
+        async with Producer(self._bootstrap, linger_ms=1, delivery_timeout_s=self._delivery_timeout_s) as producer:
             stop = asyncio.Event()
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._send(producer, tasks, stop))
@@ -40,9 +41,7 @@ class Load:
                     stop.set()
         assert len(self.acked) == self.sent
 
-    async def _send(
-        self, producer: Producer, tasks: asyncio.TaskGroup, stop: asyncio.Event
-    ) -> None:
+    async def _send(self, producer: Producer, tasks: asyncio.TaskGroup, stop: asyncio.Event) -> None:
         while not stop.is_set():
             number = self.sent
             self.sent += 1
@@ -81,9 +80,7 @@ async def read_all(bootstrap: str, topic: str, count: int) -> list[tuple[int, in
         found: list[tuple[int, int]] = []
         async with asyncio.timeout(LIMIT_S):
             while len(found) < count:
-                found += [
-                    (each.offset, int(each.value or b"-1")) for each in await consumer.poll(LIMIT_S)
-                ]
+                found += [(each.offset, int(each.value or b"-1")) for each in await consumer.poll(LIMIT_S)]
     return found
 
 

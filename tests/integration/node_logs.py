@@ -22,17 +22,13 @@ LOUD = re.compile(r"\[(warning|error) *\]")
 def assert_quiet(logs: Iterable[Path]) -> None:
     """Raises AssertionError with the lines that an operator should not have to read."""
     found = []
-    texts = {
-        path: path.read_text(encoding="utf-8", errors="replace") for path in logs if path.exists()
-    }
+    texts = {path: path.read_text(encoding="utf-8", errors="replace") for path in logs if path.exists()}
     starts = sum(len(STARTED.findall(text)) for text in texts.values())
     for path, text in texts.items():
         lines = text.splitlines()
         for number, line in enumerate(lines):
             if COMPLAINTS.search(line):
-                found.append(
-                    f"{path.name}:{number + 1}:\n" + "\n".join(lines[number : number + 25])
-                )
+                found.append(f"{path.name}:{number + 1}:\n" + "\n".join(lines[number : number + 25]))
         told = Counter(NUMBERS.sub("#", line) for line in lines if LOUD.search(line))
         found += [
             f"{path.name}: {times} times: {line}"

@@ -92,9 +92,7 @@ class Host:
 
     def hears_no_more(self, *addresses: str) -> None:
         """Drop what comes from there, from now on."""
-        self._inside(
-            "nft", "add", "element", "inet", "cuts", "away", f"{{ {', '.join(addresses)} }}"
-        )
+        self._inside("nft", "add", "element", "inet", "cuts", "away", f"{{ {', '.join(addresses)} }}")
 
     def hears_all(self) -> None:
         """Drop nothing."""
@@ -125,8 +123,8 @@ class Host:
             self.process = None
 
     def _listeners(self) -> str:
-        doors = {"GRPC": GRPC, "KAFKA": KAFKA, "PEER": PEER}
-        return ",".join(f"{name}://{self.address}:{port}" for name, port in doors.items())
+        listeners = {"GRPC": GRPC, "KAFKA": KAFKA, "PEER": PEER}
+        return ",".join(f"{name}://{self.address}:{port}" for name, port in listeners.items())
 
     def _inside(self, *words: str, text: str = "") -> None:
         _run("ip", "netns", "exec", self._namespace, *words, text=text)
@@ -184,7 +182,5 @@ def network(folder: Path, nodes: int = 3, **settings: str) -> Iterator[Network]:
 
 
 def _run(*words: str, text: str = "") -> None:
-    done = subprocess.run(
-        words, input=text, capture_output=True, text=True, timeout=30, check=False
-    )
+    done = subprocess.run(words, input=text, capture_output=True, text=True, timeout=30, check=False)
     assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}"

@@ -6,7 +6,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, Producer
 
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 PARTITIONS = 6
 FAST = {
@@ -45,9 +45,7 @@ class Members:
     def poll_until(self, done: Callable[[], bool]) -> None:
         end = time.monotonic() + LIMIT_S
         while not done():
-            assert time.monotonic() < end, (
-                f"after {LIMIT_S} s: {self.shares()}, {len(self.read)} read"
-            )
+            assert time.monotonic() < end, f"after {LIMIT_S} s: {self.assignment_sizes()}, {len(self.read)} read"
             for member in self.alive:
                 message = member.poll(0.02)
                 if message is not None and message.error() is None:
@@ -55,7 +53,7 @@ class Members:
                     assert value is not None
                     self.read.add(value)
 
-    def shares(self) -> list[int]:
+    def assignment_sizes(self) -> list[int]:
         return sorted(len(member.assignment()) for member in self.alive)
 
     def leave(self, member: Consumer) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 SIZE_BYTES = 96 << 20
 # EXT4_IOC_SHUTDOWN of the kernel's fs/ext4/ext4.h, and its flag: not even the journal's buffer is written out.
@@ -66,9 +66,7 @@ class LossyFileSystem:
         deadline_s = time.monotonic() + LIMIT_S
         while _run("losetup", "--associated", str(self._image)):
             if time.monotonic() > deadline_s:
-                raise OSError(
-                    f"{self._image} is still on a loop device {LIMIT_S:g} s after its umount"
-                )
+                raise OSError(f"{self._image} is still on a loop device {LIMIT_S:g} s after its umount")
             time.sleep(0.01)
 
     def give_up(self) -> None:

@@ -19,7 +19,7 @@ from ottla.v1 import admin_pb2, admin_pb2_grpc, common_pb2
 from ottla.v1 import log_pb2 as pb
 from ottla.v1 import log_pb2_grpc as log_grpc
 from tests.integration.node_logs import assert_quiet
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.integration
 
@@ -30,9 +30,7 @@ Play = Callable[[Story], None]
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     """One node."""
-    made = LocalCluster.init(
-        tmp_path_factory.mktemp("cluster"), nodes=1, base_port=free_base_port(1, random.Random())
-    )
+    made = LocalCluster.init(tmp_path_factory.mktemp("cluster"), nodes=1, base_port=free_base_port(1, random.Random()))
     try:
         asyncio.run(made.up())
         yield made
@@ -47,9 +45,7 @@ def play(cluster: LocalCluster) -> Play:
 
     async def run(story: Story) -> None:
         async with AsyncExitStack() as stack:
-            channel = await stack.enter_async_context(
-                grpc.aio.insecure_channel(cluster.nodes[0].grpc)
-            )
+            channel = await stack.enter_async_context(grpc.aio.insecure_channel(cluster.nodes[0].grpc))
             await stack.enter_async_context(asyncio.timeout(LIMIT_S))
             await story(admin_pb2_grpc.AdminServiceStub(channel), log_grpc.LogServiceStub(channel))
 
@@ -74,9 +70,7 @@ def _produce(topic: str, *values: bytes, **more: Any) -> pb.ProduceRequest:
 
 
 async def _values(log: Any, topic: str) -> list[bytes]:
-    request = pb.FetchRequest(
-        partitions=[pb.FetchPartition(topic=topic, partition=0)], form=pb.RECORD_FORM_PLAIN
-    )
+    request = pb.FetchRequest(partitions=[pb.FetchPartition(topic=topic, partition=0)], form=pb.RECORD_FORM_PLAIN)
     return [each.value for each in (await log.Fetch(request)).partitions[0].records]
 
 
@@ -87,9 +81,7 @@ def test_plain_records_that_are_sent_again_are_there_once(play: Play) -> None:
 
         async def send(first: int, *values: bytes) -> pb.PartitionProduced:
             sequence = pb.ProducerSequence(
-                producer_id=producer.producer_id,
-                producer_epoch=producer.producer_epoch,
-                base_sequence=first,
+                producer_id=producer.producer_id, producer_epoch=producer.producer_epoch, base_sequence=first
             )
             answer = await log.Produce(_produce("once", *values, sequence=sequence))
             found: pb.PartitionProduced = answer.partitions[0]
@@ -110,16 +102,11 @@ def test_plain_records_that_are_sent_again_are_there_once(play: Play) -> None:
     [
         ({"batches": b"bytes"}, common_pb2.ERROR_CODE_INVALID_REQUEST),
         ({"sequence": pb.ProducerSequence()}, common_pb2.ERROR_CODE_INVALID_REQUEST),
-        (
-            {"records": [pb.Record(timestamp_ms=-(2**63))]},
-            common_pb2.ERROR_CODE_INVALID_TIMESTAMP,
-        ),
+        ({"records": [pb.Record(timestamp_ms=-(2**63))]}, common_pb2.ERROR_CODE_INVALID_TIMESTAMP),
         ({}, common_pb2.ERROR_CODE_INVALID_RECORD),
     ],
 )
-def test_what_cannot_be_understood_is_refused_by_itself(
-    play: Play, more: dict[str, Any], code: int
-) -> None:
+def test_what_cannot_be_understood_is_refused_by_itself(play: Play, more: dict[str, Any], code: int) -> None:
     """The partitions before and after it are served."""
 
     async def story(admin: Any, log: Any) -> None:
@@ -159,9 +146,7 @@ def test_a_subscription_without_credit_is_refused_and_not_left_hanging(play: Pla
         ([{"credit_bytes": 1}, {"subscribe": [{"max_bytes": -1}]}], "max_bytes"),
     ],
 )
-def test_a_subscription_with_a_senseless_number_ends(
-    play: Play, messages: list[dict[str, Any]], name: str
-) -> None:
+def test_a_subscription_with_a_senseless_number_ends(play: Play, messages: list[dict[str, Any]], name: str) -> None:
     async def story(admin: Any, log: Any) -> None:
         call = log.StreamFetch()
         for each in messages:
@@ -204,9 +189,7 @@ def test_a_senseless_sequence_is_refused_and_the_stream_goes_on(
             request = _produce(topic, b"%d" % number, **more)
             await call.write(pb.StreamProduceRequest(correlation_id=number, request=request))
         await call.done_writing()
-        answers = {
-            each.correlation_id: each.response.partitions[0].error.code async for each in call
-        }
+        answers = {each.correlation_id: each.response.partitions[0].error.code async for each in call}
         assert answers == {0: 0, 1: code, 2: 0}
 
     play(story)
@@ -217,10 +200,7 @@ def test_an_empty_request_is_a_sign_of_life(play: Play) -> None:
 
     async def story(_: Any, log: Any) -> None:
         call = log.StreamProduce()
-        for request in (
-            pb.StreamProduceRequest(),
-            pb.StreamProduceRequest(request=pb.ProduceRequest()),
-        ):
+        for request in (pb.StreamProduceRequest(), pb.StreamProduceRequest(request=pb.ProduceRequest())):
             await call.write(request)
             assert await call.read() == pb.StreamProduceResponse(response=pb.ProduceResponse())
         call.cancel()
@@ -277,9 +257,7 @@ def test_what_a_few_bytes_unpack_to_comes_in_answers_that_every_client_takes(
 
 @pytest.mark.parametrize("read", [_streamed, _polled])
 def test_a_record_that_the_client_does_not_take_ends_the_call_with_the_way_out(
-    play: Play,
-    cluster: LocalCluster,
-    read: Callable[..., AsyncIterator[pb.PartitionFetched]],
+    play: Play, cluster: LocalCluster, read: Callable[..., AsyncIterator[pb.PartitionFetched]]
 ) -> None:
     size = 40 << 20
 
@@ -364,9 +342,7 @@ def test_quotas_are_set_shown_and_refused_one_by_one(play: Play) -> None:
         component = admin_pb2.ClientQuotaComponent(kind="user", match=admin_pb2.QUOTA_MATCH_ANY)
         question = admin_pb2.DescribeClientQuotasRequest(components=[component])
         [found] = (await admin.DescribeClientQuotas(question)).quotas
-        assert {part.kind: part.name for part in found.entity if part.HasField("name")} == {
-            "user": "ann"
-        }
+        assert {part.kind: part.name for part in found.entity if part.HasField("name")} == {"user": "ann"}
         assert dict(found.rates) == {"producer_byte_rate": 5}
         question.strict = True
         assert not (await admin.DescribeClientQuotas(question)).quotas
@@ -387,17 +363,10 @@ def test_groups_with_settings_are_listed_and_no_unknown_type(play: Play) -> None
         types = [admin_pb2.RESOURCE_TYPE_GROUP, admin_pb2.RESOURCE_TYPE_BROKER]
         request = admin_pb2.ListConfigResourcesRequest(types=types)
         found = (await admin.ListConfigResources(request)).resources
-        assert [(each.type, each.name) for each in found] == [
-            (types[0], "billing"),
-            (types[1], "1"),
-        ]
+        assert [(each.type, each.name) for each in found] == [(types[0], "billing"), (types[1], "1")]
         question = admin_pb2.DescribeConfigsRequest(resources=[group])
         described = (await admin.DescribeConfigs(question)).resources[0].entries
-        assert {
-            each.name: each.value
-            for each in described
-            if each.source == admin_pb2.CONFIG_SOURCE_GROUP
-        } == session
+        assert {each.name: each.value for each in described if each.source == admin_pb2.CONFIG_SOURCE_GROUP} == session
         unknown = admin_pb2.ListConfigResourcesRequest(types=[0])  # type: ignore[list-item]
         with pytest.raises(grpc.aio.AioRpcError, match="RESOURCE_TYPE_GROUP"):
             await admin.ListConfigResources(unknown)

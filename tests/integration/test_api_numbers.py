@@ -19,9 +19,9 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2, log_pb2
 from tests.integration.node_logs import assert_quiet
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 TOPIC = "numbers"
 WAIT_S = 1.0
@@ -102,7 +102,7 @@ def _without(message: Message, path: list[str]) -> None:
         held = getattr(message, path[0])
         if len(path) == 1:
             message.ClearField(path[0])
-        else:
+        elif isinstance(held[0], Message):
             _without(held[0], path[1:])
 
 
@@ -126,9 +126,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
             admin = admin_pb2_grpc.AdminServiceStub(channel)
             await admin.CreateTopics(admin_pb2.CreateTopicsRequest(topics=[topic]))
 
-    made = LocalCluster.init(
-        tmp_path_factory.mktemp("cluster"), nodes=1, base_port=free_base_port(1, random.Random())
-    )
+    made = LocalCluster.init(tmp_path_factory.mktemp("cluster"), nodes=1, base_port=free_base_port(1, random.Random()))
     try:
         asyncio.run(begin())
         yield made
@@ -165,10 +163,7 @@ def test_no_number_does_harm(cluster: LocalCluster, method: MethodDescriptor) ->
             async with turn:
                 ended[what] = await _status(channel, method, request)
 
-        async with (
-            asyncio.timeout(LIMIT_S),
-            grpc.aio.insecure_channel(cluster.nodes[0].grpc) as channel,
-        ):
+        async with asyncio.timeout(LIMIT_S), grpc.aio.insecure_channel(cluster.nodes[0].grpc) as channel:
             async with asyncio.TaskGroup() as tasks:
                 for what, request in _requests(method).items():
                     tasks.create_task(ask(what, request))

@@ -11,9 +11,9 @@ import pytest
 from ottla import Admin
 from ottla.local.cluster import LocalCluster
 from tests.integration.groups_lab import Member, filled, quick_cluster, until
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 SESSION_S = 300
 """Longer than anything here may take: nobody is out because a session is over."""
@@ -36,7 +36,7 @@ asyncio.run(main())
 OVER_KAFKA = f"""
 import sys
 import confluent_kafka
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 consumer = confluent_kafka.Consumer({{
     "bootstrap.servers": sys.argv[1], "group.id": sys.argv[2], "session.timeout.ms": {SESSION_S * 1000},
     "heartbeat.interval.ms": 500, "max.poll.interval.ms": 600_000, "auto.offset.reset": "earliest",
@@ -47,8 +47,7 @@ while True:
     print(len(consumer.assignment()), flush=True)
 """
 NEW_PROTOCOL = OVER_KAFKA.replace(
-    f'"session.timeout.ms": {SESSION_S * 1000},\n    "heartbeat.interval.ms": 500,',
-    '"group.protocol": "consumer",',
+    f'"session.timeout.ms": {SESSION_S * 1000},\n    "heartbeat.interval.ms": 500,', '"group.protocol": "consumer",'
 )
 
 
@@ -67,15 +66,10 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 
 
 @asynccontextmanager
-async def process(
-    program: str, bootstrap: str, group: str
-) -> AsyncIterator["subprocess.Popen[str]"]:
+async def process(program: str, bootstrap: str, group: str) -> AsyncIterator["subprocess.Popen[str]"]:
     """A member as a process of its own."""
     made = await asyncio.to_thread(
-        subprocess.Popen,
-        [sys.executable, "-c", program, bootstrap, group],
-        stdout=subprocess.PIPE,
-        text=True,
+        subprocess.Popen, [sys.executable, "-c", program, bootstrap, group], stdout=subprocess.PIPE, text=True
     )
     try:
         yield made

@@ -13,9 +13,9 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.load import full_isr, leader
 from tests.integration.node_logs import assert_quiet
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 KEYS = 20
 ROUNDS = 30

@@ -11,9 +11,9 @@ from confluent_kafka.cimpl import NewPartitions, NewTopic
 from ottla.local.cluster import LocalCluster
 from tests.integration.conftest import running
 from tests.integration.polled_members import FAST, PARTITIONS, Members, produce
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 RECORDS = 300
 
@@ -35,7 +35,7 @@ def test_a_group_goes_on_when_its_coordinator_is_killed(fast_cluster: LocalClust
     try:
         for _ in range(3):
             members.join("t")
-        members.poll_until(lambda: members.shares() == [2, 2, 2])
+        members.poll_until(lambda: members.assignment_sizes() == [2, 2, 2])
         members.poll_until(lambda: members.read == set(first))
         for member in members.alive:
             assert member.commit(asynchronous=False)
@@ -43,9 +43,7 @@ def test_a_group_goes_on_when_its_coordinator_is_killed(fast_cluster: LocalClust
         described = admin.describe_consumer_groups(["g"])["g"].result(LIMIT_S)
         assert (described.state.name, described.type.name) == ("STABLE", "CONSUMER")
         owned = [
-            (each.topic, each.partition)
-            for member in described.members
-            for each in member.assignment.topic_partitions
+            (each.topic, each.partition) for member in described.members for each in member.assignment.topic_partitions
         ]
         assert sorted(owned) == [("t", number) for number in range(PARTITIONS)]
 
@@ -53,16 +51,16 @@ def test_a_group_goes_on_when_its_coordinator_is_killed(fast_cluster: LocalClust
         second = [b"second-%d" % each for each in range(RECORDS)]
         produce(bootstrap, second)
         members.poll_until(lambda: members.read == {*first, *second})
-        members.poll_until(lambda: members.shares() == [2, 2, 2])
+        members.poll_until(lambda: members.assignment_sizes() == [2, 2, 2])
         for member in members.alive:
             assert member.commit(asynchronous=False)
 
         members.leave(members.alive[0])
-        members.poll_until(lambda: members.shares() == [3, 3])
+        members.poll_until(lambda: members.assignment_sizes() == [3, 3])
         # A client that has not seen the node die: librdkafka's admin client may wait a minute for a dead controller.
         fresh = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
         fresh.create_partitions([NewPartitions("t", PARTITIONS + 2)])["t"].result(LIMIT_S)
-        members.poll_until(lambda: members.shares() == [4, 4])
+        members.poll_until(lambda: members.assignment_sizes() == [4, 4])
         where = [TopicPartition("t", number) for number in range(PARTITIONS)]
         found = members.alive[0].committed(where, timeout=LIMIT_S)
         assert [each.offset for each in found] == [2 * RECORDS // PARTITIONS] * PARTITIONS

@@ -11,25 +11,15 @@ from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-def
 
 from ottla.local.cluster import LocalCluster
 from tests.compat.target import Target
-from tests.integration.group_load import (
-    Account,
-    ConfluentMember,
-    Member,
-    PythonMember,
-    until,
-)
-from tests.patience import LIMIT_S
+from tests.integration.group_load import Account, ConfluentMember, Member, PythonMember, until
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 GROUP, TOPIC = "readers", "read"
 PARTITIONS = 6
 RATE_PAUSE_S = 0.003
-NOT_YET = (
-    KafkaError.NOT_COORDINATOR,
-    KafkaError.COORDINATOR_NOT_AVAILABLE,
-    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
-)
+NOT_YET = (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS)
 
 
 def kafka_addresses(cluster: LocalCluster) -> str:
@@ -39,9 +29,7 @@ def kafka_addresses(cluster: LocalCluster) -> str:
 @contextmanager
 def produced(addresses: str, topic: str) -> Iterator[None]:
     """Records come all the time; at the end all that was sent is there."""
-    producer = Producer(
-        {"bootstrap.servers": addresses, "enable.idempotence": True, "log_level": 0}
-    )
+    producer = Producer({"bootstrap.servers": addresses, "enable.idempotence": True, "log_level": 0})
     ending = threading.Event()
 
     def send() -> None:
@@ -115,10 +103,7 @@ def coordinator(cluster: LocalCluster) -> int:
 
 def more_commits(account: Account, members: list[Member]) -> None:
     target = account.commits + 10
-    until(
-        lambda: account.commits >= target or any(each.error for each in members),
-        "commits of the group",
-    )
+    until(lambda: account.commits >= target or any(each.error for each in members), "commits of the group")
     for each in members:
         if each.error is not None:
             raise each.error
@@ -165,7 +150,5 @@ def test_nothing_committed_is_lost_when_coordinators_are_killed(own_cluster: Loc
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-def test_nothing_committed_is_lost_when_fifty_coordinators_are_killed(
-    own_cluster: LocalCluster,
-) -> None:
+def test_nothing_committed_is_lost_when_fifty_coordinators_are_killed(own_cluster: LocalCluster) -> None:
     kill_coordinators(own_cluster, 50)

@@ -17,12 +17,12 @@ from ottla.v1.admin_pb2 import GetMetadataRequest
 from ottla.v1.admin_pb2_grpc import AdminServiceStub
 from tests.integration.load import Load, full_isr, leader
 from tests.integration.own_network import Network, in_own_network, network
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 if TYPE_CHECKING:
     from ottla.v1.admin_pb2_grpc import AdminServiceAsyncStub
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 # The kernel's next try after this would be 11 s later.
 CUT_S = 14.0
@@ -38,11 +38,7 @@ async def serving(admin: Admin, count: int) -> None:
             with suppress(ClientError):
                 brokers = (await admin.describe_cluster()).brokers
                 replicas = (await admin.describe_quorum()).replicas
-                if (
-                    sum(not each.fenced for each in brokers)
-                    == sum(each.voter for each in replicas)
-                    == count
-                ):
+                if sum(not each.fenced for each in brokers) == sum(each.voter for each in replicas) == count:
                     return
             await asyncio.sleep(0.05)
 

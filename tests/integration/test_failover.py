@@ -13,9 +13,7 @@ pytestmark = pytest.mark.integration
 
 
 async def _loaded(cluster: LocalCluster, admin: Admin, topic: str) -> Load:
-    await admin.create_topic(
-        topic, partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"}
-    )
+    await admin.create_topic(topic, partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"})
     return Load(cluster.bootstrap, topic)
 
 
@@ -80,6 +78,7 @@ def test_a_planned_stop_is_no_error_to_anybody(cluster: LocalCluster) -> None:
     asyncio.run(run())
 
 
+@pytest.mark.extended
 def test_all_nodes_killed_at_once_come_back_with_everything(own_cluster: LocalCluster) -> None:
     cluster = own_cluster
 

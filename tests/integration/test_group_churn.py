@@ -57,9 +57,7 @@ class Churn:
         choose, between = self._rng.choice, self._rng.uniform
         while not self.over.is_set():
             member = self.member(
-                slot,
-                heartbeat_interval_ms=choose([100, 300, 1000]),
-                auto_commit_interval_ms=choose([50, 500, 5000]),
+                slot, heartbeat_interval_ms=choose([100, 300, 1000]), auto_commit_interval_ms=choose([50, 500, 5000])
             )
             async with member.running():
                 await self._sleep(between(0.05, 5))
@@ -93,9 +91,7 @@ class Churn:
             pass
 
 
-async def churned(
-    cluster: LocalCluster, topic: str, settings: dict[str, Any], *, kills: bool
-) -> Churn:
+async def churned(cluster: LocalCluster, topic: str, settings: dict[str, Any], *, kills: bool) -> Churn:
     """What members have read when it is over and the last one has read the rest."""
     async with Admin(cluster.bootstrap) as admin:
         await admin.create_topic(topic, partitions=PARTITIONS, replication_factor=3)
@@ -113,25 +109,19 @@ async def churned(
 
 
 @pytest.mark.parametrize("static", [False, True], ids=["dynamic", "static"])
-@pytest.mark.parametrize("strategy", ["cooperative-sticky", "range"])
+@pytest.mark.parametrize("assignor", ["uniform", "range"])
 def test_who_comes_and_goes_in_peace_loses_and_repeats_nothing(
-    cluster: LocalCluster, strategy: str, static: bool
+    cluster: LocalCluster, assignor: str, static: bool
 ) -> None:
-    """A member that was told of the generation before while it joined made the group rebalance once more, and when it
-    stopped meanwhile the next one read again: 160 of 13,880 records.
-    """
-    settings: dict[str, Any] = {"assignment_strategy": (strategy,)}
+    settings: dict[str, Any] = {"group_remote_assignor": assignor}
     if static:
         # Those that do not come back are waited for.
         settings |= {"group_instance_id": "slot", "session_timeout_ms": 10_000}
-    churn = asyncio.run(churned(cluster, f"churn-{strategy}-{static}", settings, kills=False))
+    churn = asyncio.run(churned(cluster, f"churn-{assignor}-{static}", settings, kills=False))
     assert twice(churn.read) == []
 
 
 def test_nothing_is_lost_when_nodes_die_meanwhile(cluster: LocalCluster) -> None:
     """A commit whose answer died with its node may be repeated, so records may be, too."""
-    settings = {"assignment_strategy": ("cooperative-sticky",)}
-    churn = asyncio.run(churned(cluster, "churn-and-kills", settings, kills=True))
-    assert set(churn.read) == {
-        (number % PARTITIONS, number // PARTITIONS) for number in range(churn.sent)
-    }
+    churn = asyncio.run(churned(cluster, "churn-and-kills", {}, kills=True))
+    assert set(churn.read) == {(number % PARTITIONS, number // PARTITIONS) for number in range(churn.sent)}

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from ottla.local.cluster import LocalCluster
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def ready(address: str) -> dict[str, Any]:
@@ -55,7 +55,7 @@ def test_the_last_of_three_nodes_says_who_is_missing(own_cluster: LocalCluster) 
         assert health(last.grpc) == "SERVING"
         own_cluster.kill(1)
         own_cluster.kill(2)
-        await until(lambda: "nobody answers at nodes 1 and 2" in ready(last.http)["reason"])
+        await until(lambda: "nodes 1 and 2 do not answer" in ready(last.http)["reason"])
         await until(lambda: health(last.grpc) == "NOT_SERVING")
         own_cluster.start(1)
         await until(lambda: bool(ready(last.http)["ready"]))

@@ -18,11 +18,11 @@ from ottla.wire.codec import encode
 from ottla.wire.messages.api_versions import ApiVersionsRequest
 from ottla.wire.schema import Field, Message, Request
 from tests.integration.node_logs import assert_quiet
-from tests.patience import LIMIT_S
 from tests.storage.batches import batch
+from tests.timeouts import LIMIT_S
 from tests.wire.samples import messages
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 TOPIC = "numbers"
 WAIT_S = 1.0
@@ -67,15 +67,7 @@ def _extremes(field: Field) -> tuple[Any, ...]:
     width = WIDTHS[field.kind]
     if field.kind.startswith("u"):
         return (0, 1, 2**width - 1)
-    return (
-        -(2 ** (width - 1)),
-        -2,
-        -1,
-        0,
-        1,
-        min(70_000, 2 ** (width - 1) - 1),
-        2 ** (width - 1) - 1,
-    )
+    return (-(2 ** (width - 1)), -2, -1, 0, 1, min(70_000, 2 ** (width - 1) - 1), 2 ** (width - 1) - 1)
 
 
 def _filled(kind: type[Message], version: int, given: dict[str, Any], path: str = "") -> Message:
@@ -130,9 +122,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         async with Admin(made.nodes[0].grpc) as admin:
             await admin.create_topic(TOPIC, partitions=1)
 
-    made = LocalCluster.init(
-        tmp_path_factory.mktemp("cluster"), nodes=1, base_port=free_base_port(1, random.Random())
-    )
+    made = LocalCluster.init(tmp_path_factory.mktemp("cluster"), nodes=1, base_port=free_base_port(1, random.Random()))
     try:
         asyncio.run(begin())
         yield made
@@ -158,12 +148,8 @@ async def _ask(address: str, request: Message, version: int, wait_s: float) -> b
         writer.close()
 
 
-@pytest.mark.parametrize(
-    ("kind", "version"), REQUESTS, ids=lambda each: getattr(each, "__name__", each)
-)
-def test_no_number_and_no_text_does_harm(
-    cluster: LocalCluster, kind: type[Request], version: int
-) -> None:
+@pytest.mark.parametrize(("kind", "version"), REQUESTS, ids=lambda each: getattr(each, "__name__", each))
+def test_no_number_and_no_text_does_harm(cluster: LocalCluster, kind: type[Request], version: int) -> None:
     address = cluster.nodes[0].kafka
 
     async def run() -> None:

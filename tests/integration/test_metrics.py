@@ -1,7 +1,9 @@
 """What the nodes of a cluster count, and that sums over them are right."""
 
 import asyncio
+import json
 import re
+import time
 import urllib.request
 from collections import Counter
 
@@ -10,7 +12,7 @@ import pytest
 from ottla import Admin, Consumer, Producer
 from ottla.local.cluster import LocalCluster
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 RECORDS = 300
 
@@ -47,16 +49,23 @@ def test_sums_over_all_nodes_are_what_clients_did(cluster: LocalCluster) -> None
     assert total[f'{prefix}_bytesout_total{{topic="counted"}}'] > RECORDS
     assert total["kafka_controller_kafkacontroller_activecontrollercount"] == 1
     assert total["kafka_controller_kafkacontroller_activebrokercount"] == 3
-    assert (
-        total["kafka_server_replicamanager_leadercount"] * 3
-        == (total["kafka_server_replicamanager_partitioncount"])
-    )
+    assert total["kafka_server_replicamanager_leadercount"] * 3 == (total["kafka_server_replicamanager_partitioncount"])
 
 
-def test_any_node_tells_of_the_cluster_and_one_of_them_to_who_asks_all(
-    cluster: LocalCluster,
-) -> None:
+def test_any_node_tells_of_the_cluster_and_one_of_them_to_who_asks_several(cluster: LocalCluster) -> None:
     told = [read(node.http, "/metrics/cluster")["kafka_brokers"] for node in cluster.nodes]
     assert told == [3, 3, 3]
-    alone = [read(node.http, "/metrics/cluster?from=controller") for node in cluster.nodes]
-    assert sorted(map(bool, alone)) == [False, False, True]
+    for scraped in (cluster.nodes, cluster.nodes[1:]):
+        for _ in range(4):
+            # An answer is shared for a second.
+            time.sleep(1.1)
+            alone = [bool(read(node.http, "/metrics/cluster?from=one")) for node in scraped]
+        assert alone == [node is scraped[0] for node in scraped]
+
+
+def test_every_node_lists_all_nodes_to_prometheus(cluster: LocalCluster) -> None:
+    for node in cluster.nodes:
+        with urllib.request.urlopen(f"http://{node.http}/metrics/targets", timeout=60) as answer:
+            assert answer.headers["Content-Type"].startswith("application/json")
+            (group,) = json.load(answer)
+        assert sorted(group["targets"]) == sorted(each.http for each in cluster.nodes)

@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import urllib.parse
 import urllib.request
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -17,9 +17,10 @@ import pytest
 
 from ottla import Admin, Consumer
 from ottla.local.cluster import LocalCluster
+from ottla.local.layout import LocalNode
 from ottla.local.ports import free_base_port
 from tests.integration.load import Load
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = [
     pytest.mark.integration,
@@ -28,6 +29,7 @@ pytestmark = [
         shutil.which("prometheus") is None or shutil.which("promtool") is None,
         reason="no prometheus and promtool here (Debian: apt-get install prometheus)",
     ),
+    pytest.mark.extended,
 ]
 
 MONITORING = Path(__file__).parents[2] / "monitoring"
@@ -82,13 +84,25 @@ BOARD_7589 = (
 )
 
 
-class Prometheus:
-    """A server with our configuration, which looks every second and waits two before it alerts."""
+def configured(cluster: LocalCluster) -> str:
+    """Our configuration for a cluster, of which it names two nodes: they know the third."""
+    config = (MONITORING / "prometheus.yml").read_text(encoding="utf-8").replace("15s", "1s")
+    for node in cluster.nodes[:2]:
+        config = config.replace(f"node{node.node_id}:8080", node.http)
+    return config.replace("node3:8080", cluster.node(2).http)
 
-    def __init__(self, folder: Path, cluster: LocalCluster) -> None:
-        config = (MONITORING / "prometheus.yml").read_text(encoding="utf-8").replace("15s", "1s")
-        for node in cluster.nodes:
-            config = config.replace(f"node{node.node_id}:8080", node.http)
+
+def only(config: str, nodes: Sequence[LocalNode]) -> str:
+    """The same with a fixed list of nodes, as somebody has written it who does not know the others."""
+    targets = json.dumps([node.http for node in nodes])
+    config = re.sub(r"http_sd_configs: &nodes\n( +- .*\n)+", "http_sd_configs: *nodes\n", config)
+    return config.replace("http_sd_configs: *nodes", f"static_configs: [{{targets: {targets}}}]")
+
+
+class Prometheus:
+    """A server that looks every second and waits two before it alerts."""
+
+    def __init__(self, folder: Path, config: str) -> None:
         (folder / "prometheus.yml").write_text(config, encoding="utf-8")
         alerts = (MONITORING / "alerts.yml").read_text(encoding="utf-8")
         alerts = re.sub(r"for: \d+m", "for: 2s", alerts)
@@ -127,6 +141,11 @@ class Prometheus:
         found = self.get("/api/v1/query", query=expression)
         return found is not None and any(row["value"][1] != "NaN" for row in found["result"])
 
+    def value(self, expression: str) -> str:
+        """The only number that a query finds, "" when there is none."""
+        found = self.get("/api/v1/query", query=expression) or {"result": []}
+        return "".join(row["value"][1] for row in found["result"])
+
     def firing(self) -> set[str]:
         """Names of the alerts that fire. That a node is slow may be true: of the machine that tests run on."""
         found = self.get("/api/v1/alerts") or {"alerts": []}
@@ -141,7 +160,7 @@ class Prometheus:
 
 @pytest.fixture
 def prometheus(tmp_path: Path, own_cluster: LocalCluster) -> Iterator[Prometheus]:
-    server = Prometheus(tmp_path, own_cluster)
+    server = Prometheus(tmp_path, configured(own_cluster))
     try:
         yield server
     finally:
@@ -194,25 +213,40 @@ def panels() -> list[tuple[str, str]]:
     ]
 
 
-def test_boards_have_data_and_a_dead_node_raises_an_alert(
-    own_cluster: LocalCluster, prometheus: Prometheus
-) -> None:
+def test_boards_have_data_and_a_dead_node_raises_an_alert(own_cluster: LocalCluster, prometheus: Prometheus) -> None:
     async def run() -> None:
         async with busy(own_cluster):
             for title, query in [*panels(), *((each, each) for each in BOARD_7589)]:
                 await until(lambda query=query: prometheus.has(query), f"data for {title}: {query}")
             await until(lambda: prometheus.errors() == [], f"{prometheus.errors()}")
+            assert await asyncio.to_thread(prometheus.value, "count(up{job='ottla'})") == "3"
             total = "sum(kafka_topic_partitions{topic='watched'})"
-            found = await asyncio.to_thread(prometheus.get, "/api/v1/query", query=total)
-            assert [row["value"][1] for row in found["result"]] == ["3"], "counted more than once"
+            await until(lambda: prometheus.value(total) == "3", "partitions counted once")
             await until(lambda: not prometheus.firing(), "peace")
             own_cluster.kill(2)
-            await until(
-                lambda: prometheus.firing() >= {"OttlaNodeDown", "OttlaUnderReplicated"},
-                "the alerts",
-            )
+            await until(lambda: prometheus.firing() >= {"OttlaNodeDown", "OttlaUnderReplicated"}, "the alerts")
             own_cluster.start(2)
             await until(lambda: not prometheus.firing(), "the end of all alerts")
+
+    asyncio.run(run())
+
+
+def test_nothing_is_missed_when_the_controller_is_not_scraped(tmp_path: Path, own_cluster: LocalCluster) -> None:
+    async def run() -> None:
+        async with busy(own_cluster), Admin(own_cluster.bootstrap) as admin:
+            controller = (await admin.describe_cluster()).controller_id
+            others = [node for node in own_cluster.nodes if node.node_id != controller]
+            server = Prometheus(tmp_path, only(configured(own_cluster), others))
+            try:
+                lag = "count(kafka_consumergroup_lag_sum{consumergroup='readers'})"
+                await until(lambda: server.value(lag) == "1", "the lag of the group, once")
+                await until(lambda: server.firing() == {"OttlaNodeNotScraped"}, "the one alert")
+                own_cluster.kill(others[0].node_id)
+                await until(lambda: "OttlaUnderReplicated" in server.firing(), "the alert")
+                await until(lambda: server.value(lag) == "1", "the lag, from the other node")
+                assert "OttlaNoController" not in server.firing()
+            finally:
+                server.stop()
 
     asyncio.run(run())
 
@@ -227,17 +261,13 @@ def test_each_alert_fires_on_what_it_is_for(tmp_path: Path) -> None:
 
 def test_promtool_finds_nothing_to_say(own_cluster: LocalCluster) -> None:
     for words in (["rules", "alerts.yml"], ["config", "prometheus.yml"]):
-        checked = subprocess.run(
-            ["promtool", "check", *words], cwd=MONITORING, capture_output=True, check=False
-        )
+        checked = subprocess.run(["promtool", "check", *words], cwd=MONITORING, capture_output=True, check=False)
         assert checked.returncode == 0, checked.stderr
 
     async def run() -> None:
         async with busy(own_cluster):
             for path, names in PAGES.items():
-                await until(
-                    lambda path=path, names=names: not missing(path, names), f"all of {path}"
-                )
+                await until(lambda path=path, names=names: not missing(path, names), f"all of {path}")
                 await asyncio.to_thread(check, path)
 
     def read(path: str) -> list[bytes]:
@@ -254,9 +284,7 @@ def test_promtool_finds_nothing_to_say(own_cluster: LocalCluster) -> None:
 
     def check(path: str) -> None:
         for text in read(path):
-            linted = subprocess.run(
-                ["promtool", "check", "metrics"], input=text, capture_output=True, check=False
-            )
+            linted = subprocess.run(["promtool", "check", "metrics"], input=text, capture_output=True, check=False)
             assert (linted.returncode, linted.stdout, linted.stderr) == (0, b"", b""), path
 
     asyncio.run(run())

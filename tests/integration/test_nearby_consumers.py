@@ -15,9 +15,9 @@ from confluent_kafka.cimpl import NewTopic
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.node_logs import assert_quiet
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 SELECTOR = {"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
 
@@ -25,9 +25,7 @@ SELECTOR = {"replica.selector.class": "org.apache.kafka.common.replica.RackAware
 @pytest.fixture
 def racks(tmp_path: Path) -> Iterator[LocalCluster]:
     """Three nodes, each in a rack of its own."""
-    made = LocalCluster.init(
-        tmp_path / "cluster", base_port=free_base_port(3, random.Random()), settings=SELECTOR
-    )
+    made = LocalCluster.init(tmp_path / "cluster", base_port=free_base_port(3, random.Random()), settings=SELECTOR)
     for node in made.nodes:
         with node.config.open("a", encoding="utf-8") as file:
             file.write(f'"broker.rack" = "rack-{node.node_id}"\n')
@@ -87,9 +85,7 @@ def produce(bootstrap: str, values: list[bytes]) -> None:
     assert producer.flush(LIMIT_S) == 0
 
 
-def test_a_consumer_reads_in_its_rack_and_survives_the_death_of_its_replica(
-    racks: LocalCluster,
-) -> None:
+def test_a_consumer_reads_in_its_rack_and_survives_the_death_of_its_replica(racks: LocalCluster) -> None:
     bootstrap = ",".join(str(node.kafka) for node in racks.nodes)
     admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
     admin.create_topics([NewTopic("t", 1, 3)])["t"].result(LIMIT_S)

@@ -26,7 +26,7 @@ from ottla.local.ports import free_base_port
 from tests.compat.target import ClosedError, Target
 from tests.integration.conftest import running
 from tests.integration.load import full_isr
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.integration
 
@@ -107,6 +107,7 @@ def test_another_nodes_folder_is_refused(single: LocalCluster, port: int) -> Non
     assert "belongs to node 1, this is node 7" in done.stderr
 
 
+@pytest.mark.extended
 def test_another_clusters_folder_goes_on_apart_and_both_clusters_are_named(
     single: LocalCluster, own_cluster: LocalCluster
 ) -> None:
@@ -115,9 +116,9 @@ def test_another_clusters_folder_goes_on_apart_and_both_clusters_are_named(
     single.down()
     node = own_cluster.node(1)
     own_cluster.kill(1)
-    processes.start(node, ["--set", f"log.dir={folder}"])
+    processes.start(node, [f"log.dir={folder}"])
     deadline = time.perf_counter() + LIMIT_S
-    while "both go on apart" not in processes.last_lines(node, 50):
+    while "both clusters stay separate" not in processes.last_lines(node, 50):
         assert time.perf_counter() < deadline, processes.last_lines(node, 50)
         time.sleep(0.1)
     asyncio.run(own_cluster.wait_serving([1, 2, 3]))
@@ -130,9 +131,7 @@ def test_another_clusters_folder_goes_on_apart_and_both_clusters_are_named(
 def test_a_second_sigterm_ends_a_node_at_once(tmp_path: Path, port: int) -> None:
     """The first one waits for a quorum that is not there."""
     config = tmp_path / "node1.toml"
-    lines = [
-        word.replace("=", ' = "', 1) + '"' for word in _settings(tmp_path / "data", port)[1::2]
-    ]
+    lines = [word.replace("=", ' = "', 1) + '"' for word in _settings(tmp_path / "data", port)[1::2]]
     config.write_text("\n".join(lines).replace("node.id", '"node.id"'), encoding="utf-8")
     node = LocalNode(1, tmp_path)
     processes.start(node)
@@ -149,12 +148,7 @@ def test_garbage_at_every_door_is_survived(single: LocalCluster) -> None:
     peer = single.node(1).addresses()["PEER"]
     for address in (single.node(1).grpc, peer):
         host, _, number = address.partition(":")
-        for garbage in (
-            b"\0" * 100,
-            b"\xff" * 5000,
-            b"GET / HTTP/1.1\r\n\r\n",
-            b"\x16\x03\x01\x02\0\x01\0",
-        ):
+        for garbage in (b"\0" * 100, b"\xff" * 5000, b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\x02\0\x01\0"):
             with socket.create_connection((host, int(number)), timeout=LIMIT_S) as connection:
                 connection.sendall(garbage)
     asyncio.run(single.wait_serving([1]))
@@ -171,12 +165,7 @@ def test_a_client_at_the_peer_door_is_told_so(single: LocalCluster) -> None:
 def test_health_and_reflection_answer(single: LocalCluster) -> None:
     with grpc.insecure_channel(single.node(1).grpc) as channel:
         health: Any = health_pb2_grpc.HealthStub(channel)
-        for service in (
-            "",
-            "ottla.v1.LogService",
-            "ottla.v1.AdminService",
-            "ottla.v1.GroupService",
-        ):
+        for service in ("", "ottla.v1.LogService", "ottla.v1.AdminService", "ottla.v1.GroupService"):
             answer = health.Check(health_pb2.HealthCheckRequest(service=service), timeout=LIMIT_S)
             assert answer.status == health_pb2.HealthCheckResponse.SERVING
         reflection: Any = reflection_pb2_grpc.ServerReflectionStub(channel)
@@ -188,10 +177,7 @@ def test_health_and_reflection_answer(single: LocalCluster) -> None:
 
 def test_what_a_client_does_wrong_is_named(single: LocalCluster) -> None:
     async def run() -> None:
-        async with (
-            Admin(single.bootstrap) as admin,
-            Producer(single.bootstrap, max_block_s=5) as producer,
-        ):
+        async with Admin(single.bootstrap) as admin, Producer(single.bootstrap, max_block_s=5) as producer:
             await admin.create_topic("t", configs={"max.message.bytes": "1000"})
             with pytest.raises(BrokerError, match="no topic 'nope'"):
                 await producer.send("nope", b"x")
@@ -206,9 +192,8 @@ def test_what_a_client_does_wrong_is_named(single: LocalCluster) -> None:
     asyncio.run(run())
 
 
-def test_a_broker_without_a_vote_joins_gets_one_and_gives_it_back(
-    own_cluster: LocalCluster,
-) -> None:
+@pytest.mark.extended
+def test_a_broker_without_a_vote_joins_gets_one_and_gives_it_back(own_cluster: LocalCluster) -> None:
     """A node that is not among the first voters follows the metadata log, and can be made a voter."""
     cluster = own_cluster
     base = free_base_port(1, random.Random())
@@ -252,9 +237,8 @@ def patient_cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     yield from running(tmp_path, {"controller.quorum.election.timeout.ms": "5000"})
 
 
-def test_a_voter_removed_while_it_was_down_comes_back_with_its_old_folder(
-    patient_cluster: LocalCluster,
-) -> None:
+@pytest.mark.extended
+def test_a_voter_removed_while_it_was_down_comes_back_with_its_old_folder(patient_cluster: LocalCluster) -> None:
     """Nothing in its settings or its folder says that it has no vote any more: it asks, and catches up."""
     cluster = patient_cluster
 
@@ -280,6 +264,7 @@ def test_a_voter_removed_while_it_was_down_comes_back_with_its_old_folder(
     asyncio.run(run())
 
 
+@pytest.mark.extended
 def test_without_a_majority_clients_are_told_what_is_missing(own_cluster: LocalCluster) -> None:
     async def run() -> None:
         async with Admin(own_cluster.bootstrap) as admin:
@@ -300,6 +285,7 @@ def test_without_a_majority_clients_are_told_what_is_missing(own_cluster: LocalC
     asyncio.run(run())
 
 
+@pytest.mark.extended
 def test_a_node_that_starts_denies_no_topic(own_cluster: LocalCluster) -> None:
     """A Kafka client that is told that its topic is not there gives its records up."""
 
@@ -327,6 +313,7 @@ def test_a_node_that_starts_denies_no_topic(own_cluster: LocalCluster) -> None:
             answers += 1
 
 
+@pytest.mark.extended
 def test_groups_are_listed_whole_or_not_at_all(own_cluster: LocalCluster) -> None:
     """Without a majority nobody takes over what a dead node coordinated."""
 

@@ -17,11 +17,11 @@ from pathlib import Path
 import pytest
 
 from ottla.local.cluster import LocalCluster
-from tests.patience import LIMIT_S
 from tests.soak import histories
+from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 CUSTOMERS = 15
 MENDED = '{"customer": "customer-3", "number": 7, "amount": 17}'
@@ -63,7 +63,7 @@ class Shop:
     @property
     def workers(self) -> list[int]:
         """All that there have been."""
-        return [int(each) for each in re.findall(r"process (\d+) begins", self.said.read_text())]
+        return [int(each) for each in re.findall(r"process (\d+) serves", self.said.read_text())]
 
     def paid(self) -> dict[str, list[int]]:
         """Numbers of orders by customer, in the order in which they were paid first."""
@@ -96,9 +96,7 @@ def shop(own_cluster: LocalCluster, tmp_path: Path) -> Shop:
     return made
 
 
-def test_each_order_is_paid_in_the_sequence_of_its_customer(
-    own_cluster: LocalCluster, shop: Shop
-) -> None:
+def test_each_order_is_paid_in_the_sequence_of_its_customer(own_cluster: LocalCluster, shop: Shop) -> None:
     orders = subprocess.run(
         [sys.executable, "shop.py"], cwd=shop.folder, capture_output=True, text=True, check=True
     ).stdout.splitlines(keepends=True)
@@ -119,10 +117,10 @@ def test_each_order_is_paid_in_the_sequence_of_its_customer(
         own_cluster.start(1)
         shop.until_paid(299)
         # One, unless its worker was killed between the letter and the note that it is written.
-        letters = json.loads(shop.ottla("dead-letters", "list", "billing", "--json"))
-        assert {letter["exception"] for letter in letters} == {"bank.RefusedError"}
-        for letter in letters:
-            shop.ottla("dead-letters", "edit", "billing", str(letter["number"]), "--value", MENDED)
+        dead_letters = json.loads(shop.ottla("dead-letters", "list", "billing", "--json"))
+        assert {dead_letter["exception"] for dead_letter in dead_letters} == {"bank.RefusedError"}
+        for dead_letter in dead_letters:
+            shop.ottla("dead-letters", "edit", "billing", str(dead_letter["number"]), "--value", MENDED)
         shop.ottla("dead-letters", "redrive", "billing")
         shop.until_paid(300)
     finally:
@@ -131,14 +129,10 @@ def test_each_order_is_paid_in_the_sequence_of_its_customer(
     assert code == 0, shop.said.read_text()
     late = shop.paid()["customer-3"]
     assert late == [*range(7), *range(8, 20), 7]
-    assert all(
-        numbers == list(range(20)) for name, numbers in shop.paid().items() if name != "customer-3"
-    )
+    assert all(numbers == list(range(20)) for name, numbers in shop.paid().items() if name != "customer-3")
 
 
-def test_orders_are_paid_though_workers_and_nodes_are_killed(
-    own_cluster: LocalCluster, shop: Shop
-) -> None:
+def test_orders_are_paid_though_workers_and_nodes_are_killed(own_cluster: LocalCluster, shop: Shop) -> None:
     kills, rng, number = histories(6), random.Random(1), 0
     service = shop.serve()
     try:

@@ -21,9 +21,9 @@ from ottla.local.ports import free_base_port
 from tests.integration.load import Load, full_isr, leader
 from tests.integration.node_logs import assert_quiet
 from tests.integration.power import LossyFileSystem, lossy_file_systems
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 # Acknowledgements between two cuts: with the cluster barely back, in full swing, and after segments were rolled.
 MOMENTS = (300, 2000, 30)

@@ -11,14 +11,12 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from tests.mutants.table import ROOT
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 BOOTSTRAP = re.compile(r'^BOOTSTRAP = ".*"$', re.MULTILINE)
 
 
-def test_every_line_of_the_python_page_runs(
-    cluster: LocalCluster, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_every_line_of_the_python_page_runs(cluster: LocalCluster, capsys: pytest.CaptureFixture[str]) -> None:
     text = (ROOT / "docs/python.md").read_text(encoding="utf-8")
     text, addresses = BOOTSTRAP.subn(f'BOOTSTRAP = "{cluster.bootstrap}"', text)
     blocks = re.findall(r"```python\n(.*?)```", text, re.DOTALL)

@@ -18,7 +18,7 @@ from ottla.v1 import admin_pb2, admin_pb2_grpc, log_pb2, log_pb2_grpc
 from tests.integration.load import full_isr, leader
 from tests.integration.node_logs import assert_quiet
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 TOPIC = "t"
 LIMIT_S = 60.0
@@ -47,9 +47,7 @@ def test_clients_that_die_while_they_wait_for_replicas(own_cluster: LocalCluster
     leads = asyncio.run(prepare())
     others = [node.node_id for node in own_cluster.nodes if node.node_id != leads]
     clients = [
-        subprocess.Popen(
-            [sys.executable, "-c", SENDS_FOR_EVER, own_cluster.bootstrap], stdout=subprocess.PIPE
-        )
+        subprocess.Popen([sys.executable, "-c", SENDS_FOR_EVER, own_cluster.bootstrap], stdout=subprocess.PIPE)
         for _ in range(2)
     ]
     for client in clients:
@@ -75,9 +73,9 @@ def test_clients_that_die_while_they_wait_for_replicas(own_cluster: LocalCluster
 def test_clients_that_leave_while_they_are_answered(own_cluster: LocalCluster) -> None:
     """Whatever they ask, some leave in the very moment of the answer."""
 
-    async def ask(call: Callable[[float], Awaitable[object]], patience_s: float) -> None:
+    async def ask(call: Callable[[float], Awaitable[object]], max_wait_s: float) -> None:
         with suppress(grpc.aio.AioRpcError):
-            await call(patience_s)
+            await call(max_wait_s)
 
     async def run() -> None:
         async with grpc.aio.insecure_channel(own_cluster.nodes[0].grpc) as channel:
@@ -86,9 +84,9 @@ def test_clients_that_leave_while_they_are_answered(own_cluster: LocalCluster) -
             part = log_pb2.PartitionProduce(topic="none", records=[log_pb2.Record(value=b"x")])
             produce = log_pb2.ProduceRequest(partitions=[part] * 50)
             calls = (
-                lambda patience_s: log.Produce(produce, timeout=patience_s),
-                lambda patience_s: admin.GetMetadata(
-                    admin_pb2.GetMetadataRequest(topics=["none"] * 50), timeout=patience_s
+                lambda max_wait_s: log.Produce(produce, timeout=max_wait_s),
+                lambda max_wait_s: admin.GetMetadata(
+                    admin_pb2.GetMetadataRequest(topics=["none"] * 50), timeout=max_wait_s
                 ),
             )
             for _ in range(20):

@@ -12,9 +12,9 @@ from ottla.local.cluster import LocalCluster
 from tests.compat.operator_scenarios import quota
 from tests.compat.target import Target
 from tests.integration.conftest import running
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 RATE = 50_000
 COUNT, SIZE = 80, 10_000
@@ -62,12 +62,7 @@ class Timed:
 
     def consume(self) -> None:
         consumer = Consumer(
-            {
-                **self._settings,
-                "group.id": "g",
-                "enable.auto.commit": False,
-                "max.partition.fetch.bytes": 5 * SIZE,
-            }
+            {**self._settings, "group.id": "g", "enable.auto.commit": False, "max.partition.fetch.bytes": 5 * SIZE}
         )
         consumer.assign([TopicPartition("t", 0, 0)])
         began_s = time.monotonic()

@@ -13,9 +13,9 @@ from confluent_kafka.cimpl import NewTopic
 from ottla.local.cluster import LocalCluster
 from tests.integration.conftest import running
 from tests.integration.polled_members import FAST, PARTITIONS, Members, produce
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 MEMBERS = 3
 RECORDS = 120
@@ -39,9 +39,7 @@ def fast_cluster(tmp_path: Path) -> Iterator[LocalCluster]:
 
 
 @pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
-def test_a_group_is_upgraded_and_downgraded_member_by_member(
-    fast_cluster: LocalCluster, strategy: str
-) -> None:
+def test_a_group_is_upgraded_and_downgraded_member_by_member(fast_cluster: LocalCluster, strategy: str) -> None:
     bootstrap = ",".join(str(node.kafka) for node in fast_cluster.nodes)
     admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
     admin.create_topics([NewTopic("t", PARTITIONS, 3)])["t"].result(LIMIT_S)
@@ -62,7 +60,7 @@ def test_a_group_is_upgraded_and_downgraded_member_by_member(
     def settled() -> None:
         """Everybody has its share, and reads all that came meanwhile."""
         more()
-        members.poll_until(lambda: members.shares() == [PARTITIONS // MEMBERS] * MEMBERS)
+        members.poll_until(lambda: members.assignment_sizes() == [PARTITIONS // MEMBERS] * MEMBERS)
         members.poll_until(lambda: members.read == sent)
 
     def replace(old: Consumer, settings: dict[str, Any]) -> None:

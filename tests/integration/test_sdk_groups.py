@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from typing import Any
 
 import confluent_kafka
 import pytest
@@ -24,11 +25,9 @@ from tests.integration.groups_lab import (
     twice,
     until,
 )
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.integration
-EAGER = ("range",)
-COOPERATIVE = ("cooperative-sticky",)
 
 
 @pytest.fixture(scope="module")
@@ -37,18 +36,14 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     yield from quick_cluster(tmp_path_factory.mktemp("cluster"))
 
 
-@pytest.mark.parametrize(
-    "strategy", [EAGER, ("roundrobin",), ("sticky",), COOPERATIVE], ids=lambda each: each[0]
-)
-def test_two_members_share_and_one_takes_over(
-    cluster: LocalCluster, strategy: tuple[str, ...]
-) -> None:
+@pytest.mark.parametrize("assignor", ["uniform", "range"])
+def test_two_members_share_and_one_takes_over(cluster: LocalCluster, assignor: str) -> None:
     async def run() -> None:
-        topic = group = f"share-{strategy[0]}"
+        topic = group = f"share-{assignor}"
         async with Admin(cluster.bootstrap) as admin:
             await filled(cluster, admin, topic, partitions=4, records=40)
-        first = Member(cluster.bootstrap, group, [topic], assignment_strategy=strategy)
-        second = Member(cluster.bootstrap, group, [topic], assignment_strategy=strategy)
+        first = Member(cluster.bootstrap, group, [topic], group_remote_assignor=assignor)
+        second = Member(cluster.bootstrap, group, [topic], group_remote_assignor=assignor)
         async with first.running():
             await until(lambda: len(first.read) == 40, "the first member reads all")
             async with second.running():
@@ -61,8 +56,7 @@ def test_two_members_share_and_one_takes_over(
             await send(cluster, topic, range(8), 4)
             await until(lambda: len(first.read + second.read) >= 88, "the first reads on alone")
         assert twice(places(first.read + second.read)) == []
-        if strategy == COOPERATIVE:
-            assert ("revoked", [0, 1, 2, 3]) not in first.told[:-1], "only what moves is revoked"
+        assert ("revoked", [0, 1, 2, 3]) not in first.told[:-1], "only what moves is revoked"
 
     asyncio.run(run())
 
@@ -115,17 +109,13 @@ def test_a_killed_member_is_replaced_within_the_session_timeout(cluster: LocalCl
     asyncio.run(run())
 
 
-def test_members_of_both_doors_share_a_group_and_read_every_record_once(
-    cluster: LocalCluster,
-) -> None:
+def test_members_of_both_doors_share_a_group_and_read_every_record_once(cluster: LocalCluster) -> None:
     async def run() -> None:
         topic = group = "mixed"
         async with Admin(cluster.bootstrap) as admin:
             await admin.create_topic(topic, partitions=6, replication_factor=3)
-        ours = Member(cluster.bootstrap, group, [topic], assignment_strategy=EAGER)
-        theirs = KafkaMember(
-            cluster, group, topic, **{"partition.assignment.strategy": "range,roundrobin"}
-        )
+        ours = Member(cluster.bootstrap, group, [topic])
+        theirs = KafkaMember(cluster, group, topic, **{"partition.assignment.strategy": "range,roundrobin"})
         async with ours.running(), theirs.running():
             await until(lambda: len(ours.partitions) == 3, "ours has half of them")
             await until(lambda: len(theirs.partitions) == 3, "theirs has the other half")
@@ -151,10 +141,8 @@ def test_cooperative_members_of_both_doors_share_a_group(cluster: LocalCluster) 
         topic = group = "mixed-cooperative"
         async with Admin(cluster.bootstrap) as admin:
             await filled(cluster, admin, topic, partitions=4, records=40)
-        ours = Member(cluster.bootstrap, group, [topic], assignment_strategy=COOPERATIVE)
-        theirs = KafkaMember(
-            cluster, group, topic, **{"partition.assignment.strategy": "cooperative-sticky"}
-        )
+        ours = Member(cluster.bootstrap, group, [topic])
+        theirs = KafkaMember(cluster, group, topic, **{"partition.assignment.strategy": "cooperative-sticky"})
         async with theirs.running():
             await until(lambda: len(theirs.read) == 40, "theirs reads all")
             async with ours.running():
@@ -173,19 +161,15 @@ def test_kafka_python_and_librdkafka_and_the_sdk_share_a_group(cluster: LocalClu
         topic = group = "three-kinds"
         async with Admin(cluster.bootstrap) as admin:
             await admin.create_topic(topic, partitions=6, replication_factor=3)
-        ours = Member(cluster.bootstrap, group, [topic], assignment_strategy=EAGER)
+        ours = Member(cluster.bootstrap, group, [topic])
         theirs = KafkaMember(cluster, group, topic, **{"partition.assignment.strategy": "range"})
         python = KafkaPythonMember(cluster, group, topic)
         async with ours.running(), theirs.running(), python.running():
             members = (ours, theirs, python)
-            await until(
-                lambda: all(len(each.partitions) == 2 for each in members), "each has two of six"
-            )
+            await until(lambda: all(len(each.partitions) == 2 for each in members), "each has two of six")
             assert ours.partitions | theirs.partitions | python.partitions == set(range(6))
             await send(cluster, topic, range(60), 6)
-            await until(
-                lambda: len(ours.read) + len(theirs.read) + len(python.read) >= 60, "all is read"
-            )
+            await until(lambda: len(ours.read) + len(theirs.read) + len(python.read) >= 60, "all is read")
         read = places(ours.read) + theirs.read + python.read
         assert twice(read) == []
         assert len(read) == 60
@@ -202,17 +186,11 @@ def test_positions_of_one_door_are_those_of_the_other(cluster: LocalCluster) -> 
         async with Consumer(cluster.bootstrap, group_id=group, enable_auto_commit=False) as ours:
             assert await ours.committed([where]) == {where: None}
             await ours.commit({where: OffsetAndMetadata(4, "a note")})
-        kafka = confluent_kafka.Consumer(
-            {"bootstrap.servers": cluster.nodes[0].kafka, "group.id": group}
-        )
-        found = await asyncio.to_thread(
-            kafka.committed, [confluent_kafka.TopicPartition(topic, 0)], LIMIT_S
-        )
+        kafka = confluent_kafka.Consumer({"bootstrap.servers": cluster.nodes[0].kafka, "group.id": group})
+        found = await asyncio.to_thread(kafka.committed, [confluent_kafka.TopicPartition(topic, 0)], LIMIT_S)
         assert (found[0].offset, found[0].metadata) == (4, "a note")
         await asyncio.to_thread(
-            lambda: kafka.commit(
-                offsets=[confluent_kafka.TopicPartition(topic, 0, 7)], asynchronous=False
-            )
+            lambda: kafka.commit(offsets=[confluent_kafka.TopicPartition(topic, 0, 7)], asynchronous=False)
         )
         kafka.close()
         async with Consumer(cluster.bootstrap, group_id=group) as ours:
@@ -227,9 +205,7 @@ def test_positions_of_one_door_are_those_of_the_other(cluster: LocalCluster) -> 
     asyncio.run(run())
 
 
-def test_a_static_member_comes_back_to_its_partitions_and_fences_its_double(
-    cluster: LocalCluster,
-) -> None:
+def test_a_static_member_comes_back_to_its_partitions_and_fences_its_double(cluster: LocalCluster) -> None:
     async def run() -> None:
         topic = group = "static"
         async with Admin(cluster.bootstrap) as admin:
@@ -267,7 +243,7 @@ def test_who_does_not_poll_loses_its_partitions_and_comes_back(cluster: LocalClu
                 await consumer.poll(0.2)
             async with other.running():
                 await until(lambda: len(other.partitions) == 2, "the other has got them")
-                with pytest.raises(NotMemberError, match="no member of group slow"):
+                with pytest.raises(NotMemberError, match="not a member of group slow"):
                     await consumer.commit()
                 assert "no poll for" in str(consumer.last_error)
                 polled = 0
@@ -303,9 +279,7 @@ def test_pause_seek_lag_and_the_loop_count_what_was_dealt_with(cluster: LocalClu
         where = TopicPartition(topic, 0)
         async with Admin(cluster.bootstrap) as admin:
             await filled(cluster, admin, topic, partitions=1, records=10)
-        async with Consumer(
-            cluster.bootstrap, group_id=group, enable_auto_commit=False
-        ) as consumer:
+        async with Consumer(cluster.bootstrap, group_id=group, enable_auto_commit=False) as consumer:
             await consumer.subscribe([topic])
             async for record in consumer:
                 if record.offset == 5:
@@ -346,36 +320,32 @@ def test_a_group_without_a_position_says_so_when_asked_to(cluster: LocalCluster)
         topic = "no-position"
         async with Admin(cluster.bootstrap) as admin:
             await filled(cluster, admin, topic, partitions=1, records=1)
-        async with Consumer(
-            cluster.bootstrap, group_id=topic, auto_offset_reset="error"
-        ) as consumer:
+        async with Consumer(cluster.bootstrap, group_id=topic, auto_offset_reset="error") as consumer:
             await consumer.subscribe([topic])
-            with pytest.raises(NoOffsetError, match="no position in no-position-0"):
+            with pytest.raises(NoOffsetError, match="no committed offset for no-position-0"):
                 await consumer.poll(LIMIT_S)
 
     asyncio.run(run())
 
 
-def test_members_that_cannot_agree_are_refused_with_kafkas_code(cluster: LocalCluster) -> None:
+@pytest.mark.parametrize(
+    ("settings", "code"),
+    [
+        ({"session_timeout_ms": 1}, ErrorCode.INVALID_SESSION_TIMEOUT),
+        ({"group_remote_assignor": "sticky"}, ErrorCode.UNSUPPORTED_ASSIGNOR),
+    ],
+    ids=["session", "assignor"],
+)
+def test_a_member_that_asks_for_what_there_is_not_is_refused_with_each_poll(
+    cluster: LocalCluster, settings: dict[str, Any], code: ErrorCode
+) -> None:
     async def run() -> None:
-        topic = group = "disagree"
-        async with Admin(cluster.bootstrap) as admin:
-            await filled(cluster, admin, topic, partitions=1, records=1)
-        first = Member(cluster.bootstrap, group, [topic], assignment_strategy=EAGER)
-        async with first.running():
-            await until(lambda: len(first.read) == 1, "the first reads")
-            async with Consumer(
-                cluster.bootstrap, group_id=group, assignment_strategy=["sticky"]
-            ) as second:
-                await second.subscribe([topic])
+        async with Consumer(cluster.bootstrap, group_id="refused", **settings) as consumer:
+            await consumer.subscribe(["refused"])
+            for _ in range(2):
                 with pytest.raises(BrokerError) as refused:
-                    await second.poll(LIMIT_S)
-                assert refused.value.code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-        async with Consumer(cluster.bootstrap, group_id=group, session_timeout_ms=1) as hasty:
-            await hasty.subscribe([topic])
-            with pytest.raises(BrokerError) as refused:
-                await hasty.poll(LIMIT_S)
-            assert refused.value.code == ErrorCode.INVALID_SESSION_TIMEOUT
+                    await consumer.poll(LIMIT_S)
+                assert refused.value.code == code
 
     asyncio.run(run())
 

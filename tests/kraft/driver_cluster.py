@@ -1,4 +1,4 @@
-"""Three drivers on a virtual-time loop, with simulated disks and a lossy transport between them."""
+"""A cluster of RaftDrivers on an event loop with virtual time, with simulated disks and a lossy network."""
 
 import asyncio
 import random
@@ -15,7 +15,7 @@ from ottla.lab.disk import SimDisk
 
 
 class Register:
-    """A state machine: the commands it has seen, in order."""
+    """A state machine that stores all commands in order."""
 
     def __init__(self) -> None:
         self.commands: list[bytes] = []
@@ -36,7 +36,7 @@ class Register:
 
 
 class Process:
-    """One node: its disk stays, driver and state machine live until it is killed."""
+    """A node. Its disk survives a crash; its driver and state machine do not."""
 
     def __init__(self, disk: SimDisk) -> None:
         self.disk = disk
@@ -49,7 +49,7 @@ class Process:
 
 
 class Cluster:
-    """Nodes 0.. of which the first `voters` vote. Use `async with`."""
+    """Nodes 0, 1, ... of which the first `voters` are voters. Use it with `async with`."""
 
     def __init__(
         self,
@@ -86,7 +86,7 @@ class Cluster:
         await self._tasks.__aexit__(*failure)  # type: ignore[arg-type]
 
     async def start(self, node_id: int) -> None:
-        """Start a node on its disk."""
+        """Start a node with the contents of its disk."""
         process = self.processes[node_id]
         store = await RaftStore.open(process.disk, segment_bytes=4096)
         process.register = Register()
@@ -111,7 +111,7 @@ class Cluster:
             process.failure = error
 
     async def power_off(self, *node_ids: int) -> None:
-        """Power loss: unsynced bytes may be gone."""
+        """Simulate a power failure, which may lose unsynced bytes."""
         for node_id in node_ids:
             self.processes[node_id].disk.crash()
             await self._kill(node_id)
@@ -124,7 +124,7 @@ class Cluster:
         process.driver = process.task = None
 
     def deliver(self, source: int, message: AnyMessage) -> None:
-        """Send a message, if the network lets it through."""
+        """Deliver a message after a random delay, unless the network drops it."""
         if source in self.cut or message.target in self.cut or self.rng.random() < self.loss:
             return
         loop = asyncio.get_running_loop()
@@ -136,13 +136,13 @@ class Cluster:
             driver.receive(message)
 
     def driver(self, node_id: int) -> RaftDriver:
-        """A running node."""
+        """Return the driver of a running node."""
         driver = self.processes[node_id].driver
         assert driver is not None
         return driver
 
     def leaders(self) -> list[int]:
-        """Who believes to lead."""
+        """Return the nodes that consider themselves the leader."""
         return [
             node_id
             for node_id, process in enumerate(self.processes)
@@ -150,13 +150,13 @@ class Cluster:
         ]
 
     async def until(self, condition: Callable[[], bool], seconds: float = 20.0) -> None:
-        """Let virtual time pass until something is so."""
+        """Let virtual time pass until the condition is true."""
         async with asyncio.timeout(seconds):
             while not condition():  # noqa: ASYNC110
                 await asyncio.sleep(0.005)
 
     async def leader(self) -> RaftDriver:
-        """The leader, as soon as there is one that answers."""
+        """Wait for a leader that can serve reads, and return it."""
         await self.until(lambda: any(n not in self.cut for n in self.leaders()))
         driver = self.driver(next(n for n in self.leaders() if n not in self.cut))
         await driver.read()

@@ -1,4 +1,4 @@
-"""What an administrator asks is decided beside the loop, which goes on meanwhile: so may the metadata."""
+"""The controller processes administrative requests in a thread, while the metadata may change."""
 
 import asyncio
 from collections.abc import Callable
@@ -6,20 +6,20 @@ from typing import TypeVar
 
 import pytest
 
-from ottla.cluster.broker import Broker
+from ottla.cluster.node.broker import Broker
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import AllocateProducerIds, CreateTopics, NewTopic
 from ottla.lab.disk import SimDisk
 from ottla.lab.loop import simulate
-from tests.simulation.cluster import SimCluster, until
+from ottla.lab.sim_cluster import SimCluster, until
 
 T = TypeVar("T")
 
 
 @pytest.fixture(autouse=True)
 def threads_that_take_their_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A job's result comes a while after it was worked out."""
+    """Delay the results of all threads."""
     work = SimDisk.work
 
     async def slowly(self: SimDisk, job: Callable[[], T]) -> T:
@@ -45,7 +45,7 @@ async def _controller(cluster: SimCluster) -> Broker:
     return next(each for each in cluster.brokers() if each.controller.active)
 
 
-def test_of_two_who_make_a_topic_at_once_one_is_told_that_it_exists() -> None:
+def test_of_two_concurrent_requests_for_a_topic_one_succeeds() -> None:
     async def run() -> None:
         cluster = SimCluster(1)
         controller = (await _controller(cluster)).controller
@@ -64,7 +64,7 @@ def test_of_two_who_make_a_topic_at_once_one_is_told_that_it_exists() -> None:
     simulate(run())
 
 
-def test_who_asks_is_answered_though_the_metadata_never_stand_still() -> None:
+def test_requests_complete_although_the_metadata_keeps_changing() -> None:
     async def run() -> None:
         cluster = SimCluster(2)
         broker = await _controller(cluster)
@@ -72,9 +72,7 @@ def test_who_asks_is_answered_though_the_metadata_never_stand_still() -> None:
         async def change_for_ever() -> None:
             epoch = broker.image.brokers[broker.node_id].broker_epoch
             while True:
-                await broker.controller.submit(
-                    AllocateProducerIds(node_id=broker.node_id, broker_epoch=epoch)
-                )
+                await broker.controller.submit(AllocateProducerIds(node_id=broker.node_id, broker_epoch=epoch))
 
         restless = asyncio.create_task(change_for_ever())
         request = CreateTopics(topics=(NewTopic(name="t", partitions=3, replication_factor=3),))

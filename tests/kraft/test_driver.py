@@ -1,4 +1,4 @@
-"""The driver on a virtual-time loop: nothing acknowledged is lost, slow disks are borne, errors stop the node."""
+"""RaftDriver on an event loop with virtual time: acknowledged entries are kept, and disk errors stop the node."""
 
 import asyncio
 import errno
@@ -15,22 +15,21 @@ from ottla.kraft.raft.messages import AppendEntries, TimeoutNow
 from ottla.kraft.raft.ready import Role
 from ottla.lab.loop import simulate
 from tests.kraft.driver_cluster import Cluster
+from tests.soak import histories
 
 
-def test_a_proposal_is_done_when_it_is_applied_here_and_soon_applied_everywhere() -> None:
+def test_a_proposal_completes_when_the_leader_has_applied_it() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             leader = await cluster.leader()
             index = await leader.propose([b"a", b"b"])
             assert index == leader.node.applied_index == 3
-            await cluster.until(
-                lambda: all(p.register.commands == [b"a", b"b"] for p in cluster.processes)
-            )
+            await cluster.until(lambda: all(p.register.commands == [b"a", b"b"] for p in cluster.processes))
 
     simulate(scenario())
 
 
-def test_proposals_take_their_places_at_once_and_share_syncs() -> None:
+def test_proposals_get_their_indexes_at_once_and_share_syncs() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             leader = await cluster.leader()
@@ -46,17 +45,13 @@ def test_proposals_take_their_places_at_once_and_share_syncs() -> None:
     simulate(scenario())
 
 
-def test_only_the_leader_takes_proposals_and_it_is_named() -> None:
+def test_followers_reject_requests_and_name_the_leader() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             leader = await cluster.leader()
             await asyncio.sleep(0.5)
             follower = cluster.driver((cluster.leaders()[0] + 1) % 3)
-            for ask in (
-                lambda: follower.propose([b"x"]),
-                follower.read,
-                follower.transfer_leadership,
-            ):
+            for ask in (lambda: follower.propose([b"x"]), follower.read, follower.transfer_leadership):
                 with pytest.raises(NotLeaderError) as refused:
                     ask()
                 assert refused.value.leader_id == leader.node.leader_id
@@ -64,8 +59,8 @@ def test_only_the_leader_takes_proposals_and_it_is_named() -> None:
     simulate(scenario())
 
 
-@pytest.mark.parametrize("seed", range(40))
-def test_r12_what_was_acknowledged_survives_the_power_loss_of_any_nodes(seed: int) -> None:
+@pytest.mark.parametrize("seed", range(histories(40)))
+def test_r12_acknowledged_commands_survive_power_failures(seed: int) -> None:
     async def scenario() -> None:
         async with Cluster(seed, snapshot_log_bytes=2000) as cluster:
             acknowledged: list[bytes] = []
@@ -74,10 +69,7 @@ def test_r12_what_was_acknowledged_survives_the_power_loss_of_any_nodes(seed: in
                 cluster.loss = cluster.rng.choice((0.0, 0.05))
                 commands = [b"%d.%d" % (round_, place) for place in range(30)]
                 works = asyncio.gather(
-                    *(
-                        _note(leader.propose([command]), command, acknowledged)
-                        for command in commands
-                    )
+                    *(_note(leader.propose([command]), command, acknowledged) for command in commands)
                 )
                 await asyncio.sleep(cluster.rng.uniform(0, 0.02))
                 victims = cluster.rng.sample(range(3), cluster.rng.randrange(1, 4))
@@ -88,9 +80,7 @@ def test_r12_what_was_acknowledged_survives_the_power_loss_of_any_nodes(seed: in
                 await works
             leader = await cluster.leader()
             await leader.propose([b"end"])
-            await cluster.until(
-                lambda: all(p.register.commands[-1:] == [b"end"] for p in cluster.processes)
-            )
+            await cluster.until(lambda: all(p.register.commands[-1:] == [b"end"] for p in cluster.processes))
             for process in cluster.processes:
                 commands = process.register.commands
                 assert set(acknowledged) <= set(commands), "an acknowledged command is lost"
@@ -108,8 +98,8 @@ async def _note(proposal: Awaitable[int], command: bytes, acknowledged: list[byt
     acknowledged.append(command)
 
 
-def test_nothing_is_acknowledged_while_syncs_hang_and_no_election_follows() -> None:
-    """etcd #7617: a disk that takes seconds must not cost the leader its office (bug A4)."""
+def test_a_slow_sync_delays_acknowledgements_but_causes_no_election() -> None:
+    """A4, etcd #7617: a leader keeps its leadership when its disk takes seconds."""
 
     async def scenario() -> None:
         async with Cluster() as cluster:
@@ -144,7 +134,7 @@ def test_r1_a_followers_acknowledgement_waits_for_its_own_disk() -> None:
     simulate(scenario())
 
 
-def test_what_a_dead_leader_sent_last_does_not_take_the_hint_back() -> None:
+def test_the_last_message_of_a_dead_leader_does_not_cancel_the_hint() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             await cluster.leader()
@@ -183,7 +173,7 @@ def test_s1_an_io_error_stops_the_node_without_an_acknowledgement(victim_leads: 
     simulate(scenario())
 
 
-def test_a_full_disk_is_waited_for() -> None:
+def test_a_proposal_waits_while_the_disk_is_full() -> None:
     async def scenario() -> None:
         async with Cluster(voters=1) as cluster:
             leader = await cluster.leader()
@@ -199,8 +189,8 @@ def test_a_full_disk_is_waited_for() -> None:
     simulate(scenario())
 
 
-def test_a_leader_without_room_for_its_log_lets_another_lead() -> None:
-    """Its heartbeats are as good as ever: without its help nobody would stand against it."""
+def test_a_leader_with_a_full_disk_transfers_its_leadership() -> None:
+    """It still sends heartbeats, so without the transfer no other node would start an election."""
 
     async def scenario() -> None:
         async with Cluster() as cluster:
@@ -212,16 +202,12 @@ def test_a_leader_without_room_for_its_log_lets_another_lead() -> None:
             await (await cluster.leader()).propose([b"others take it"])
             disk.capacity = None
             await asyncio.wait((proposal,))
-            await cluster.until(
-                lambda: all(
-                    b"others take it" in each.register.commands for each in cluster.processes
-                )
-            )
+            await cluster.until(lambda: all(b"others take it" in each.register.commands for each in cluster.processes))
 
     simulate(scenario())
 
 
-def test_a_proposal_whose_place_another_leader_took_fails_with_not_leader() -> None:
+def test_a_proposal_that_another_leader_overwrites_fails_with_not_leader() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             await cluster.leader()
@@ -233,14 +219,12 @@ def test_a_proposal_whose_place_another_leader_took_fails_with_not_leader() -> N
             cluster.cut.clear()
             with pytest.raises(NotLeaderError, match="was not made"):
                 await lost
-            await cluster.until(
-                lambda: cluster.processes[old].register.commands == [b"kept", b"too"]
-            )
+            await cluster.until(lambda: cluster.processes[old].register.commands == [b"kept", b"too"])
 
     simulate(scenario())
 
 
-def test_a_proposal_whose_fate_stays_unknown_is_given_up() -> None:
+def test_a_proposal_with_an_unknown_result_fails_after_a_timeout() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             await cluster.leader()
@@ -255,7 +239,7 @@ def test_a_proposal_whose_fate_stays_unknown_is_given_up() -> None:
     simulate(scenario())
 
 
-def test_r5_a_read_at_a_leader_cut_off_fails() -> None:
+def test_r5_a_read_at_a_disconnected_leader_fails() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             await cluster.leader()
@@ -267,7 +251,7 @@ def test_r5_a_read_at_a_leader_cut_off_fails() -> None:
     simulate(scenario())
 
 
-def test_leadership_is_handed_over_quickly_and_without_a_lost_proposal() -> None:
+def test_a_leadership_transfer_is_fast_and_loses_no_proposal() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             leader = await cluster.leader()
@@ -282,7 +266,7 @@ def test_leadership_is_handed_over_quickly_and_without_a_lost_proposal() -> None
     simulate(scenario())
 
 
-def test_with_a_hint_the_gap_after_a_dead_leader_is_short() -> None:
+def test_after_a_hint_a_dead_leader_is_replaced_quickly() -> None:
     async def scenario() -> None:
         gaps = []
         for seed in range(20):
@@ -292,7 +276,7 @@ def test_with_a_hint_the_gap_after_a_dead_leader_is_short() -> None:
                 await cluster.power_off(dead)
                 began = asyncio.get_running_loop().time()
                 while not cluster.leaders():
-                    # Links go on probing; what the dead leader sent last takes the first hint back.
+                    # Links probe repeatedly, because the last message of the dead leader may cancel the first hint.
                     for other in {0, 1, 2} - {dead}:
                         cluster.driver(other).peer_unreachable(dead)
                     await asyncio.sleep(0.03)
@@ -305,20 +289,16 @@ def test_with_a_hint_the_gap_after_a_dead_leader_is_short() -> None:
     simulate(scenario())
 
 
-def test_a_newcomer_is_added_and_catches_up_by_snapshot() -> None:
+def test_a_new_member_catches_up_with_a_snapshot() -> None:
     async def scenario() -> None:
-        async with Cluster(
-            voters=1, spares=1, snapshot_log_bytes=3000, trailing_entries=5
-        ) as cluster:
+        async with Cluster(voters=1, spares=1, snapshot_log_bytes=3000, trailing_entries=5) as cluster:
             leader = await cluster.leader()
             for place in range(200):
                 await leader.propose([b"%d" % place])
             await cluster.until(lambda: leader.node.first_index > 50)
             await leader.propose_membership(MembershipChange(ChangeKind.ADD_LEARNER, 1, "node1:1"))
             spare = cluster.processes[1]
-            await cluster.until(
-                lambda: spare.register.commands == cluster.processes[0].register.commands
-            )
+            await cluster.until(lambda: spare.register.commands == cluster.processes[0].register.commands)
             assert spare.members[-1].learners == {1}
             await leader.propose_membership(MembershipChange(ChangeKind.PROMOTE, 1))
             await cluster.power_off(0, 1)
@@ -338,9 +318,7 @@ def test_links_stay_open_to_a_member_until_its_removal_is_committed() -> None:
             gone = (cluster.leaders()[0] + 1) % 3
             await leader.propose_membership(MembershipChange(ChangeKind.REMOVE, gone))
             await asyncio.sleep(1)
-            seen = [
-                membership.voters for membership in cluster.processes[cluster.leaders()[0]].members
-            ]
+            seen = [membership.voters for membership in cluster.processes[cluster.leaders()[0]].members]
             assert seen == [{0, 1, 2}, {0, 1, 2} - {gone}]
             assert gone not in cluster.driver(gone).node.membership.voters
 
@@ -364,7 +342,7 @@ def test_links_stay_open_while_a_removal_is_not_committed() -> None:
     simulate(scenario())
 
 
-def test_messages_beyond_the_inbox_are_dropped_and_counted() -> None:
+def test_messages_to_a_full_inbox_are_dropped_and_counted() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             leader = await cluster.leader()
@@ -376,7 +354,7 @@ def test_messages_beyond_the_inbox_are_dropped_and_counted() -> None:
     simulate(scenario())
 
 
-def test_a_stopped_driver_ends_and_fails_what_waits() -> None:
+def test_stopping_a_driver_fails_waiting_requests() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             leader = await cluster.leader()
@@ -394,7 +372,7 @@ def test_a_stopped_driver_ends_and_fails_what_waits() -> None:
     simulate(scenario())
 
 
-def test_a_cancelled_waiter_disturbs_nobody() -> None:
+def test_a_cancelled_request_does_not_affect_others() -> None:
     async def scenario() -> None:
         async with Cluster() as cluster:
             leader = await cluster.leader()
@@ -410,7 +388,7 @@ def test_a_cancelled_waiter_disturbs_nobody() -> None:
     simulate(scenario())
 
 
-def test_a_read_error_of_the_disk_while_starting_is_told() -> None:
+def test_a_read_error_during_startup_is_raised() -> None:
     async def scenario() -> None:
         async with Cluster(voters=1, snapshot_log_bytes=500) as cluster:
             leader = await cluster.leader()

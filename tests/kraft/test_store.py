@@ -1,4 +1,4 @@
-"""Durable Raft state: what was persisted is there after any crash, what was not is whole or gone (R1, R2, R10-R12)."""
+"""Durable Raft state survives every crash, and incomplete writes have no effect (R1, R2, R10 to R12)."""
 
 import asyncio
 import random
@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import pytest
 
 from ottla.errors import OttlaError
-from ottla.kraft.raft.messages import Entry, EntryKind, Folders, HardState, SnapshotMeta
+from ottla.kraft.raft.messages import DirectoryIds, Entry, EntryKind, HardState, SnapshotMeta
 from ottla.kraft.raft.ready import ChunkReceived, ChunkToSend, Persist, Restored
 from ottla.kraft.store import FOLDER, RaftStore
 from ottla.kraft.store_writer import StoreWriter
@@ -16,6 +16,7 @@ from ottla.lab.disk import SimDisk
 from ottla.lab.loop import simulate
 from ottla.storage.errors import DiskFullError, LogDamagedError, UnreadableFileError
 from tests.kraft.raft.bench import entries_of, snapshot_of
+from tests.soak import histories
 
 
 def _persist(
@@ -29,11 +30,11 @@ def _persist(
 
 
 class CrashError(Exception):
-    """The power fails here."""
+    """A simulated power failure."""
 
 
 def _fail_at(disk: SimDisk, step: int) -> list[str]:
-    """Let the power fail before the durable step of this number. Returns the steps as they come."""
+    """Let the power fail before the durable step with this number. Returns a list that receives the steps."""
     steps: list[str] = []
 
     def on_step(name: str) -> None:
@@ -51,7 +52,7 @@ def _after_every_crash(
     check: Callable[[Restored, bool], None],
     segment_bytes: int = 1 << 20,
 ) -> int:
-    """Do `work` with a crash before each of its durable steps in turn and `check` what is found. Returns the steps."""
+    """Run `work` with a crash before each of its durable steps, and `check` the state. Returns the number of steps."""
     for step in range(1000):
         for seed in range(6):
             done = simulate(_crash_once(prepare, work, check, step, seed, segment_bytes))
@@ -81,7 +82,7 @@ async def _crash_once(
     disk.crash()
     found = (await RaftStore.open(disk, segment_bytes=segment_bytes)).restored()
     check(found, done)
-    # What was found once is found again.
+    # A second restart finds the same state.
     disk.crash()
     again = await RaftStore.open(disk, segment_bytes=segment_bytes)
     assert again.restored() == found
@@ -92,7 +93,7 @@ async def _nothing(_: RaftStore) -> None:
     pass
 
 
-def test_what_was_persisted_is_found_again() -> None:
+def test_persisted_state_survives_a_crash() -> None:
     async def scenario() -> None:
         disk = SimDisk(random.Random(1))
         store = await RaftStore.open(disk)
@@ -111,7 +112,7 @@ def test_what_was_persisted_is_found_again() -> None:
     simulate(scenario())
 
 
-def test_r2_term_and_vote_are_old_or_new_at_every_crash() -> None:
+def test_r2_after_a_crash_term_and_vote_are_both_old_or_both_new() -> None:
     async def old(store: RaftStore) -> None:
         await store.persist(_persist(state=HardState(3, 1)))
 
@@ -119,14 +120,12 @@ def test_r2_term_and_vote_are_old_or_new_at_every_crash() -> None:
         await store.persist(_persist(state=HardState(4, 2)))
 
     def check(found: Restored, done: bool) -> None:
-        assert found.hard_state in (
-            [HardState(4, 2)] if done else [HardState(3, 1), HardState(4, 2)]
-        )
+        assert found.hard_state in ([HardState(4, 2)] if done else [HardState(3, 1), HardState(4, 2)])
 
     assert _after_every_crash(old, new, check) >= 1
 
 
-def test_r1_entries_are_a_prefix_at_every_crash_and_all_there_once_persisted() -> None:
+def test_r1_after_a_crash_all_persisted_entries_are_there() -> None:
     entries = entries_of(1, 1, 1, 2, 2)
 
     async def work(store: RaftStore) -> None:
@@ -139,12 +138,12 @@ def test_r1_entries_are_a_prefix_at_every_crash_and_all_there_once_persisted() -
         if done:
             assert kept == entries
         if any(entry.term == 2 for entry in kept):
-            assert found.hard_state.term == 2, "a term is durable before its entries"
+            assert found.hard_state.term == 2, "a term must be durable before its entries"
 
     _after_every_crash(_nothing, work, check)
 
 
-def test_a_replaced_tail_is_old_or_new_at_every_crash_never_a_mixture() -> None:
+def test_after_a_crash_replaced_entries_are_all_old_or_all_new() -> None:
     old, new = entries_of(1, 1, 1, 1, 1), entries_of(1, 1, 3, 3)
 
     async def before(store: RaftStore) -> None:
@@ -167,8 +166,8 @@ async def _receive(store: RaftStore, snapshot: SnapshotMeta, data: bytes) -> Non
 
 
 @pytest.mark.parametrize("terms", [(), (1, 1), (1, 1, 1, 1), tuple(1 for _ in range(20))])
-def test_r10_an_install_is_done_or_not_at_every_crash(terms: tuple[int, ...]) -> None:
-    """hashicorp f10b599: the old log must never be found beside, or behind, the snapshot."""
+def test_r10_after_a_crash_a_snapshot_is_installed_completely_or_not_at_all(terms: tuple[int, ...]) -> None:
+    """hashicorp f10b599: the old log must never be found next to the snapshot."""
     old, data = entries_of(*terms), b"all of the state"
     snapshot = snapshot_of(9, 5, 1, 2, 3, data=data)
     after = entries_of(5, 6, after=9)
@@ -193,7 +192,7 @@ def test_r10_an_install_is_done_or_not_at_every_crash(terms: tuple[int, ...]) ->
     assert _after_every_crash(before, work, check) >= 4
 
 
-def test_r10_an_own_snapshot_and_its_compaction_lose_nothing_at_any_crash() -> None:
+def test_r10_a_crash_during_a_snapshot_or_compaction_loses_nothing() -> None:
     entries = entries_of(*(1 for _ in range(60)))
     snapshot = snapshot_of(50, 1, 1, data=b"fifty")
 
@@ -230,9 +229,7 @@ def test_compaction_deletes_segments_and_older_snapshots() -> None:
             await store.save_snapshot(snapshot_of(index, 1, 1), b"state")
             await store.compact(index - 20)
         files = [name for name in disk.files() if FOLDER in name]
-        assert (
-            len([name for name in files if name.endswith(".checkpoint") and "-" in name[-20:]]) == 1
-        )
+        assert len([name for name in files if name.endswith(".checkpoint") and "-" in name[-20:]]) == 1
         assert disk.used_bytes() < 10_000
         found = (await RaftStore.open(disk, segment_bytes=1000)).restored()
         assert found.entries[0].index == 470
@@ -241,7 +238,7 @@ def test_compaction_deletes_segments_and_older_snapshots() -> None:
     simulate(scenario())
 
 
-def test_a_snapshot_travels_from_one_store_to_another() -> None:
+def test_a_snapshot_can_be_copied_to_another_store() -> None:
     async def scenario() -> None:
         data = bytes(range(256)) * 10
         snapshot = snapshot_of(7, 2, 1, 2, data=data)
@@ -251,20 +248,18 @@ def test_a_snapshot_travels_from_one_store_to_another() -> None:
         target = await RaftStore.open(SimDisk(random.Random(2)))
         for offset in range(0, len(data), 1000):
             length = min(1000, len(data) - offset)
-            chunk = source.read_chunk(ChunkToSend(1, 2, 2, snapshot, offset, length, Folders()))
+            chunk = source.read_chunk(ChunkToSend(1, 2, 2, snapshot, offset, length, DirectoryIds()))
             assert chunk is not None
             target.write_chunk(ChunkReceived(snapshot, offset, chunk))
         await target.persist(_persist(snapshot=snapshot))
         assert target.snapshot_data() == data
         other = snapshot_of(8, 2, 1, 2, data=data)
-        assert source.read_chunk(ChunkToSend(1, 2, 2, other, 0, 10, Folders())) is None, (
-            "not this one"
-        )
+        assert source.read_chunk(ChunkToSend(1, 2, 2, other, 0, 10, DirectoryIds())) is None, "this is another snapshot"
 
     simulate(scenario())
 
 
-def test_a_transfer_that_begins_anew_leaves_nothing_of_the_first_attempt() -> None:
+def test_a_restarted_transfer_discards_the_first_attempt() -> None:
     async def scenario() -> None:
         store = await RaftStore.open(SimDisk(random.Random(1)))
         first, second = snapshot_of(5, 1, 1, data=b"aaaaaaaa"), snapshot_of(6, 1, 1, data=b"bbbb")
@@ -276,16 +271,14 @@ def test_a_transfer_that_begins_anew_leaves_nothing_of_the_first_attempt() -> No
     simulate(scenario())
 
 
-def test_two_installs_in_one_persist_leave_the_later() -> None:
+def test_the_later_of_two_snapshots_is_installed() -> None:
     async def scenario() -> None:
         disk = SimDisk(random.Random(1))
         store = await RaftStore.open(disk)
         first, second = snapshot_of(5, 1, 1, data=b"aaaa"), snapshot_of(9, 1, 1, data=b"bbbb")
         await _receive(store, first, b"aaaa")
         await _receive(store, second, b"bbbb")
-        await store.persist(
-            deque([Persist(1, None, first, None, ()), Persist(2, None, second, None, ())])
-        )
+        await store.persist(deque([Persist(1, None, first, None, ()), Persist(2, None, second, None, ())]))
         disk.crash()
         reopened = await RaftStore.open(disk)
         assert reopened.restored().snapshot == second
@@ -294,7 +287,7 @@ def test_two_installs_in_one_persist_leave_the_later() -> None:
     simulate(scenario())
 
 
-def test_a_damaged_vote_is_an_error_never_a_forgotten_vote() -> None:
+def test_a_damaged_vote_raises_an_error() -> None:
     async def scenario() -> None:
         disk = SimDisk(random.Random(1))
         store = await RaftStore.open(disk)
@@ -307,7 +300,7 @@ def test_a_damaged_vote_is_an_error_never_a_forgotten_vote() -> None:
 
 
 @pytest.mark.parametrize("position", [3, 30, -1])
-def test_a_damaged_snapshot_is_named_and_nothing_is_deleted(position: int) -> None:
+def test_the_error_for_a_damaged_snapshot_names_it_and_nothing_is_deleted(position: int) -> None:
     async def scenario() -> None:
         disk = SimDisk(random.Random(1))
         store = await RaftStore.open(disk)
@@ -324,7 +317,7 @@ def test_a_damaged_snapshot_is_named_and_nothing_is_deleted(position: int) -> No
     simulate(scenario())
 
 
-def test_entries_missing_between_snapshot_and_log_are_damage() -> None:
+def test_missing_entries_between_snapshot_and_log_raise_an_error() -> None:
     async def scenario() -> None:
         disk = SimDisk(random.Random(1))
         store = await RaftStore.open(disk, segment_bytes=200)
@@ -340,7 +333,7 @@ def test_entries_missing_between_snapshot_and_log_are_damage() -> None:
     simulate(scenario())
 
 
-def test_s1_after_a_failed_sync_nothing_is_persisted_any_more() -> None:
+def test_s1_after_a_failed_sync_nothing_more_is_persisted() -> None:
     async def scenario() -> None:
         disk = SimDisk(random.Random(1))
         store = await RaftStore.open(disk)
@@ -353,16 +346,13 @@ def test_s1_after_a_failed_sync_nothing_is_persisted_any_more() -> None:
     simulate(scenario())
 
 
-def test_a_full_disk_is_told_and_the_same_persists_succeed_once_there_is_room() -> None:
+def test_writes_that_failed_on_a_full_disk_can_be_repeated() -> None:
     async def scenario() -> None:
         disk = SimDisk(random.Random(1))
         store = await RaftStore.open(disk)
         disk.capacity = disk.used_bytes() + 300
         entries = [Entry(index, 1, EntryKind.COMMAND, b"x" * 100) for index in range(1, 6)]
-        persists = deque(
-            Persist(entry.index, HardState(1, entry.index), None, None, (entry,))
-            for entry in entries
-        )
+        persists = deque(Persist(entry.index, HardState(1, entry.index), None, None, (entry,)) for entry in entries)
         with pytest.raises(DiskFullError):
             await store.persist(persists)
         assert 0 < len(persists) <= 5
@@ -376,9 +366,9 @@ def test_a_full_disk_is_told_and_the_same_persists_succeed_once_there_is_room() 
     simulate(scenario())
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_r11_appends_and_snapshots_that_interleave_give_every_index_once(seed: int) -> None:
-    """redpanda 189098d7ee: append against prefix truncation, with a pause at every await."""
+@pytest.mark.parametrize("seed", range(histories(20)))
+def test_r11_concurrent_appends_and_snapshots_keep_every_index_once(seed: int) -> None:
+    """redpanda 189098d7ee: appends during a truncation of the log's beginning."""
 
     async def scenario() -> None:
         rng = random.Random(seed)
@@ -413,8 +403,8 @@ def _keep_behind(first: int) -> Callable[[SnapshotMeta], int]:
     return lambda _: first
 
 
-@pytest.mark.parametrize("seed", range(60))
-def test_random_persists_with_power_loss_match_a_model(seed: int) -> None:
+@pytest.mark.parametrize("seed", range(histories(60)))
+def test_random_writes_with_power_failures_match_a_list(seed: int) -> None:
     async def scenario() -> None:
         rng = random.Random(seed)
         disk = SimDisk(rng)
@@ -425,17 +415,12 @@ def test_random_persists_with_power_loss_match_a_model(seed: int) -> None:
             term += rng.random() < 0.3
             cut = rng.randrange(1, len(log) + 1) if log and rng.random() < 0.3 else None
             kept = log if cut is None else log[: cut - 1]
-            new = [
-                Entry(len(kept) + 1 + n, term, EntryKind.COMMAND, b"%d" % sequence)
-                for n in range(3)
-            ]
+            new = [Entry(len(kept) + 1 + n, term, EntryKind.COMMAND, b"%d" % sequence) for n in range(3)]
             candidate = [*kept, *new]
             if rng.random() < 0.2:
                 _fail_at(disk, rng.randrange(3))
             try:
-                await store.persist(
-                    _persist(*new, cut=cut, state=HardState(term, None), sequence=sequence)
-                )
+                await store.persist(_persist(*new, cut=cut, state=HardState(term, None), sequence=sequence))
                 log = candidate
             except (CrashError, OttlaError):
                 disk.on_step = None
@@ -452,8 +437,6 @@ def test_random_persists_with_power_loss_match_a_model(seed: int) -> None:
     simulate(scenario())
 
 
-def _is_one_of(
-    found: Sequence[Entry], old: Sequence[Entry], kept: Sequence[Entry], new: Sequence[Entry]
-) -> bool:
-    """The old log, or the new one without some of its last entries, but with all that was kept."""
+def _is_one_of(found: Sequence[Entry], old: Sequence[Entry], kept: Sequence[Entry], new: Sequence[Entry]) -> bool:
+    """Return whether the log is the old one, or the new one, possibly without some of its new entries."""
     return found == old or (len(found) >= len(kept) and found == list(new)[: len(found)])

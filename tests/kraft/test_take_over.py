@@ -1,4 +1,4 @@
-"""The active controller at the start of its office."""
+"""A new active controller."""
 
 import asyncio
 import random
@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from ottla.callbacks import Callbacks
-from ottla.durations import Durations
+from ottla.histogram import Durations
 from ottla.kraft.metadata.broker_leases import BrokerLeases
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.image import MetadataImage
@@ -19,7 +19,7 @@ from tests.clocks import SetClock
 
 
 class Leases(BrokerLeases):
-    """Keeps whom the controller suspects."""
+    """Records the brokers that the controller suspects."""
 
     def __init__(self) -> None:
         super().__init__(1000, 100, SimpleNamespace(contact_ms=lambda _: -1))
@@ -30,14 +30,12 @@ class Leases(BrokerLeases):
         super().take_over(image, now_ms, suspects)
 
 
-def test_the_leader_before_is_suspected() -> None:
-    """It may have died, and then nobody should wait for it as long as for the others."""
+def test_the_previous_controller_is_suspected() -> None:
+    """It may have died, so it gets a shorter lease than the other brokers."""
 
     async def run() -> None:
         leases = Leases()
-        driver: Any = SimpleNamespace(
-            node_id=1, on_leadership=Callbacks(), read=lambda: asyncio.sleep(0)
-        )
+        driver: Any = SimpleNamespace(node_id=1, on_leadership=Callbacks(), read=lambda: asyncio.sleep(0))
         nobody: Any = SimpleNamespace(dead=())
         disk: Any = None
         controller = QuorumController(

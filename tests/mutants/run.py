@@ -1,6 +1,6 @@
-"""`make mutants`: one bug at a time into a copy of the tree, and only the tests that must notice it.
+"""`make mutants`: inserts one bug at a time into a copy of the tree and runs the tests that must detect it.
 
-The tests named by the table are run without a bug first: a test that fails anyway notices nothing.
+First all these tests run without a bug, because a test that always fails proves nothing.
 """
 
 import argparse
@@ -27,24 +27,23 @@ from rich.table import Table
 from tests.mutants.table import Mutant, load
 from tests.tracked import copy_tracked
 
-# What a test waits for, one test that hangs, and the run of a mutant; that of all tests may take as long as each may.
+# Timeouts: for a condition within a test, for one test, and for all tests of a mutant.
 LIMIT_S = 20
 TEST_S = 60
 RUN_S = 240
-# Without byte code kept from run to run each takes twice as long; empty means that it is written.
-SETTINGS = {
-    "OTTLA_TEST_LIMIT_S": str(LIMIT_S),
-    "OTTLA_SOAK": "2",
-    "PYTHONDONTWRITEBYTECODE": "",
-}
-# pytest's exit code when tests were run and some failed; others mean that nothing was proved.
+# An empty PYTHONDONTWRITEBYTECODE lets Python cache byte code. Without the cache, each run takes twice as long.
+SETTINGS = {"OTTLA_TEST_LIMIT_S": str(LIMIT_S), "OTTLA_SOAK": "2", "PYTHONDONTWRITEBYTECODE": ""}
+# pytest's exit code when some tests failed. Other codes except 0 mean that the tests did not run properly.
 FAILED = 1
 FAILURE = re.compile(r"^FAILED (.+?)(?: - .*)?$", re.MULTILINE)
 SKIP = re.compile(r"^SKIPPED \[\d+\] \S+ (.+)$", re.MULTILINE)
 
 
 class Verdict(NamedTuple):
-    """caught: every test that should notice failed. by: which ones did, or what happened instead."""
+    """The result for one mutant.
+
+    caught: whether every test that must detect it has failed. by: these tests, or what happened instead.
+    """
 
     mutant: Mutant
     caught: bool
@@ -53,7 +52,7 @@ class Verdict(NamedTuple):
 
 
 def main() -> int:
-    """Returns 0 when every mutant was caught."""
+    """Run the mutants and return 0 if all were caught."""
     options = _options()
     console = Console(width=180 if not sys.stdout.isatty() else None)
     mutants = [each for each in load() if options.only in f"{each.name} {each.file} {each.row}"]
@@ -63,12 +62,12 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="ottla-mutants-") as folder:
         trees = [Path(folder) / str(number) for number in range(options.jobs)]
         copy_tracked(trees[0])
-        console.print(f"{len(mutants)} mutants; first their tests without any of them ...")
+        console.print(f"{len(mutants)} mutants; first running their tests without a bug ...")
         tests = sorted({test for each in mutants for test in each.tests})
         clean = _pytest(trees[0], tests, TEST_S * len(tests), "-n", str(options.jobs))
         if clean.returncode != 0:
             console.print(clean.stdout, clean.stderr, markup=False)
-            console.print("these fail without a mutant: nothing can be proved")
+            console.print("these tests fail without a mutant, so they cannot prove anything")
             return 2
         for other in trees[1:]:
             shutil.copytree(trees[0], other, symlinks=True)
@@ -86,12 +85,12 @@ def main() -> int:
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="make mutants", description=__doc__)
     parser.add_argument("--only", default="", help="part of a name, file or row")
-    parser.add_argument("--jobs", type=int, default=2, help="mutants at once")
+    parser.add_argument("--jobs", type=int, default=2, help="number of mutants to test in parallel")
     return parser.parse_args()
 
 
 def _try_all(mutants: Sequence[Mutant], trees: Sequence[Path]) -> Iterator[Verdict]:
-    """Each mutant in a tree that nobody else uses meanwhile; verdicts come in the order of the mutants."""
+    """Test each mutant in a tree of its own. Yields the verdicts in the order of the mutants."""
     free: SimpleQueue[Path] = SimpleQueue()
     for tree in trees:
         free.put(tree)
@@ -129,7 +128,7 @@ def _try(mutant: Mutant, tree: Path) -> Verdict:
 
 
 def _end_what_is_left(tree: Path) -> None:
-    """Some bugs leave nodes behind, which would take their time from the tests of all mutants to come."""
+    """Kill processes that a mutant has left running, because they would slow down all later tests."""
     for works_in in Path("/proc").glob("[0-9]*/cwd"):
         with suppress(OSError):
             if works_in.readlink() == tree:
@@ -137,7 +136,7 @@ def _end_what_is_left(tree: Path) -> None:
 
 
 def _is_of(failed: str, test: str) -> bool:
-    """Whether what failed is the test, one of its parameters, or in it when it is a file."""
+    """Return whether the failed test is `test`, one of its parameter sets, or in it if `test` is a file."""
     return failed == test or failed.startswith((f"{test}[", f"{test}::"))
 
 
@@ -147,13 +146,13 @@ def _short(test: str) -> str:
 
 @contextmanager
 def _applied(mutant: Mutant, tree: Path) -> Iterator[None]:
-    """The bug is in the tree for as long as the block lives."""
+    """Insert the bug into the tree for the duration of the block."""
     path = tree / mutant.file
     source = path.read_text(encoding="utf-8")
     compiled = Path(importlib.util.cache_from_source(str(path)))
     try:
         path.write_text(mutant.applied_to(source), encoding="utf-8")
-        # Python tells stale byte code by second and size, which both may be the same.
+        # Python detects stale byte code by the time in seconds and the size, which may both be unchanged.
         compiled.unlink(missing_ok=True)
         yield
     finally:
@@ -161,9 +160,7 @@ def _applied(mutant: Mutant, tree: Path) -> Iterator[None]:
         compiled.unlink(missing_ok=True)
 
 
-def _pytest(
-    tree: Path, tests: Sequence[str], limit_s: int, *more: str
-) -> "subprocess.CompletedProcess[str]":
+def _pytest(tree: Path, tests: Sequence[str], limit_s: int, *more: str) -> "subprocess.CompletedProcess[str]":
     flags = ["-q", "-rfEs", "-p", "no:cacheprovider", "--timeout", str(TEST_S), *more]
     return subprocess.run(
         [sys.executable, "-m", "pytest", *flags, *tests],
@@ -180,12 +177,7 @@ def _table(verdicts: Sequence[Verdict]) -> Table:
     table = Table("mutant", "row", "file", "verdict", "noticed by", "s")
     for mutant, caught, by, took_s in verdicts:
         table.add_row(
-            mutant.name,
-            mutant.row,
-            mutant.file,
-            "caught" if caught else "SURVIVED",
-            escape(by),
-            f"{took_s:.1f}",
+            mutant.name, mutant.row, mutant.file, "caught" if caught else "SURVIVED", escape(by), f"{took_s:.1f}"
         )
     return table
 

@@ -1,4 +1,4 @@
-"""The mutants: bugs that are brought back on purpose, to see whether a test notices (docs/testing.md)."""
+"""The mutants: bugs that are inserted on purpose, to check that a test detects them (docs/testing.md)."""
 
 import tomllib
 from pathlib import Path
@@ -10,9 +10,9 @@ TABLES = Path(__file__).parent
 
 
 class Mutant(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`old`, which stands exactly once in `file`, becomes `new`; every one of `tests` must fail then.
+    """Replaces `old`, which occurs exactly once in `file`, with `new`. Each of `tests` must then fail.
 
-    row: the bug that it comes from (KAFKA-..., a KIP, a section of a paper), or what is lost.
+    row: the original bug (KAFKA-..., a KIP, a section of a paper), or the consequence.
     """
 
     name: str
@@ -23,11 +23,11 @@ class Mutant(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     tests: tuple[str, ...]
 
     def applied_to(self, source: str) -> str:
-        """The source with the bug. Raises ValueError when the text to change is not there exactly once."""
+        """Return the source with the bug. Raises ValueError unless the old text occurs exactly once."""
         found = source.count(self.old)
         if found != 1:
             raise ValueError(
-                f"mutant {self.name!r}: its old text stands {found} times in {self.file}, not once: write it anew"
+                f"mutant {self.name!r}: its old text occurs {found} times in {self.file} instead of once: update it"
             )
         return source.replace(self.old, self.new)
 
@@ -37,7 +37,7 @@ class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def load() -> list[Mutant]:
-    """All mutants, in the order of the files that hold them and of their places there."""
+    """Return all mutants, ordered by file and position."""
     found: list[Mutant] = []
     for path in sorted(TABLES.glob("*.toml")):
         table = tomllib.loads(path.read_text(encoding="utf-8"))

@@ -12,6 +12,4 @@ def test_the_public_names_are_there_and_no_others() -> None:
 
 
 def test_it_knows_its_version() -> None:
-    assert f'version = "{ottla.__version__}"' in (ROOT / "pyproject.toml").read_text(
-        encoding="utf-8"
-    )
+    assert f'version = "{ottla.__version__}"' in (ROOT / "pyproject.toml").read_text(encoding="utf-8")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 from tests.tracked import copy_tracked
 
 BUILD = """

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 THEIRS = ("storage.py", "wire.py", "cluster/__init__.py", "kraft/__init__.py")
 PROGRAM = """
@@ -34,12 +34,13 @@ finally:
 """
 
 
+@pytest.mark.extended
 def test_the_wheel_installs_ottla_and_nothing_else(built: Path) -> None:
     (wheel,) = built.glob("*.whl")
     names = zipfile.ZipFile(wheel).namelist()
     assert {name.partition("/")[0] for name in names} == {"ottla", f"{wheel.name[:11]}.dist-info"}
     for room in (
-        "cluster/broker.py",
+        "cluster/node/broker.py",
         "kraft/driver.py",
         "storage/disk.py",
         "wire/messages/fetch.py",
@@ -54,9 +55,10 @@ def test_the_sdist_has_what_the_wheel_is_made_of(built: Path) -> None:
     (archive,) = built.glob("*.tar.gz")
     with tarfile.open(archive) as found:
         files = {each.name.partition("/")[2] for each in found.getmembers() if each.isfile()}
-    assert "ottla/cluster/broker.py" in files
+    assert "ottla/cluster/node/broker.py" in files
 
 
+@pytest.mark.extended
 @pytest.mark.integration
 def test_a_program_may_have_names_of_ours_for_itself(built: Path, tmp_path: Path) -> None:
     """A file `storage.py` beside a program broke `import ottla`."""

@@ -5,10 +5,19 @@ import sys
 
 import pytest
 
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-NODE = "ottla.cluster.node"
+NODE = "ottla.cluster.node.node"
 SDK = "ottla.sync"
+SIMULATOR = {
+    "ottla.lab.loop",
+    "ottla.lab.network",
+    "ottla.lab.schedules",
+    "ottla.lab.sim_channels",
+    "ottla.lab.sim_cluster",
+    "ottla.lab.sim_services",
+}
+EVERY_NAME = "import sys, ottla; [getattr(ottla, name) for name in dir(ottla)]; print(*sys.modules)"
 HEAVY = {
     "h11": "only nodes with an HTTP listener need it",
     "hdrh": "only benchmarks do",
@@ -18,14 +27,29 @@ HEAVY = {
 }
 
 
+def modules_after(program: str) -> set[str]:
+    """What a new process has loaded when it has run a program that prints it."""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=LIMIT_S, check=True)
+    return set(done.stdout.split())
+
+
 @pytest.mark.parametrize("module", [NODE, SDK])
 def test_heavy_modules_wait_until_they_are_needed(module: str) -> None:
-    loaded = subprocess.run(
-        [sys.executable, "-c", f"import sys, {module}; print(*sys.modules)"],
-        capture_output=True,
-        text=True,
-        timeout=LIMIT_S,
-        check=True,
-    ).stdout.split()
+    loaded = modules_after(f"import sys, {module}; print(*sys.modules)")
     assert module in loaded
     assert {name: why for name, why in HEAVY.items() if name in loaded} == {}
+
+
+@pytest.mark.parametrize("program", [EVERY_NAME, f"import sys, {NODE}; print(*sys.modules)"])
+def test_only_simulations_load_the_simulator(program: str) -> None:
+    """All public names are looked up, `Embedded` too, which takes its faults from the same package."""
+    loaded = modules_after(program)
+    assert "ottla" in loaded
+    assert loaded & SIMULATOR == set()
+
+
+def test_the_simulator_has_the_modules_that_others_must_not_load() -> None:
+    loaded = modules_after(
+        "import sys, ottla.lab.sim_channels, ottla.lab.schedules, ottla.lab.loop; print(*sys.modules)"
+    )
+    assert loaded >= SIMULATOR

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.integration]
 
@@ -97,12 +97,7 @@ def test_a_stranger_tests_his_service(built: Path, tmp_path: Path) -> None:
     (home / "billing.py").write_text(SERVICE)
     (home / "test_billing.py").write_text(TESTS)
     done = subprocess.run(
-        [python, "-m", "pytest", "-q"],
-        cwd=home,
-        capture_output=True,
-        text=True,
-        timeout=LIMIT_S,
-        check=False,
+        [python, "-m", "pytest", "-q"], cwd=home, capture_output=True, text=True, timeout=LIMIT_S, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "2 passed" in done.stdout

@@ -1,17 +1,11 @@
-"""Ongaro and Ousterhout, In Search of an Understandable Consensus Algorithm (extended version), 5.1 and 5.2.
+"""Raft paper, 5.1 and 5.2 (Ongaro and Ousterhout, In Search of an Understandable Consensus Algorithm, extended).
 
-The pre-vote of Ongaro's thesis (9.6) precedes every election here; `stand` plays it.
+Every election starts with a pre-vote (Ongaro's thesis, 9.6), which `Bench.stand` wins.
 """
 
 import pytest
 
-from ottla.kraft.raft.messages import (
-    AppendEntries,
-    AppendEntriesResponse,
-    PreVote,
-    RequestVote,
-    RequestVoteResponse,
-)
+from ottla.kraft.raft.messages import AppendEntries, AppendEntriesResponse, PreVote, RequestVote, RequestVoteResponse
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, only
 from tests.kraft.raft.simulation import Simulation
@@ -54,7 +48,7 @@ def test_servers_start_as_followers() -> None:
     assert Bench(term=7, vote=1).node.role is Role.FOLLOWER
 
 
-def test_a_server_remains_a_follower_while_it_hears_valid_requests() -> None:
+def test_a_server_remains_a_follower_while_it_receives_valid_requests() -> None:
     """5.2: "A server remains in follower state as long as it receives valid RPCs from a leader or candidate"."""
     bench = Bench()
     for _ in range(20):
@@ -73,9 +67,9 @@ def test_a_leader_sends_heartbeats_to_all_followers() -> None:
         assert not any(message.entries for message in heartbeats)
 
 
-def test_a_follower_that_hears_nothing_begins_an_election() -> None:
-    """5.2: "it assumes there is no viable leader and begins an election": it asks, stands in the next term, votes
-    for itself and asks each of the other servers."""
+def test_a_follower_without_a_leader_begins_an_election() -> None:
+    """5.2: "it assumes there is no viable leader and begins an election": after a pre-vote it starts the next
+    term, votes for itself and requests the votes of all other servers."""
     bench = Bench(1, 2, 3, term=1)
     asked = only(bench.sleep(2 * ELECTION_TIMEOUT_MS), PreVote)
     assert {message.target for message in asked} == {2, 3}
@@ -100,7 +94,7 @@ def test_a_candidate_wins_with_votes_from_a_majority_and_not_before(size: int) -
     assert bench.node.role is Role.LEADER
 
 
-def test_votes_against_and_votes_given_twice_elect_nobody() -> None:
+def test_rejections_and_repeated_votes_do_not_elect_a_leader() -> None:
     bench = Bench(1, 2, 3, 4, 5)
     bench.stand()
     for _ in range(5):
@@ -119,7 +113,7 @@ def test_a_server_votes_for_at_most_one_candidate_in_a_term_first_come_first_ser
     assert bench.ask_for_vote(3, term=2)
 
 
-def test_the_winner_tells_everybody_at_once() -> None:
+def test_a_new_leader_sends_heartbeats_at_once() -> None:
     """5.2: "It then sends heartbeat messages to all of the other servers to establish its authority"."""
     sent = only(Bench(1, 2, 3, 4, 5).lead(), AppendEntries)
     assert {message.target for message in sent} == {2, 3, 4, 5}
@@ -135,7 +129,7 @@ def test_a_candidate_returns_to_follower_for_a_legitimate_leader(ahead: int) -> 
     assert bench.node.leader_id == 3
 
 
-def test_a_candidate_ignores_a_leader_of_the_past() -> None:
+def test_a_candidate_ignores_a_leader_of_an_earlier_term() -> None:
     """5.2: "the candidate rejects the RPC and continues in candidate state"."""
     bench = Bench(term=4)
     bench.stand()
@@ -143,7 +137,7 @@ def test_a_candidate_ignores_a_leader_of_the_past() -> None:
     assert bench.node.role is Role.CANDIDATE
 
 
-def test_a_split_vote_ends_in_a_new_election_of_a_higher_term() -> None:
+def test_a_split_vote_leads_to_an_election_in_a_higher_term() -> None:
     """5.2: "each candidate will time out and start a new election by incrementing its term"."""
     bench = Bench()
     bench.stand()
@@ -181,7 +175,7 @@ def test_split_votes_are_rare_and_resolved_quickly() -> None:
     assert waited[-1] <= 5 * ELECTION_TIMEOUT_MS
 
 
-def test_a_group_of_one_elects_itself_at_once() -> None:
+def test_a_single_server_elects_itself_at_once() -> None:
     bench = Bench(1)
     assert bench.node.next_deadline() == 0
     bench.sleep(0)

@@ -17,15 +17,12 @@ def test_a_leader_appends_the_command_and_sends_it_to_all_in_parallel() -> None:
     sent = only(bench.propose(b"x"), AppendEntries)
     assert bench.log == [(1, 1), (2, 1)]
     carried = [message for message in sent if message.entries]
-    assert [(m.target, m.previous_index, m.previous_term) for m in carried] == [
-        (2, 1, 1),
-        (3, 1, 1),
-    ]
+    assert [(m.target, m.previous_index, m.previous_term) for m in carried] == [(2, 1, 1), (3, 1, 1)]
     assert all(message.entries[0].data == b"x" for message in carried)
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 4, 5])
-def test_an_entry_is_committed_when_a_majority_has_it(size: int) -> None:
+def test_an_entry_is_committed_when_a_majority_has_stored_it(size: int) -> None:
     """5.3: "A log entry is committed once the leader ... has replicated it on a majority of the servers"."""
     bench = Bench(*range(1, size + 1))
     bench.lead()
@@ -41,11 +38,11 @@ def test_an_entry_is_committed_when_a_majority_has_it(size: int) -> None:
     assert bench.applied[-1].data == b"x"
 
 
-def test_an_entry_is_sent_again_until_the_follower_has_it() -> None:
+def test_an_entry_is_resent_until_the_follower_has_stored_it() -> None:
     """5.3: "the leader retries AppendEntries RPCs indefinitely ... until all followers eventually store all"."""
     simulation = Simulation(3)
     simulation.wait_for_leader()
-    simulation.do_weather(25, 0, 50)
+    simulation.do_network(25, 0, 50)
     for _ in range(20):
         simulation.do_propose(2)
         simulation.run(200)
@@ -73,7 +70,7 @@ def test_followers_learn_the_commit_index_and_apply_in_log_order() -> None:
     assert [entry.index for entry in bench.applied] == [1, 2, 3]
 
 
-def test_the_news_of_a_commit_travels_at_once() -> None:
+def test_followers_learn_of_a_commit_at_once() -> None:
     bench = Bench(1, 2, 3, 4, 5)
     bench.lead()
     bench.acknowledge(3, 1)
@@ -94,7 +91,7 @@ def test_the_news_of_a_commit_travels_at_once() -> None:
         ((1, 2), 1, 2, False),
     ],
 )
-def test_a_follower_refuses_entries_that_do_not_follow_its_log(
+def test_a_follower_rejects_entries_that_do_not_match_its_log(
     log: tuple[int, ...], index: int, term: int, fits: bool
 ) -> None:
     """5.3: "If the follower does not find an entry in its log with the same index and term, then it refuses"."""
@@ -104,7 +101,7 @@ def test_a_follower_refuses_entries_that_do_not_follow_its_log(
     assert answer.success is fits
 
 
-# Figure 7: the leader of term 8 and what its followers may have.
+# Figure 7: the log of the leader of term 8, and possible logs of its followers.
 LEADER_OF_FIGURE_7 = (1, 1, 1, 4, 4, 5, 5, 6, 6, 6)
 FOLLOWERS_OF_FIGURE_7 = {
     "a": (1, 1, 1, 4, 4, 5, 5, 6, 6),
@@ -130,52 +127,41 @@ def test_figure_7_the_leader_makes_every_followers_log_equal_to_its_own(name: st
 
 
 def _replicate(leader: Bench, follower: Bench) -> int:
-    """Exchange messages between the two until they are silent. Returns how many were refused."""
+    """Exchange messages until neither node has any left. Returns how many were rejected."""
     to_follower, refusals = [m for m in leader.lead() if m.target == follower.node_id], 0
     for _ in range(50):
         if not to_follower:
             return refusals
         answers = [
-            answer
-            for message in to_follower
-            for answer in only(follower.receive(message), AppendEntriesResponse)
+            answer for message in to_follower for answer in only(follower.receive(message), AppendEntriesResponse)
         ]
         refusals += sum(not answer.success for answer in answers)
         to_follower = [
-            message
-            for answer in answers
-            for message in leader.receive(answer)
-            if message.target == follower.node_id
+            message for answer in answers for message in leader.receive(answer) if message.target == follower.node_id
         ]
     raise AssertionError("no end of messages")
 
 
-def test_backing_up_takes_one_refusal_for_each_conflicting_term_not_for_each_entry() -> None:
-    """5.3, the optimisation of the last paragraphs but one."""
+def test_finding_the_last_common_entry_takes_one_rejection_per_conflicting_term() -> None:
+    """5.3: the optimization at the end of the section."""
     leader = Bench(1, 2, 3, log=(1, *(5 for _ in range(300))), term=5)
-    follower = Bench(
-        1, 2, 3, node_id=2, log=(1, *(2 for _ in range(100)), *(3 for _ in range(200))), term=5
-    )
+    follower = Bench(1, 2, 3, node_id=2, log=(1, *(2 for _ in range(100)), *(3 for _ in range(200))), term=5)
     assert _replicate(leader, follower) <= 3
     assert follower.log == leader.log
 
 
 def test_a_leader_never_overwrites_or_deletes_its_own_entries() -> None:
-    """5.3, Leader Append-Only: whatever its followers answer."""
+    """5.3, Leader Append-Only, whatever the followers answer."""
     bench = Bench(log=(1, 1, 2))
     bench.lead()
     before = bench.log
     for index in (0, 2, 3, 4):
-        bench.receive(
-            AppendEntriesResponse(
-                2, 1, bench.node.term, success=False, index=index, round=0, hint_index=0
-            )
-        )
+        bench.receive(AppendEntriesResponse(2, 1, bench.node.term, success=False, index=index, round=0, hint_index=0))
         assert bench.log == before
     assert all(persist.truncate_from is None for persist in bench.persists)
 
 
-def test_a_slow_follower_does_not_hold_back_the_others() -> None:
+def test_a_slow_follower_does_not_delay_commits() -> None:
     """5.3: "a single slow follower will not impact performance"."""
     bench = Bench()
     bench.lead()
@@ -185,8 +171,8 @@ def test_a_slow_follower_does_not_hold_back_the_others() -> None:
     assert bench.node.commit_index == 199
 
 
-def test_followers_only_append_what_conflicts_or_is_new() -> None:
-    """Figure 2, AppendEntries 3 and 4: an old message in the middle of the log cuts nothing."""
+def test_a_repeated_message_does_not_truncate_later_entries() -> None:
+    """Figure 2, AppendEntries 3 and 4: only conflicting entries are deleted."""
     bench = Bench()
     bench.receive(AppendEntries(2, 1, 1, 0, 0, 0, 0, tuple(entries_of(1, 1, 1, 1))))
     bench.receive(AppendEntries(2, 1, 1, 0, 0, 0, 0, tuple(entries_of(1, 1))))
@@ -194,11 +180,11 @@ def test_followers_only_append_what_conflicts_or_is_new() -> None:
     assert all(persist.truncate_from is None for persist in bench.persists)
 
 
-def test_section_5_5_requests_repeated_or_reordered_do_no_harm() -> None:
+def test_section_5_5_repeated_and_reordered_requests_do_no_harm() -> None:
     """5.5: "Raft RPCs are idempotent, so this causes no harm"."""
     simulation = Simulation(11)
     simulation.wait_for_leader()
-    simulation.do_weather(0, 60, 300)
+    simulation.do_network(0, 60, 300)
     for _ in range(20):
         simulation.do_propose(3)
         simulation.run(100)
@@ -207,7 +193,7 @@ def test_section_5_5_requests_repeated_or_reordered_do_no_harm() -> None:
     assert len(commands) == len(set(commands)) >= 60
 
 
-def test_a_leader_begins_its_term_with_an_entry_without_a_command() -> None:
+def test_a_leader_begins_its_term_with_a_no_op_entry() -> None:
     bench = Bench()
     sent = only(bench.lead(), AppendEntries)
     assert bench.node.role is Role.LEADER

@@ -31,7 +31,7 @@ def test_a_voter_denies_its_vote_when_its_own_log_is_more_up_to_date(
     assert Bench(log=log, term=3).ask_for_pre_vote(2, 4, last_index, last_term).granted is granted
 
 
-def test_only_entries_of_the_leaders_own_term_are_committed_by_counting() -> None:
+def test_only_entries_of_the_leaders_own_term_are_committed_by_counting_replicas() -> None:
     """5.4.2: "Raft never commits log entries from previous terms by counting replicas"."""
     bench = Bench(1, 2, 3, log=(1, 2))
     bench.lead()
@@ -43,28 +43,25 @@ def test_only_entries_of_the_leaders_own_term_are_committed_by_counting() -> Non
     assert bench.node.commit_index == 3
 
 
-def test_figure_8_an_entry_of_an_old_term_on_a_majority_may_still_be_replaced() -> None:
-    """Figure 8 (a)-(d): S1 replicates its entry of term 2 at index 2 to a majority in term 4, crashes before its
-    entry of term 4 is there, and S5, with an entry of term 3, takes over. Nothing may have been committed.
-
-    S1 stands on the bench in term 4; S5 with its log of (d) then overwrites S3, which held the entry of term 2.
+def test_figure_8_an_entry_of_an_old_term_on_a_majority_is_not_committed() -> None:
+    """Figure 8 (a)-(d): in term 4, S1 replicates its entry of term 2 at index 2 to a majority. It crashes before its
+    entry of term 4 is replicated, and S5, which has an entry of term 3, becomes leader and overwrites the entry of
+    term 2 on S3. So that entry must not have been committed.
     """
     s1 = Bench(1, 2, 3, 4, 5, log=(1, 2), term=3)
     s1.lead()
     assert s1.node.term == 4
     s1.acknowledge(2, 2)
     s1.acknowledge(3, 2)
-    assert s1.node.commit_index == 0, (
-        "(c): the entry of term 2 is on a majority and must not be committed"
-    )
+    assert s1.node.commit_index == 0, "(c): the entry of term 2 is on a majority but must not be committed"
     s3 = Bench(1, 2, 3, 4, 5, node_id=3, log=(1, 2), term=4)
-    assert s3.ask_for_vote(5, term=5, last_index=2, last_term=3), "(d): S5 wins with its later term"
+    assert s3.ask_for_vote(5, term=5, last_index=2, last_term=3), "(d): S5 wins because its last entry has a later term"
     s3.receive(AppendEntries(5, 3, 5, 1, 1, 0, 0, (entries_of(1, 3)[1],)))
     assert s3.terms == [1, 3]
 
 
-def test_figure_8_an_entry_of_the_new_term_on_a_majority_protects_those_before_it() -> None:
-    """Figure 8 (e): with the entry of term 4 on a majority S5 cannot win."""
+def test_figure_8_an_entry_of_the_leaders_term_on_a_majority_also_commits_earlier_ones() -> None:
+    """Figure 8 (e): with the entry of term 4 on a majority, S5 cannot win an election."""
     s1 = Bench(1, 2, 3, 4, 5, log=(1, 2), term=3)
     s1.lead()
     s1.acknowledge(2, 3)
@@ -74,8 +71,11 @@ def test_figure_8_an_entry_of_the_new_term_on_a_majority_protects_those_before_i
     assert not s3.ask_for_vote(5, term=5, last_index=2, last_term=3)
 
 
+@pytest.mark.sampled
 def test_leader_completeness_over_many_histories() -> None:
-    """5.4.3: every leader has all entries committed before its term; the simulation asserts it at each election."""
+    """5.4.3: every leader has all entries that were committed before its term. The simulation checks this at each
+    election.
+    """
     elections = 0
     for seed in range(histories(15)):
         simulation = Simulation(seed, voters=5)
@@ -88,10 +88,10 @@ def test_leader_completeness_over_many_histories() -> None:
             simulation.do_heal()
         simulation.converge()
         elections += simulation.seen["elections"]
-    assert elections > 30
+    assert elections > 2 * histories(15)
 
 
-def test_a_follower_that_crashes_catches_up_when_it_is_back() -> None:
+def test_a_crashed_follower_catches_up_after_its_restart() -> None:
     """5.5: "the crashed server restarts, then the RPC will complete successfully"."""
     simulation = Simulation(5)
     leader = simulation.wait_for_leader()
@@ -105,7 +105,7 @@ def test_a_follower_that_crashes_catches_up_when_it_is_back() -> None:
     assert simulation.node(victim).applied_index == leader.commit_index == leader.last_index
 
 
-def test_section_8_a_new_leader_commits_an_empty_entry_first() -> None:
+def test_section_8_a_new_leader_first_commits_a_no_op_entry() -> None:
     """8: "each leader [commits] a blank no-op entry into the log at the start of its term"."""
     bench = Bench(log=(1,))
     bench.lead()
@@ -114,7 +114,7 @@ def test_section_8_a_new_leader_commits_an_empty_entry_first() -> None:
     assert bench.applied[-1].kind is EntryKind.NOOP
 
 
-def test_section_8_a_read_waits_for_the_leaders_first_commit_and_for_a_majority() -> None:
+def test_section_8_a_read_waits_for_the_leaders_first_commit_and_a_majority() -> None:
     """8: "a leader must check whether it has been deposed before processing a read-only request"."""
     bench = Bench(log=(1,))
     bench.lead()
@@ -122,12 +122,12 @@ def test_section_8_a_read_waits_for_the_leaders_first_commit_and_for_a_majority(
     bench.settle()
     assert bench.reads == []
     bench.acknowledge(2, 2)
-    assert bench.reads == [], "the first commit starts the round of heartbeats"
+    assert bench.reads == [], "the round of heartbeats starts only after the first commit"
     bench.acknowledge(3, 2, round_=1)
     assert [(read.read_id, read.index) for read in bench.reads] == [(read_id, 2)]
 
 
-def test_section_8_a_deposed_leader_answers_no_read() -> None:
+def test_section_8_a_deposed_leader_serves_no_reads() -> None:
     bench = Bench()
     bench.lead()
     bench.acknowledge(2, 1)

@@ -1,4 +1,4 @@
-"""Raft paper, 6 Cluster membership changes, with the single-server changes of Ongaro's thesis, 4."""
+"""Raft paper, 6 Cluster membership changes, with the single-server changes of Ongaro's thesis, chapter 4."""
 
 import pytest
 
@@ -8,6 +8,7 @@ from ottla.kraft.raft.messages import AppendEntries, Entry, EntryKind, TimeoutNo
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, members, only
 from tests.kraft.raft.simulation import Simulation
+from tests.soak import histories
 
 ADD_4 = MembershipChange(ChangeKind.ADD_LEARNER, 4, "node4:1")
 PROMOTE_4 = MembershipChange(ChangeKind.PROMOTE, 4)
@@ -37,10 +38,10 @@ def test_a_server_uses_the_latest_configuration_in_its_log_committed_or_not() ->
     assert bench.node.commit_index == 0
     assert bench.node.membership == new
     bench.receive(AppendEntries(3, 1, 2, 0, 0, 0, 0, (Entry(1, 2, EntryKind.NOOP),)))
-    assert bench.node.membership == members(1, 2, 3), "cut away again"
+    assert bench.node.membership == members(1, 2, 3), "the entry was truncated"
 
 
-def test_new_servers_join_without_a_vote_first() -> None:
+def test_new_servers_join_as_non_voting_members() -> None:
     """6: "the new servers join the cluster as non-voting members ... not considered for majorities"."""
     bench = _leading(1, 2, 3)
     _change(bench, ADD_4)
@@ -66,15 +67,15 @@ def test_a_learner_receives_the_log_and_is_promoted_when_it_has_caught_up() -> N
     assert bench.node.membership.voters == {1, 2, 3, 4}
 
 
-def test_a_silent_learner_is_not_promoted() -> None:
+def test_a_learner_that_does_not_answer_is_not_promoted() -> None:
     bench = _leading(1)
     _change(bench, ADD_4)
     bench.sleep(ELECTION_TIMEOUT_MS)
-    with pytest.raises(MembershipBusyError, match="not heard of"):
+    with pytest.raises(MembershipBusyError, match="not heard from"):
         _change(bench, PROMOTE_4)
 
 
-def test_a_leader_that_is_not_in_the_new_configuration_steps_down_when_it_is_committed() -> None:
+def test_a_removed_leader_steps_down_when_the_new_configuration_is_committed() -> None:
     """6: "the leader steps down (returns to follower state) once it has committed the Cnew log entry", and until
     then "it replicates log entries but does not count itself in majorities"."""
     bench = _leading(1, 2, 3)
@@ -85,10 +86,10 @@ def test_a_leader_that_is_not_in_the_new_configuration_steps_down_when_it_is_com
     assert bench.node.commit_index == 2
     assert bench.node.role is Role.FOLLOWER
     assert {m.target for m in only(sent, AppendEntries) if m.commit_index == 2} == {2, 3}
-    assert [m.target for m in only(sent, TimeoutNow)] == [2], "a successor is named"
+    assert [m.target for m in only(sent, TimeoutNow)] == [2], "leadership is transferred"
 
 
-def test_a_removed_server_does_not_stand_for_election() -> None:
+def test_a_removed_server_does_not_start_an_election() -> None:
     bench = _leading(1, 2, 3)
     _change(bench, REMOVE_1)
     bench.acknowledge(2, 2)
@@ -96,7 +97,7 @@ def test_a_removed_server_does_not_stand_for_election() -> None:
     assert bench.sleep(10 * ELECTION_TIMEOUT_MS) == []
 
 
-def test_a_server_whose_removal_is_not_committed_may_still_be_needed_as_leader() -> None:
+def test_a_server_whose_removal_is_not_committed_can_still_become_leader() -> None:
     """Thesis, 4.2.2: "a server that is not part of its own latest configuration should still start new elections"."""
     simulation = Simulation(1, voters=2)
     leader = simulation.wait_for_leader()
@@ -107,7 +108,7 @@ def test_a_server_whose_removal_is_not_committed_may_still_be_needed_as_leader()
     simulation.converge()
 
 
-def test_a_removed_server_hears_of_its_removal() -> None:
+def test_a_removed_server_learns_of_its_removal() -> None:
     simulation = Simulation(2, voters=4)
     leader = simulation.wait_for_leader()
     removed = next(n for n in range(4) if n != leader.leader_id)
@@ -126,20 +127,20 @@ def test_servers_disregard_vote_requests_while_they_believe_a_leader_exists() ->
     assert not bench.ask_for_vote(3, term=9)
     assert not bench.ask_for_pre_vote(3, term=9).granted
     assert bench.node.term == 1
-    assert bench.ask_for_vote(3, term=9, transfer=True), "unless the leader itself asked for it"
+    assert bench.ask_for_vote(3, term=9, transfer=True), "a leadership transfer is the exception"
 
 
-def test_a_leader_disregards_them_too() -> None:
+def test_a_leader_disregards_vote_requests() -> None:
     bench = _leading(1, 2, 3)
     assert not bench.ask_for_vote(4, term=99)
     assert bench.node.role is Role.LEADER
 
 
-def test_a_learner_that_was_promoted_without_knowing_it_gives_its_vote() -> None:
+def test_a_learner_votes_because_it_may_have_been_promoted() -> None:
     """etcd-io/raft abb533c: voters and candidates may know different configurations."""
     bench = Bench(node_id=4, membership=members(1, 2, 3, learners=(4,)))
     assert bench.ask_for_vote(2, term=1)
-    assert bench.sleep(10 * ELECTION_TIMEOUT_MS) == [], "but it does not stand"
+    assert bench.sleep(10 * ELECTION_TIMEOUT_MS) == [], "but it does not start an election"
 
 
 @pytest.mark.parametrize(
@@ -148,10 +149,10 @@ def test_a_learner_that_was_promoted_without_knowing_it_gives_its_vote() -> None
         (MembershipChange(ChangeKind.REMOVE, 9), "node 9 is not a member"),
         (MembershipChange(ChangeKind.PROMOTE, 2), "node 2 is a voter already"),
         (MembershipChange(ChangeKind.ADD_LEARNER, 2, "x:1"), "node 2 is a member already"),
-        (MembershipChange(ChangeKind.ADD_LEARNER, 7), "its peer address is needed"),
+        (MembershipChange(ChangeKind.ADD_LEARNER, 7), "a peer address is required"),
     ],
 )
-def test_changes_that_make_no_sense_are_refused(change: MembershipChange, message: str) -> None:
+def test_invalid_membership_changes_are_rejected(change: MembershipChange, message: str) -> None:
     with pytest.raises(MembershipChangeError, match=message):
         _change(_leading(1, 2, 3), change)
 
@@ -159,11 +160,11 @@ def test_changes_that_make_no_sense_are_refused(change: MembershipChange, messag
 def test_the_last_voter_cannot_be_removed() -> None:
     bench = _leading(1)
     bench.sleep(0)
-    with pytest.raises(MembershipChangeError, match="there must be a voter"):
+    with pytest.raises(MembershipChangeError, match="at least one of them must be a voter"):
         _change(bench, REMOVE_1)
 
 
-def test_only_the_leader_changes_the_members() -> None:
+def test_only_the_leader_changes_the_membership() -> None:
     bench = Bench()
     bench.follow(3)
     with pytest.raises(NotLeaderError) as refused:
@@ -171,15 +172,15 @@ def test_only_the_leader_changes_the_members() -> None:
     assert refused.value.leader_id == 3
 
 
-def test_an_address_changes_without_touching_votes() -> None:
+def test_changing_an_address_does_not_affect_votes() -> None:
     bench = _leading(1)
-    _change(bench, MembershipChange(ChangeKind.UPDATE, 1, "elsewhere:2", b"rack"))
+    _change(bench, MembershipChange(ChangeKind.UPDATE, 1, "elsewhere:2"))
     member = bench.node.membership.find(1)
     assert member is not None
-    assert (member.address, member.folder, member.voter) == ("elsewhere:2", b"rack", True)
+    assert (member.address, member.voter) == ("elsewhere:2", True)
 
 
-def test_a_group_grows_from_one_to_five_and_shrinks_to_the_last_two() -> None:
+def test_a_quorum_grows_from_one_to_five_members_and_shrinks_to_two() -> None:
     simulation = Simulation(4, voters=1, spares=4)
     simulation.run(100)
     for node_id in range(1, 5):
@@ -196,10 +197,13 @@ def test_a_group_grows_from_one_to_five_and_shrinks_to_the_last_two() -> None:
     simulation.converge()
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_a_removed_server_with_its_old_log_disturbs_nobody_and_comes_back(seed: int) -> None:
-    """Thesis, 4.2.3: "removed servers can disrupt the cluster"; here one with entries that nobody else has, that led
-    when it lost touch and still believes to vote. It is let in as a learner, its tail is cut, then it votes again."""
+@pytest.mark.parametrize("seed", range(histories(20)))
+def test_a_removed_server_with_an_old_log_does_not_disrupt_the_cluster_and_can_rejoin(seed: int) -> None:
+    """Thesis, 4.2.3: "removed servers can disrupt the cluster".
+
+    Here the server was the leader when it was disconnected, has entries that no other server has, and does not know
+    that it was removed. It rejoins as a learner, its log is truncated, and it is promoted.
+    """
     simulation = Simulation(seed, voters=4)
     removed = simulation.wait_for_leader().leader_id
     assert removed is not None
@@ -219,9 +223,9 @@ def test_a_removed_server_with_its_old_log_disturbs_nobody_and_comes_back(seed: 
 
     term, elections = leader.term, simulation.seen["elections"]
     simulation.do_restart(removed)
-    assert removed in simulation.node(removed).membership.voters, "it has not heard of it"
+    assert removed in simulation.node(removed).membership.voters, "it has not learned of its removal"
     simulation.run(20 * ELECTION_TIMEOUT_MS)
-    assert (leader.role, leader.term) == (Role.LEADER, term), "it disturbed the others"
+    assert (leader.role, leader.term) == (Role.LEADER, term), "it disrupted the others"
 
     simulation.do_change(0, removed)
     simulation.run(1000)

@@ -24,8 +24,8 @@ def _chunk(snapshot: SnapshotMeta, offset: int, data: bytes, term: int = 5) -> I
     return InstallSnapshot(2, 1, term, snapshot, offset, data)
 
 
-def test_a_snapshot_takes_the_place_of_the_log_behind_it() -> None:
-    """Figure 12: the server keeps the last included index and term, for the consistency check."""
+def test_a_snapshot_replaces_the_log_before_it() -> None:
+    """Figure 12: the server keeps the last included index and term for the consistency check."""
     bench = Bench(1, log=(1, 1, 2), commit=3, trailing_entries=0)
     bench.settle()
     index, term, membership = bench.node.snapshot_position()
@@ -37,7 +37,7 @@ def test_a_snapshot_takes_the_place_of_the_log_behind_it() -> None:
     assert bench.log == [(4, 3)]
 
 
-def test_trailing_entries_stay_for_followers_that_are_a_little_behind() -> None:
+def test_trailing_entries_are_kept_for_followers_that_are_slightly_behind() -> None:
     bench = Bench(1, log=(1, 1, 2, 2), commit=4, trailing_entries=2)
     index, term, membership = bench.node.snapshot_position()
     bench.node.compact(SnapshotMeta(index, term, membership, 0, 0))
@@ -45,28 +45,26 @@ def test_trailing_entries_stay_for_followers_that_are_a_little_behind() -> None:
 
 
 def test_a_follower_that_needs_discarded_entries_gets_the_snapshot_in_chunks() -> None:
-    """7: "The leader uses a new RPC called InstallSnapshot"; chunks follow each other, then the log goes on."""
+    """7: "The leader uses a new RPC called InstallSnapshot"; it sends the chunks in order, and then the rest of
+    the log.
+    """
     snapshot = _snapshot(4, 2)
     bench = Bench(1, 2, 3, snapshot=snapshot, log=(2,), snapshot_chunk_bytes=4)
     sent = bench.lead()
-    assert only(sent, InstallSnapshot) == [], "nobody has refused anything yet"
+    assert only(sent, InstallSnapshot) == [], "no follower has rejected anything yet"
     term = bench.node.term
     bench.receive(AppendEntriesResponse(2, 1, term, success=False, index=5, round=0))
     (first,) = only(bench.sent, InstallSnapshot)
     assert (first.snapshot, first.offset, len(first.data)) == (snapshot, 0, 4)
-    (second,) = only(
-        bench.receive(InstallSnapshotResponse(2, 1, term, 4, 4, False)), InstallSnapshot
-    )
-    (third,) = only(
-        bench.receive(InstallSnapshotResponse(2, 1, term, 4, 8, False)), InstallSnapshot
-    )
+    (second,) = only(bench.receive(InstallSnapshotResponse(2, 1, term, 4, 4, False)), InstallSnapshot)
+    (third,) = only(bench.receive(InstallSnapshotResponse(2, 1, term, 4, 8, False)), InstallSnapshot)
     assert [(m.offset, len(m.data)) for m in (second, third)] == [(4, 4), (8, 2)]
     sent = bench.receive(InstallSnapshotResponse(2, 1, term, 4, 10, True))
     carried = [entry.index for m in only(sent, AppendEntries) for entry in m.entries]
     assert carried == [5, 6]
 
 
-def test_figure_13_chunks_are_put_together_and_the_whole_log_is_discarded() -> None:
+def test_figure_13_a_snapshot_in_chunks_replaces_a_conflicting_log() -> None:
     """Figure 13, 2-7: a follower whose log ends before the snapshot, or conflicts with it."""
     snapshot = snapshot_of(9, 4, 1, 2, 5, data=DATA)
     bench = Bench(1, 2, 3, log=(1, 1, 3, 3), snapshot_chunk_bytes=4)
@@ -82,7 +80,7 @@ def test_figure_13_chunks_are_put_together_and_the_whole_log_is_discarded() -> N
     assert [persist.snapshot for persist in persisted] == [snapshot]
 
 
-def test_figure_13_entries_behind_a_snapshot_that_fits_are_kept() -> None:
+def test_figure_13_entries_after_a_matching_snapshot_are_kept() -> None:
     """Figure 13, 6: "If existing log entry has same index and term as snapshot's last included entry, retain"."""
     bench = Bench(1, 2, 3, log=(1, 1, 2, 2, 2))
     (answer,) = only(bench.receive(_chunk(_snapshot(3, 2), 0, DATA)), InstallSnapshotResponse)
@@ -99,18 +97,16 @@ def test_an_old_snapshot_changes_nothing() -> None:
     assert bench.node.commit_index == 3
 
 
-def test_a_chunk_out_of_order_is_answered_with_the_offset_wanted() -> None:
+def test_a_chunk_out_of_order_is_answered_with_the_expected_offset() -> None:
     bench = Bench(1, 2, 3)
     snapshot = _snapshot(9, 4)
     bench.receive(_chunk(snapshot, 0, DATA[:4]))
     for offset in (8, 0):
-        (answer,) = only(
-            bench.receive(_chunk(snapshot, offset, DATA[offset:])), InstallSnapshotResponse
-        )
+        (answer,) = only(bench.receive(_chunk(snapshot, offset, DATA[offset:])), InstallSnapshotResponse)
         assert (answer.next_offset, answer.installed) == (4, False)
 
 
-def test_a_snapshot_damaged_on_its_way_is_not_installed_and_begins_anew() -> None:
+def test_a_damaged_snapshot_is_not_installed_and_is_sent_again() -> None:
     bench = Bench(1, 2, 3, log=(1,))
     snapshot = _snapshot(9, 4)
     (answer,) = only(bench.receive(_chunk(snapshot, 0, b"0123456780")), InstallSnapshotResponse)
@@ -120,7 +116,7 @@ def test_a_snapshot_damaged_on_its_way_is_not_installed_and_begins_anew() -> Non
     assert answer.installed
 
 
-def test_two_snapshots_in_a_row_leave_the_later_one() -> None:
+def test_the_later_of_two_snapshots_is_installed() -> None:
     """etcd #18055: the second arrives before the first is durable."""
     bench = Bench(1, 2, 3)
     bench.auto_persist = False
@@ -147,8 +143,8 @@ def test_nothing_is_applied_or_acknowledged_before_the_snapshot_is_durable() -> 
     assert [entry.index for entry in bench.applied] == [10]
 
 
-def test_a_newcomer_catches_up_by_snapshot_and_log() -> None:
-    """7, seen from outside: state(snapshot) + log suffix == state(full log), which the simulation asserts."""
+def test_a_new_member_catches_up_with_a_snapshot_and_the_log() -> None:
+    """7: the snapshot and the rest of the log give the same state as the whole log. The simulation checks this."""
     simulation = Simulation(8, voters=3, spares=1)
     leader = simulation.wait_for_leader()
     for _ in range(20):
@@ -166,5 +162,5 @@ def test_a_newcomer_catches_up_by_snapshot_and_log() -> None:
     assert leader.role is Role.LEADER
 
 
-def test_the_checksum_is_of_the_state_machines_bytes() -> None:
+def test_the_checksum_covers_the_state_machines_bytes() -> None:
     assert _snapshot(1, 1).checksum == crc32(DATA)

@@ -48,7 +48,7 @@ GOLDEN = bytes.fromhex(
 
 
 def golden() -> bytes:
-    """The bytes above with the checksum that an independent bitwise CRC-32C gives."""
+    """Return these bytes with a checksum that is computed by an independent, bitwise CRC-32C."""
     crc = 0xFFFFFFFF
     for byte in GOLDEN[CRC_FROM:]:
         crc ^= byte
@@ -57,7 +57,7 @@ def golden() -> bytes:
     return GOLDEN[:17] + struct.pack(">I", crc ^ 0xFFFFFFFF) + GOLDEN[21:]
 
 
-def test_a_batch_is_exactly_the_bytes_of_kafkas_documentation() -> None:
+def test_a_batch_has_the_bytes_of_kafkas_documentation() -> None:
     """Field by field, written by hand."""
     ours = batch(b"v", key=b"k", base_offset=5, leader_epoch=2)
     assert ours == golden()
@@ -78,7 +78,7 @@ def test_offsets_and_epoch_are_patched_outside_the_checksum() -> None:
     assert batch_size(data) == header.size == len(data)
 
 
-def test_log_append_time_stamps_every_record_and_keeps_the_checksum_right() -> None:
+def test_log_append_time_applies_to_every_record_and_updates_the_checksum() -> None:
     data = bytearray(batch(b"a") + batch(b"b", b"c"))
     second = parse_header(data).size
     set_log_append_time(data, second, NOW_MS + 5000)
@@ -89,8 +89,8 @@ def test_log_append_time_stamps_every_record_and_keeps_the_checksum_right() -> N
 
 
 @given(st.integers(0, 10_000), st.integers(0, 7))
-def test_any_flipped_bit_under_the_checksum_is_found(position: int, bit: int) -> None:
-    """S3: damaged bytes are not served, not replicated, not appended."""
+def test_the_checksum_detects_any_flipped_bit(position: int, bit: int) -> None:
+    """S3: damaged bytes are not served, replicated or appended."""
     data = bytearray(batch(b"some value", key=b"key"))
     position = CRC_FROM + position % (len(data) - CRC_FROM)
     data[position] ^= 1 << bit
@@ -99,14 +99,14 @@ def test_any_flipped_bit_under_the_checksum_is_found(position: int, bit: int) ->
 
 
 @given(st.binary(max_size=200))
-def test_garbage_is_an_error_and_nothing_else(data: bytes) -> None:
+def test_random_bytes_raise_a_documented_error(data: bytes) -> None:
     with pytest.raises((CorruptBatchError, InvalidRecordError)):
         for _ in iter_validated(data + b"\0"):
             pass
 
 
 @given(st.integers(0, 70))
-def test_a_batch_cut_short_is_corrupt_and_left_out_of_the_headers(missing: int) -> None:
+def test_a_truncated_batch_is_corrupt_and_has_no_header(missing: int) -> None:
     data = batch(b"value")
     cut = data[: len(data) - 1 - missing % (len(data) - 1)]
     with pytest.raises(CorruptBatchError):
@@ -115,21 +115,21 @@ def test_a_batch_cut_short_is_corrupt_and_left_out_of_the_headers(missing: int) 
 
 
 @pytest.mark.parametrize("length", [-1, 0, 48, -(2**31), 2**31 - 1])
-def test_a_length_that_cannot_be_is_refused_before_anything_is_allocated(length: int) -> None:
+def test_an_impossible_length_is_rejected_before_anything_is_allocated(length: int) -> None:
     data = bytearray(batch(b"v"))
     struct.pack_into(">i", data, 8, length)
     with pytest.raises(CorruptBatchError):
         validate_batch(data)
 
 
-def test_only_magic_2_is_spoken() -> None:
+def test_only_magic_2_is_supported() -> None:
     data = bytearray(batch(b"v"))
     data[16] = 1
     with pytest.raises(CorruptBatchError, match="magic 1"):
         parse_header(data)
 
 
-def test_a_walk_stops_before_the_high_watermark() -> None:
+def test_whole_batches_stops_before_the_high_watermark() -> None:
     data = batch(b"a", b"b") + batch(b"c", base_offset=2)
     first = parse_header(data).size
     walk = whole_batches(data, end_offset=2, expected=0, epochs=(0, 0))
@@ -137,8 +137,8 @@ def test_a_walk_stops_before_the_high_watermark() -> None:
     assert whole_batches(data, end_offset=1, expected=0, epochs=(0, 0)) == (0, -1, False)
 
 
-def test_a_walk_notices_an_offset_or_epoch_that_lies() -> None:
-    """Both are outside the CRC: a flipped bit there shows only against what the log knows."""
+def test_whole_batches_detects_a_wrong_offset_or_epoch() -> None:
+    """The checksum covers neither, so they are compared with the values that the log expects."""
     data = bytearray(batch(b"a", leader_epoch=3) + batch(b"b", base_offset=1, leader_epoch=3))
     first = parse_header(data).size
     assert whole_batches(data, end_offset=9, expected=0, epochs=(3, 3)) == (len(data), 2, False)
@@ -148,7 +148,7 @@ def test_a_walk_notices_an_offset_or_epoch_that_lies() -> None:
         assert whole_batches(lying, end_offset=9, expected=0, epochs=(3, 3)) == (first, 1, True)
 
 
-def test_the_attributes_are_kafkas_bits() -> None:
+def test_attributes_use_kafkas_bits() -> None:
     raw = bytearray(batch(b"v"))
     fields = list(HEADER.unpack_from(raw))
     fields[5] = 0b0111_1011

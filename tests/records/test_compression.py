@@ -1,4 +1,4 @@
-"""The codecs, their framings, and the lid on them."""
+"""Compression codecs: their framings and the limit on the decompressed size."""
 
 import contextlib
 import gzip
@@ -20,33 +20,33 @@ BOMB = bytes(64 * 1024 * 1024)
 
 
 @given(st.binary(max_size=100_000), st.sampled_from(Compression))
-def test_what_goes_in_comes_out(data: bytes, kind: Compression) -> None:
+def test_decompressing_restores_the_data(data: bytes, kind: Compression) -> None:
     assert decompress(kind, compress(kind, data)) == data
 
 
 @pytest.mark.parametrize("kind", PACKED)
-def test_large_data_of_every_kind_comes_out(kind: Compression) -> None:
+def test_decompressing_restores_large_data(kind: Compression) -> None:
     data = b"".join(b"%d," % number for number in range(500_000))
     assert decompress(kind, memoryview(compress(kind, data))) == data
 
 
-def test_snappy_is_read_with_and_without_xerials_framing() -> None:
-    """Java frames it, librdkafka does not."""
+def test_snappy_is_decompressed_with_and_without_xerials_framing() -> None:
+    """Java clients use the framing, librdkafka does not."""
     data = b"hello " * 20_000
     assert decompress(Compression.SNAPPY, bytes(cramjam.snappy.compress_raw(data))) == data
     assert compress(Compression.SNAPPY, data)[:8] == b"\x82SNAPPY\0"
 
 
-def test_zstd_without_a_size_in_its_frame_is_read() -> None:
-    """Java streams it out and never knows the size."""
+def test_zstd_frames_without_a_size_are_decompressed() -> None:
+    """Java clients compress a stream and do not know its size."""
     packer = zstandard.ZstdCompressor().compressobj()
     packed = packer.compress(b"abc" * 1000) + packer.flush()
     assert decompress(Compression.ZSTD, packed) == b"abc" * 1000
 
 
 @pytest.mark.parametrize("kind", PACKED)
-def test_a_bomb_is_refused(kind: Compression) -> None:
-    """L2, CVE-2023-34455: a few bytes that unpack to far more than allowed."""
+def test_a_decompression_bomb_is_rejected(kind: Compression) -> None:
+    """L2, CVE-2023-34455: a few bytes that decompress to far more than allowed."""
     packers: dict[Compression, Callable[[bytes], bytes]] = {
         Compression.GZIP: gzip.compress,
         Compression.SNAPPY: lambda data: bytes(cramjam.snappy.compress_raw(data)),
@@ -54,11 +54,11 @@ def test_a_bomb_is_refused(kind: Compression) -> None:
         Compression.ZSTD: zstandard.ZstdCompressor().compress,
     }
     packed = packers[kind](BOMB)
-    with pytest.raises(InvalidRecordError, match="unpack to more than"):
+    with pytest.raises(InvalidRecordError, match="decompress to more than"):
         decompress(kind, packed, max_bytes=1024 * 1024)
 
 
-def test_a_ratio_beyond_belief_is_refused_below_the_absolute_limit() -> None:
+def test_an_extreme_compression_ratio_is_rejected_below_the_absolute_limit() -> None:
     packed = zstandard.ZstdCompressor().compress(BOMB)
     assert len(BOMB) < module.MAX_DECOMPRESSED_BYTES
     with pytest.raises(InvalidRecordError):
@@ -72,7 +72,7 @@ def test_a_snappy_header_that_claims_gigabytes_allocates_nothing() -> None:
 
 @pytest.mark.parametrize("kind", PACKED)
 @given(st.data())
-def test_damaged_data_is_an_error_of_ours(kind: Compression, data: st.DataObject) -> None:
+def test_damaged_data_raises_an_ottla_error(kind: Compression, data: st.DataObject) -> None:
     packed = bytearray(compress(kind, b"some data to be damaged " * 20))
     mutation = data.draw(st.integers(0, len(packed) - 1))
     if data.draw(st.booleans()):
@@ -83,6 +83,6 @@ def test_damaged_data_is_an_error_of_ours(kind: Compression, data: st.DataObject
         decompress(kind, bytes(packed))
 
 
-def test_an_unknown_codec_names_the_known_ones() -> None:
+def test_the_error_for_an_unknown_codec_names_the_known_ones() -> None:
     with pytest.raises(UnsupportedCompressionError, match="zstd"):
         codec(5)

@@ -1,4 +1,4 @@
-"""Records packed and unpacked."""
+"""Encoding and decoding of records."""
 
 import contextlib
 
@@ -9,22 +9,12 @@ from hypothesis import strategies as st
 from ottla.records.batch import BatchHeader, parse_header, seal
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
-from ottla.records.record import (
-    BatchBuilder,
-    decode_batch,
-    decode_records,
-    encode_batch,
-    keyed_records,
-    varint,
-)
+from ottla.records.record import BatchBuilder, decode_batch, decode_records, encode_batch, keyed_records, varint
 
 HEADERS = st.lists(st.tuples(st.text(max_size=5), st.none() | st.binary(max_size=5)), max_size=3)
 RECORDS = st.lists(
     st.tuples(
-        st.integers(0, 2**41),
-        st.none() | st.binary(max_size=300),
-        st.none() | st.binary(max_size=9000),
-        HEADERS,
+        st.integers(0, 2**41), st.none() | st.binary(max_size=300), st.none() | st.binary(max_size=9000), HEADERS
     ),
     min_size=1,
     max_size=20,
@@ -32,18 +22,16 @@ RECORDS = st.lists(
 
 
 @given(RECORDS, st.sampled_from(Compression))
-def test_what_goes_in_comes_out(records: list, compression: Compression) -> None:  # type: ignore[type-arg]
+def test_decoding_restores_the_records(records: list, compression: Compression) -> None:  # type: ignore[type-arg]
     data = encode_batch(records, compression=compression, base_offset=100)
-    found = [
-        (r.timestamp_ms, r.key, r.value, [tuple(h) for h in r.headers]) for r in decode_batch(data)
-    ]
+    found = [(r.timestamp_ms, r.key, r.value, [tuple(h) for h in r.headers]) for r in decode_batch(data)]
     assert found == [(t, k, v, [tuple(h) for h in hs]) for t, k, v, hs in records]
     assert [r.offset for r in decode_batch(data)] == list(range(100, 100 + len(records)))
     assert parse_header(data).max_timestamp == max(r[0] for r in records)
 
 
 @given(RECORDS)
-def test_the_size_is_told_before_the_batch_is_built(records: list) -> None:  # type: ignore[type-arg]
+def test_the_size_is_known_before_the_batch_is_built(records: list) -> None:  # type: ignore[type-arg]
     builder = BatchBuilder()
     for relative, record in enumerate(records):
         assert builder.append(*record) == relative
@@ -59,38 +47,36 @@ def test_varints_are_zigzag_as_in_protobuf(number: int) -> None:
 
 
 @given(st.binary(max_size=300), st.integers(0, 50))
-def test_garbage_records_are_an_error_and_nothing_else(data: bytes, count: int) -> None:
-    header = parse_header(encode_batch([(0, None, b"", ())]))._replace(
-        records_count=count, last_offset_delta=count
-    )
+def test_random_bytes_raise_a_documented_error(data: bytes, count: int) -> None:
+    header = parse_header(encode_batch([(0, None, b"", ())]))._replace(records_count=count, last_offset_delta=count)
     with contextlib.suppress(CorruptBatchError, InvalidRecordError):
         assert len(list(decode_records(header, data))) == count
 
 
 @pytest.mark.parametrize("count", [1000, 2**31 - 1])
-def test_a_count_of_records_that_cannot_be_there_is_refused_at_once(count: int) -> None:
-    """L2: nothing is allocated by a number in the data."""
+def test_an_impossible_record_count_is_rejected_at_once(count: int) -> None:
+    """L2: a number in the data never allocates memory."""
     data = encode_batch([(0, None, b"v", ())])
     header = parse_header(data)._replace(records_count=count, last_offset_delta=count - 1)
     with pytest.raises(InvalidRecordError, match="claims"):
         decode_batch(seal(header, data[61:]))
 
 
-def test_a_count_of_headers_that_cannot_be_there_is_refused() -> None:
+def test_an_impossible_header_count_is_rejected() -> None:
     body = b"\0\0\0" + varint(-1) + varint(0) + varint(2**31 - 1)
     header = parse_header(encode_batch([(0, None, b"v", ())]))
     with pytest.raises(InvalidRecordError, match="headers"):
         list(decode_batch(seal(header, varint(len(body)) + body)))
 
 
-def test_bytes_after_the_last_record_are_refused() -> None:
+def test_bytes_after_the_last_record_are_rejected() -> None:
     data = encode_batch([(0, None, b"v", ())])
     with pytest.raises(InvalidRecordError, match="after its last record"):
         list(decode_batch(seal(parse_header(data), data[61:] + b"\0")))
 
 
 def test_a_batch_with_gaps_keeps_its_offsets() -> None:
-    """As compaction leaves it."""
+    """Compaction creates such batches."""
     data = encode_batch([(50 + n, b"%d" % n, b"v", ()) for n in range(9)], base_offset=100)
     header = parse_header(data)
     ends = [record[-1] for record in keyed_records(header, data[61:])]
@@ -100,7 +86,7 @@ def test_a_batch_with_gaps_keeps_its_offsets() -> None:
 
 
 def decoded(header: BatchHeader, data: bytes) -> object:
-    """What `keyed_records` is to say, or the error's text."""
+    """Return the expected result of `keyed_records`, or the text of the error."""
     try:
         found = list(decode_records(header, data))
     except (CorruptBatchError, InvalidRecordError) as error:
@@ -109,7 +95,7 @@ def decoded(header: BatchHeader, data: bytes) -> object:
 
 
 def keyed(header: BatchHeader, data: bytes) -> object:
-    """The same without where the records end, which is checked."""
+    """Return the result of `keyed_records` without the records' ends, or the text of the error."""
     try:
         found = list(keyed_records(header, data))
     except (CorruptBatchError, InvalidRecordError) as error:
@@ -119,12 +105,12 @@ def keyed(header: BatchHeader, data: bytes) -> object:
 
 
 @given(RECORDS, st.booleans(), st.data())
-def test_the_quick_look_at_keys_sees_what_decoding_sees(
+def test_keyed_records_returns_the_same_as_decoding(
     records: list,  # type: ignore[type-arg]
     stamped: bool,
     drawn: st.DataObject,
 ) -> None:
-    """Also where a few bytes are wrong: then both raise."""
+    """For damaged bytes, both raise."""
     data = encode_batch(records, base_offset=7)
     header = parse_header(data)
     header = header._replace(attributes=0x08 if stamped else 0)
@@ -139,30 +125,25 @@ def test_the_quick_look_at_keys_sees_what_decoding_sees(
 def test_producer_fields_and_flags_are_in_the_header() -> None:
     builder = BatchBuilder()
     builder.append(1, None, b"v")
-    header = parse_header(
-        builder.build(producer_id=9, producer_epoch=3, base_sequence=77, transactional=True)
-    )
+    header = parse_header(builder.build(producer_id=9, producer_epoch=3, base_sequence=77, transactional=True))
     assert (header.producer_id, header.producer_epoch, header.base_sequence) == (9, 3, 77)
     assert header.is_transactional
     assert not header.is_control
 
 
-def test_a_batch_is_refused_when_a_record_lies_about_its_offset() -> None:
+def test_a_batch_with_an_offset_delta_beyond_its_end_is_rejected() -> None:
     data = encode_batch([(1, None, b"v", ())] * 2)
     header = parse_header(data)._replace(last_offset_delta=0)
     with pytest.raises(InvalidRecordError, match="offset delta 1"):
         list(decode_batch(seal(header, data[61:])))
 
 
-def test_records_that_claim_the_same_offset_have_two() -> None:
-    """A consumer that was given the same offset twice would die of it."""
+def test_records_with_the_same_offset_delta_get_different_offsets() -> None:
+    """Consumers fail when they get the same offset twice."""
     one, other = (encode_batch([(1, None, value, ())]) for value in (b"one", b"other"))
     records = one[61:] + other[61:]
     whole = parse_header(one)._replace(records_count=2, last_offset_delta=1, base_offset=5)
-    assert [(each.offset, each.value) for each in decode_records(whole, records)] == [
-        (5, b"one"),
-        (6, b"other"),
-    ]
+    assert [(each.offset, each.value) for each in decode_records(whole, records)] == [(5, b"one"), (6, b"other")]
     assert [offset for offset, *_ in keyed_records(whole, records)] == [5, 6]
     for decode in (decode_records, keyed_records):
         with pytest.raises(InvalidRecordError, match="offset delta 0 after 0"):

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 import structlog
 
-from ottla.cluster.event_loop import breather
+from ottla.cluster.event_loop import yield_budget
 
 
 @pytest.fixture(autouse=True)
@@ -19,4 +19,4 @@ def _silence() -> Iterator[None]:
 @pytest.fixture(autouse=True)
 def _equal_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Equal seeds make equal runs, however busy the machine is: who holds the loop for long is nobody's business."""
-    monkeypatch.setattr(breather, "HELD_S", float("inf"))
+    monkeypatch.setattr(yield_budget, "HELD_S", float("inf"))

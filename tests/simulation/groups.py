@@ -7,13 +7,15 @@ import asyncio
 from collections.abc import Awaitable
 from typing import Any
 
-from ottla.cluster.broker import Broker
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
-from ottla.cluster.groups.offsets import TopicPartition
+from ottla.cluster.groups.offsets import OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
+from ottla.cluster.node.broker import Broker
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster, until
 from ottla.wire.messages.heartbeat import HeartbeatRequest
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from ottla.wire.messages.leave_group import LeaveGroupRequest, MemberIdentity
@@ -26,7 +28,6 @@ from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAss
 from tests.callers import ANYBODY
 from tests.cluster.groups.classic.consumers import SUBSCRIPTION, Consumer, Request
 from tests.cluster.groups.classic.watch import Watch
-from tests.simulation.cluster import TOPIC, SimCluster, until
 from tests.simulation.workload import call
 
 SESSION_MS = 6_000
@@ -36,9 +37,7 @@ READERS = "readers"
 class Groups:
     """The members of one group, which read the partitions of one topic."""
 
-    def __init__(
-        self, cluster: SimCluster, tasks: asyncio.TaskGroup, members: int, partitions: int
-    ) -> None:
+    def __init__(self, cluster: SimCluster, tasks: asyncio.TaskGroup, members: int, partitions: int) -> None:
         self.partitions = partitions
         self.watch = Watch()
         self._cluster = cluster
@@ -47,10 +46,7 @@ class Groups:
         self.acknowledged = 0
         self._closed = False
         self._arrivals: dict[str, asyncio.Event] = {}
-        self.members = [
-            Consumer(self, cluster.stream(f"member {each}"), f"m{each}", None)
-            for each in range(members)
-        ]
+        self.members = [Consumer(self, cluster.stream(f"member {each}"), f"m{each}", None) for each in range(members)]
 
     def start(self) -> None:
         """All of them."""
@@ -81,12 +77,7 @@ class Groups:
         raise AssertionError(f"{consumer.name} is no static member")
 
     async def _exchange(
-        self,
-        consumer: Consumer,
-        kind: str,
-        request: Request,
-        before: asyncio.Event | None,
-        arrival: asyncio.Event,
+        self, consumer: Consumer, kind: str, request: Request, before: asyncio.Event | None, arrival: asyncio.Event
     ) -> None:
         """Requests of one consumer arrive in the order in which they were asked, as on one connection."""
         life = consumer.life
@@ -117,23 +108,18 @@ class Groups:
         member, generation = request["member_id"], request["generation"]
         groups = broker.groups
         if kind == "join":
-            return await groups.join(
-                ANYBODY, _join(member), MemberClient(consumer.name, "/h", consumer.told_first)
-            )
+            return await groups.join(ANYBODY, _join(member), MemberClient(consumer.name, "/h", consumer.told_first))
         if kind == "sync":
             response = await groups.sync(ANYBODY, _sync(member, generation, request["assignments"]))
             self.watch.assigned(member, member, generation, response.assignment)
             return response
         if kind == "heartbeat":
             return await groups.heartbeat(
-                ANYBODY,
-                HeartbeatRequest(group_id=READERS, member_id=member, generation_id=generation),
+                ANYBODY, HeartbeatRequest(group_id=READERS, member_id=member, generation_id=generation)
             )
         if kind == "leave":
             identity = MemberIdentity(member_id=member)
-            return await groups.leave(
-                ANYBODY, LeaveGroupRequest(group_id=READERS, members=(identity,))
-            )
+            return await groups.leave(ANYBODY, LeaveGroupRequest(group_id=READERS, members=(identity,)))
         if kind == "fetch":
             found = positions(broker, READERS, self.partitions)
             self.watch.seen(found)
@@ -155,9 +141,7 @@ class Groups:
         await until(together, limit_s, "a group that reads")
 
 
-async def keep_committing(
-    cluster: SimCluster, group: str, limit_s: float, stop: asyncio.Event
-) -> int:
+async def keep_committing(cluster: SimCluster, group: str, limit_s: float, stop: asyncio.Event) -> int:
     """Somebody who uses a group for its offsets only. Returns how often it was acknowledged."""
     rng = cluster.stream(f"commits of {group}")
     offset = acknowledged = 0
@@ -176,9 +160,7 @@ async def keep_committing(
     return acknowledged
 
 
-async def commit(
-    broker: Broker, group: str, offsets: dict[int, int], member: str = "", generation: int = -1
-) -> None:
+async def commit(broker: Broker, group: str, offsets: dict[int, int], member: str = "", generation: int = -1) -> None:
     """Commit positions. Raises OttlaError."""
     response = await broker.groups.commit(
         ANYBODY,
@@ -220,10 +202,7 @@ async def create_offsets_topic(cluster: SimCluster) -> None:
         name=OFFSETS_TOPIC,
         partitions=1,
         replication_factor=len(cluster.nodes),
-        configs={
-            "cleanup.policy": "compact",
-            "min.insync.replicas": str(min(2, len(cluster.nodes))),
-        },
+        configs={"cleanup.policy": "compact", "min.insync.replicas": str(min(2, len(cluster.nodes)))},
     )
     request = CreateTopics(topics=(topic,))
 
@@ -256,7 +235,7 @@ async def serving(cluster: SimCluster, besides: Broker | None = None) -> Broker:
 
 def positions(broker: Broker, group: str, partitions: int) -> dict[int, int]:
     """What a coordinator says is committed. Raises CoordinatorError."""
-    wanted = [TopicPartition(TOPIC, each) for each in range(partitions)]
+    wanted = [OffsetPartition(TOPIC, each) for each in range(partitions)]
     found = broker.groups.positions(ANYBODY, group, wanted)
     return {where.partition: max(each.offset, 0) for where, each in found.items()}
 
@@ -272,7 +251,7 @@ def _join(member_id: str) -> JoinGroupRequest:
     )
 
 
-def _sync(member_id: str, generation: int, shares: dict[str, bytes]) -> SyncGroupRequest:
+def _sync(member_id: str, generation: int, assigned: dict[str, bytes]) -> SyncGroupRequest:
     return SyncGroupRequest(
         group_id=READERS,
         generation_id=generation,
@@ -280,7 +259,6 @@ def _sync(member_id: str, generation: int, shares: dict[str, bytes]) -> SyncGrou
         protocol_type="consumer",
         protocol_name="range",
         assignments=tuple(
-            SyncGroupRequestAssignment(member_id=key, assignment=value)
-            for key, value in shares.items()
+            SyncGroupRequestAssignment(member_id=key, assignment=value) for key, value in assigned.items()
         ),
     )

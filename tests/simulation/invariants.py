@@ -10,12 +10,12 @@ that is too large is wrong for a few milliseconds only, so this is looked at muc
 
 import asyncio
 
-from ottla.cluster.broker import Broker
+from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.kraft.metadata.image import EMPTY_IMAGE
+from ottla.lab.sim_cluster import SimCluster
 from ottla.records.batch import iter_headers
-from tests.simulation.cluster import SimCluster
 
 GLANCE_EVERY_S = 0.004
 GLANCES_A_LOOK = 5

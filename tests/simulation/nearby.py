@@ -3,14 +3,15 @@
 import asyncio
 import random
 
-from ottla.cluster.broker import Broker
-from ottla.cluster.handlers.fetch import Fetched, FetchFrom, Reader
+from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import FollowerState, TopicIdPartition
+from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition
 from ottla.errors import ErrorCode, OttlaError
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
 from ottla.storage.errors import OffsetOutOfRangeError
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster
 from tests.simulation.workload import History, call, leader_of
 
 
@@ -59,14 +60,9 @@ class NearbyReader:
             found = broker.image.brokers.get(node_id)
             return node_id == self._home and found is not None and found.eligible
 
-        request = FetchFrom(TOPIC, self._partition, self._offset, -1, 4096)
+        request = FetchPosition(TOPIC, self._partition, self._offset, -1, 4096)
         work = broker.fetch.fetch(
-            ANYBODY,
-            [request],
-            max_wait_s=0.2,
-            min_bytes=1,
-            max_bytes=4096,
-            reader=Reader(True, near),
+            ANYBODY, [request], max_wait_s=0.2, min_bytes=1, max_bytes=4096, reader=FetchClient(True, near)
         )
         try:
             found = (await call(self._cluster, self._rng, broker, work))[0]

@@ -2,16 +2,16 @@
 
 import asyncio
 
-from ottla.cluster.broker import Broker
-from ottla.cluster.handlers.produce import PartitionBatches, ProduceHandler
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.produce import PartitionBatches, ProduceService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import ConfigsAltered
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
+from ottla.lab.schedules import TOPIC, leader_id
+from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
-from tests.simulation.faults import leader_id
 from tests.simulation.workload import create_topic
 
 
@@ -23,7 +23,7 @@ def batch(value: bytes) -> bytes:
 
 async def produce(broker: Broker, acks: int, timeout_s: float, value: bytes = b"x") -> None:
     results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, batch(value))], acks)
-    await ProduceHandler.finish(results, timeout_s)
+    await ProduceService.finish(results, timeout_s)
     if results[0].error is not None:
         raise results[0].error
 
@@ -31,7 +31,7 @@ async def produce(broker: Broker, acks: int, timeout_s: float, value: bytes = b"
 async def start(seed: int, nodes: int = 3, **settings: int) -> SimCluster:
     """A cluster with one partition, led by somebody, all in sync."""
     cluster = SimCluster(seed, nodes, **settings)
-    cluster.start()
+    cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), 1, min_isr=min(2, nodes))
 
     def in_sync() -> bool:
@@ -63,14 +63,10 @@ async def leading(cluster: SimCluster) -> Broker:
 
 async def retain(cluster: SimCluster, retention_ms: int) -> None:
     """One more entry in the metadata log."""
-    change = ConfigChange(
-        resource=ConfigResource(ResourceType.TOPIC, TOPIC), set={"retention.ms": str(retention_ms)}
-    )
+    change = ConfigChange(resource=ConfigResource(ResourceType.TOPIC, TOPIC), set={"retention.ms": str(retention_ms)})
     while True:
         try:
-            reply = await cluster.brokers()[0].admin.change(
-                ANYBODY, AlterConfigs(changes=(change,)), 1.0
-            )
+            reply = await cluster.brokers()[0].admin.change(ANYBODY, AlterConfigs(changes=(change,)), 1.0)
         except OttlaError:
             await asyncio.sleep(0.05)
         else:

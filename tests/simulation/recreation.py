@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from uuid import UUID
 
-from ottla.cluster.broker import Broker
-from ottla.cluster.handlers.produce import ACKS_ALL, PartitionBatches, ProduceHandler
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import ControllerRequest, CreateTopics, DeleteTopics, NewTopic
+from ottla.lab.schedules import TOPIC, ScheduledFault, inject_faults, random_faults
+from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
-from tests.simulation.faults import Fault, random_faults, suffer
 from tests.simulation.invariants import Watcher
 from tests.simulation.scenario import HEAL_S, peace, settled, well, whole_log
 from tests.simulation.workload import call, leader_of
@@ -31,12 +31,10 @@ class Lives:
     acked: dict[UUID, dict[str, int]] = field(default_factory=dict)
 
 
-async def run_recreation(
-    seed: int, faults: Sequence[Fault] | None = None, *, seconds: float = 5.0
-) -> int:
+async def run_recreation(seed: int, faults: Sequence[ScheduledFault] | None = None, *, seconds: float = 5.0) -> int:
     """Run it all. Returns how many topics there were in turn. Raises AssertionError."""
     cluster = SimCluster(seed, 3)
-    cluster.start()
+    cluster.start_all()
     lives = Lives()
     stop = asyncio.Event()
     schedule = random_faults(cluster, seconds) if faults is None else faults
@@ -45,7 +43,7 @@ async def run_recreation(
         churning = tasks.create_task(_churn(cluster, cluster.stream("admin"), stop))
         for number in range(3):
             tasks.create_task(_produce(cluster, lives, number, stop))
-        await suffer(cluster, schedule, seconds)
+        await inject_faults(cluster, schedule, seconds)
         stop.set()
         await well(cluster)
         await churning
@@ -60,25 +58,16 @@ async def run_recreation(
 
 async def _churn(cluster: SimCluster, rng: random.Random, stop: asyncio.Event) -> None:
     """Create, delete, create; at the end the topic is there."""
-    topic = NewTopic(
-        name=TOPIC, partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"}
-    )
+    topic = NewTopic(name=TOPIC, partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"})
     while True:
-        await _ask(
-            cluster, rng, CreateTopics(topics=(topic,)), lambda broker: _id(broker) is not None
-        )
+        await _ask(cluster, rng, CreateTopics(topics=(topic,)), lambda broker: _id(broker) is not None)
         if stop.is_set():
             return
         await asyncio.sleep(rng.uniform(0.2, 0.8))
         if stop.is_set():
             return
         old = {found for broker in cluster.brokers() if (found := _id(broker)) is not None}
-        await _ask(
-            cluster,
-            rng,
-            DeleteTopics(names=(TOPIC,)),
-            lambda broker, old=old: _id(broker) not in old,
-        )
+        await _ask(cluster, rng, DeleteTopics(names=(TOPIC,)), lambda broker, old=old: _id(broker) not in old)
 
 
 async def _ask(cluster: SimCluster, rng: random.Random, request: ControllerRequest, done) -> None:  # type: ignore[no-untyped-def]
@@ -124,7 +113,7 @@ async def _send(cluster: SimCluster, broker: Broker, lives: Lives, value: str) -
     if topic_id is None or results[0].error is not None:
         return
     lives.sent.setdefault(topic_id, set()).add(value)
-    await ProduceHandler.finish(results, 1.0)
+    await ProduceService.finish(results, 1.0)
     if results[0].error is None:
         lives.acked.setdefault(topic_id, {})[value] = results[0].base_offset
 
@@ -133,7 +122,7 @@ def _check(cluster: SimCluster, lives: Lives) -> None:
     topic_id = _id(cluster.brokers()[0])
     assert topic_id is not None
     log = dict(whole_log(cluster, 0))
-    strangers = set(log.values()) - lives.sent.get(topic_id, set())
-    assert not strangers, f"records of another topic of the same name: {sorted(strangers)[:5]}"
+    foreign = set(log.values()) - lives.sent.get(topic_id, set())
+    assert not foreign, f"records of another topic of the same name: {sorted(foreign)[:5]}"
     for value, offset in lives.acked.get(topic_id, {}).items():
         assert log.get(offset) == value, f"acknowledged {value} at {offset} is lost"

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ottla.cluster.broker import Broker
+from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.lab.schedules import NORMAL_S, TOPIC, ScheduledFault, inject_faults, random_faults
+from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.stream import decode_batches
-from tests.simulation.cluster import TOPIC, SimCluster, until
-from tests.simulation.faults import NORMAL_S, Fault, random_faults, suffer
 from tests.simulation.invariants import Watcher
 from tests.simulation.subscriber import Subscriber
 from tests.simulation.workload import History, create_topic, produce, read
@@ -30,7 +30,7 @@ class Outcome:
 
 async def run_scenario(
     seed: int,
-    faults: Sequence[Fault] | None = None,
+    faults: Sequence[ScheduledFault] | None = None,
     *,
     seconds: float = 6.0,
     nodes: int = 3,
@@ -40,7 +40,7 @@ async def run_scenario(
     """Run it all; `faults` are drawn from the seed when there are none. Raises AssertionError for a broken promise."""
     cluster = SimCluster(seed, nodes, **settings)
     history = History()
-    cluster.start()
+    cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), partitions, min_isr=min(2, nodes))
     stop = asyncio.Event()
     schedule = random_faults(cluster, seconds) if faults is None else faults
@@ -52,7 +52,7 @@ async def run_scenario(
             for number in (1, 2):
                 name = f"p{partition * 10 + number}"
                 tasks.create_task(produce(cluster, history, partition, name, stop))
-        await suffer(cluster, schedule, seconds)
+        await inject_faults(cluster, schedule, seconds)
         await peace(cluster, partitions)
         stop.set()
     await check_end(cluster, history, partitions)
@@ -74,22 +74,20 @@ async def check_end(cluster: SimCluster, history: History, partitions: int) -> N
 async def peace(cluster: SimCluster, partitions: int) -> None:
     """Heal everything; the cluster must come back by itself."""
     await well(cluster)
-    await until(
-        lambda: _healthy(cluster, partitions), HEAL_S, "a leader and a full ISR for every partition"
-    )
+    await until(lambda: _healthy(cluster, partitions), HEAL_S, "a leader and a full ISR for every partition")
 
 
 async def well(cluster: SimCluster) -> None:
     """Network and disks work again, all nodes are up; who had a bad disk has had its machine restarted."""
     cluster.network.break_chance = 0.0
     cluster.network.delay_s = NORMAL_S
-    cluster.network.heal()
+    cluster.heal_all()
     for node in cluster.nodes:
         node.disk.capacity = None
         if node.disk.failing is not None:
-            await node.crash(power_loss=True)
+            await node.cut_power()
             node.disk.failing = None
-    cluster.start()
+    cluster.start_all()
 
 
 def _healthy(cluster: SimCluster, partitions: int) -> bool:
@@ -138,9 +136,7 @@ def whole_log(cluster: SimCluster, partition: int) -> list[tuple[int, str]]:
         offset = log.log_start_offset
         while offset < log.log_end_offset:
             data = log.read(offset, 1 << 20, end_offset=log.log_end_offset)
-            records += (
-                (each.offset, (each.value or b"").decode()) for each in decode_batches(data)
-            )
+            records += ((each.offset, (each.value or b"").decode()) for each in decode_batches(data))
             offset = records[-1][0] + 1
         logs.append(records)
     for other in logs[1:]:

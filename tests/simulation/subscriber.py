@@ -2,12 +2,13 @@
 
 import asyncio
 
-from ottla.cluster.broker import Broker
-from ottla.cluster.handlers.fetch import FetchFrom
-from ottla.cluster.handlers.subscriptions import News, Subscriptions
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.fetch import FetchPosition
+from ottla.cluster.services.subscriptions import FetchSubscriptions, PartitionUpdate
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster
 from tests.simulation.workload import History, leader_of
 
 MAX_BYTES = 4096
@@ -39,8 +40,8 @@ class Subscriber:
     async def _stay(self, broker: Broker, stop: asyncio.Event) -> None:
         """Until the subscription ends, or the node."""
         woken = asyncio.Event()
-        subscriptions = Subscriptions(ANYBODY, broker.fetch, woken.set)
-        subscriptions.add(FetchFrom(TOPIC, self._partition, self._offset, -1, MAX_BYTES))
+        subscriptions = FetchSubscriptions(ANYBODY, broker.fetch, woken.set)
+        subscriptions.add(FetchPosition(TOPIC, self._partition, self._offset, -1, MAX_BYTES))
         while not stop.is_set():
             if self._rng.random() < 0.1:
                 await asyncio.sleep(self._rng.uniform(0, 4.0))
@@ -58,7 +59,7 @@ class Subscriber:
                 await self._check_nothing_missed(broker, subscriptions)
         subscriptions.close()
 
-    def _took(self, news: News) -> bool:
+    def _took(self, news: PartitionUpdate) -> bool:
         """Whether the subscription goes on."""
         if news.result.error is not None:
             return False
@@ -74,8 +75,8 @@ class Subscriber:
         node = self._cluster.node(broker.node_id)
         return not node.alive or node.broker is not broker
 
-    async def _check_nothing_missed(self, broker: Broker, subscriptions: Subscriptions) -> None:
-        request = FetchFrom(TOPIC, self._partition, self._offset, -1, MAX_BYTES)
+    async def _check_nothing_missed(self, broker: Broker, subscriptions: FetchSubscriptions) -> None:
+        request = FetchPosition(TOPIC, self._partition, self._offset, -1, MAX_BYTES)
         found = broker.fetch.read(ANYBODY, request, MAX_BYTES)
         if found.error is None and not len(found.batches):
             return

@@ -6,8 +6,9 @@ import pytest
 
 from ottla.errors import OttlaError
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
-from tests.simulation.cluster import TOPIC, SimCluster, until
 from tests.simulation.scenario import peace
 from tests.simulation.workload import create_topic, leader_of, produce_once
 from tests.soak import histories
@@ -50,7 +51,7 @@ async def _produce(cluster: SimCluster, partition: int) -> None:
 def test_a_checkpoint_that_syncs_first_holds_up_no_acknowledgement(seed: int) -> None:
     async def run() -> None:
         cluster = SimCluster(seed)
-        cluster.start()
+        cluster.start_all()
         await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
         await peace(cluster, PARTITIONS)
         for partition in range(PARTITIONS):

@@ -4,16 +4,16 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.broker import Broker
-from ottla.cluster.clocks import judged_time
+from ottla.cluster.clocks import corrected_time
 from ottla.cluster.groups import coordinators
-from ottla.cluster.handlers.produce import ACKS_ALL, PartitionBatches, ProduceHandler
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC, leader_id
+from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
-from tests.simulation.faults import leader_id
 from tests.simulation.groups import commit, create_offsets_topic, positions, serving
 from tests.simulation.workload import create_topic
 
@@ -25,7 +25,7 @@ BATCHES = 30
 async def started(seed: int, nodes: int) -> SimCluster:
     """Full of small segments; housekeeping looks every second."""
     cluster = SimCluster(seed, nodes, log_retention_check_interval_ms=1000)
-    cluster.start()
+    cluster.start_all()
     configs = {"segment.bytes": "1048576"}
     await create_topic(cluster, cluster.stream("admin"), 1, min_isr=min(2, nodes), **configs)
     await until(lambda: all(agrees(each) for each in cluster.brokers()), 10.0, "clocks that agree")
@@ -51,9 +51,7 @@ async def leading(cluster: SimCluster) -> Broker:
 
     def all_serve() -> bool:
         brokers = cluster.brokers()
-        return len(brokers) == cluster.size and all(
-            each.lease.unfenced.is_set() and agrees(each) for each in brokers
-        )
+        return len(brokers) == cluster.size and all(each.lease.unfenced.is_set() and agrees(each) for each in brokers)
 
     await until(lambda: all_serve() and leader_id(cluster), 20.0, "a leader")
     broker = cluster.node(leader_id(cluster) or 0).broker
@@ -70,10 +68,15 @@ def batch_of(value: bytes, timestamp_ms: int) -> bytes:
 async def send(broker: Broker, batch: bytes) -> int:
     """Returns its offset."""
     results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, batch)], ACKS_ALL)
-    await ProduceHandler.finish(results, 5.0)
+    await ProduceService.finish(results, 5.0)
     if results[0].error is not None:
         raise results[0].error
     return results[0].base_offset
+
+
+def known_right(broker: Broker) -> bool:
+    """Whether its clock is right, and it was told of no other that is wrong."""
+    return agrees(broker) and not broker.clock.off_ms
 
 
 def agrees(broker: Broker) -> bool:
@@ -118,9 +121,7 @@ def test_a_clock_that_jumps_deletes_nothing(nodes: int, days: int) -> None:
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3])
-def test_offsets_and_producers_outlive_a_wrong_clock(
-    nodes: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_offsets_and_producers_outlive_a_wrong_clock(nodes: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """A group that nobody reads with, and a producer that sends again what was acknowledged."""
     monkeypatch.setattr(coordinators, "EXPIRY_CHECK_S", 1.0)
 
@@ -134,13 +135,15 @@ def test_offsets_and_producers_outlive_a_wrong_clock(
         offset = await send(await leading(cluster), batch)
         for node in cluster.nodes:
             await node.leave()
-        cluster.start()
+        cluster.start_all()
         await leading(cluster)
         for node in cluster.nodes:
             node.clock_off_ms = 9 * DAY_MS
             await asyncio.sleep(5.0)
             node.clock_off_ms = 0
-            await until(lambda: all(map(agrees, cluster.brokers())), 5.0, "clocks that agree")
+            # A node knows at once that it is right again. Before the controller does, the next wrong one would be the
+            # second of three.
+            await until(lambda: all(map(known_right, cluster.brokers())), 5.0, "clocks that agree")
         assert positions(await serving(cluster), "idle", 1) == {0: 7}
         assert await send(await leading(cluster), batch) == offset, "it is taken for a new one"
         await cluster.stop()
@@ -172,7 +175,7 @@ def test_a_node_that_starts_with_a_wrong_clock_deletes_nothing(days: int, power_
     async def run() -> None:
         cluster = await started(3, 3)
         node = cluster.node(3)
-        await node.crash(power_loss=power_loss)
+        await (node.cut_power() if power_loss else node.kill())
         node.clock_off_ms = days * DAY_MS
         node.start()
         await until(lambda: node.broker is not None, 5.0, "its start")
@@ -206,18 +209,16 @@ def test_a_clock_that_was_set_right_everywhere_is_believed() -> None:
 
 @pytest.mark.parametrize("nodes", [1, 3])
 @pytest.mark.parametrize("days", [-9, -19_000])
-def test_nothing_is_old_because_the_clocks_were_set(
-    nodes: int, days: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_nothing_is_old_because_the_clocks_were_set(nodes: int, days: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Machines that start in 1970, clients and all, and hear the time a minute later."""
     monkeypatch.setattr(coordinators, "EXPIRY_CHECK_S", 1.0)
-    monkeypatch.setattr(judged_time, "ACCEPTED_MS", 20_000)
+    monkeypatch.setattr(corrected_time, "ACCEPTED_MS", 20_000)
 
     async def run() -> None:
         cluster = SimCluster(6, nodes, log_retention_check_interval_ms=1000)
         for node in cluster.nodes:
             node.clock_off_ms = days * DAY_MS
-        cluster.start()
+        cluster.start_all()
         configs = {"segment.bytes": "1048576"}
         await create_topic(cluster, cluster.stream("admin"), 1, min_isr=min(2, nodes), **configs)
         await create_offsets_topic(cluster)

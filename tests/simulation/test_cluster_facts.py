@@ -2,13 +2,14 @@
 
 import asyncio
 
-from ottla.cluster.broker import Broker
-from ottla.cluster.handlers.produce import ACKS_ALL, PartitionBatches, ProduceHandler
-from ottla.cluster.measures.cluster_facts import ClusterFacts, GroupLag
+from ottla.cluster.metrics.cluster_facts import ClusterFacts, GroupLag
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
 from tests.simulation.groups import commit, create_offsets_topic, serving
 from tests.simulation.workload import create_topic, leader_of
 
@@ -24,7 +25,7 @@ async def write(cluster: SimCluster, partition: int, records: int) -> Broker:
         builder.append(cluster.wall_ms(), None, b"x")
         batches = PartitionBatches(TOPIC, partition, builder.build())
         results = leader.produce.begin(ANYBODY, [batches], ACKS_ALL)
-        await ProduceHandler.finish(results, 10)
+        await ProduceService.finish(results, 10)
         assert results[0].error is None
     return leader
 
@@ -37,7 +38,7 @@ def _lag(facts: ClusterFacts, partition: int) -> GroupLag:
 async def _with_a_lagging_group(seed: int) -> tuple[SimCluster, Broker]:
     """Two partitions, of which a group has read one, and 10 of 15 records of the other."""
     cluster = SimCluster(seed)
-    cluster.start()
+    cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), 2, min_isr=2)
     await create_offsets_topic(cluster)
     coordinator = await serving(cluster)
@@ -77,13 +78,13 @@ def test_of_a_node_that_does_not_answer_nothing_is_claimed() -> None:
         cluster, leader = await _with_a_lagging_group(12)
         asked = next(each for each in cluster.brokers() if each is not leader)
         for other in {1, 2, 3} - {leader.node_id}:
-            cluster.network.cut_way(leader.node_id, other)
-            cluster.network.cut_way(other, leader.node_id)
+            cluster.cut(leader.node_id, other)
+            cluster.cut(other, leader.node_id)
         facts = await asked.survey.facts()
         assert (TOPIC, 0) not in facts.offsets
         for group in facts.groups:
             assert [each.lag for each in group.lags if each.partition == 0] == [-1]
-        cluster.network.heal()
+        cluster.heal_all()
         await cluster.stop()
 
     simulate(run())
@@ -97,6 +98,32 @@ def test_who_asks_at_once_shares_one_answer() -> None:
         assert first is second
         await asyncio.sleep(1)
         assert await broker.survey.facts() is not first
+        await cluster.stop()
+
+    simulate(run())
+
+
+def test_of_the_nodes_that_are_scraped_the_first_that_lives_tells_of_the_cluster() -> None:
+    """The others answer for it when it does not, also while its lease has not run out yet."""
+
+    async def run() -> None:
+        cluster = SimCluster(14)
+        cluster.start_all()
+        await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
+
+        async def told_by(*scraped: int) -> list[int]:
+            found = {each.node_id: each for each in cluster.brokers()}
+            await asyncio.sleep(15)
+            return [each for each in scraped if await found[each].survey.is_scraped_first()]
+
+        for _ in range(3):
+            await told_by(2, 3)
+        assert await told_by(2, 3) == [2]
+        for other in (1, 3):
+            cluster.cut(2, other)
+            cluster.cut(other, 2)
+        assert 3 in await told_by(2, 3)
+        cluster.heal_all()
         await cluster.stop()
 
     simulate(run())

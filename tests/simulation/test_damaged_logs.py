@@ -4,23 +4,22 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.handlers.produce import ACKS_ALL
+from ottla.cluster.services.produce import ACKS_ALL
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC, leader_id
+from ottla.lab.sim_cluster import SimNode, until
 from ottla.storage.errors import LogDamagedError
-from tests.simulation.cluster import TOPIC, SimNode, until
-from tests.simulation.faults import leader_id
 from tests.simulation.one_partition import leading, produce, start
+from tests.soak import histories
 
 
 def damage(node: SimNode) -> None:
     """Its first batch is not what was written; those behind it are."""
-    (path,) = (
-        each for each in node.disk.files() if each.startswith(f"{TOPIC}-0/") and ".log" in each
-    )
+    (path,) = (each for each in node.disk.files() if each.startswith(f"{TOPIC}-0/") and ".log" in each)
     node.disk.flip_bit(path, 80)
 
 
-@pytest.mark.parametrize("seed", range(9))
+@pytest.mark.parametrize("seed", range(histories(9)))
 def test_who_cannot_read_its_log_has_others_lead(seed: int) -> None:
     """All were without power, and it is back before those that have everything."""
 
@@ -32,7 +31,7 @@ def test_who_cannot_read_its_log_has_others_lead(seed: int) -> None:
         damaged = cluster.node(leader_id(cluster) or 0)
         others = [each for each in cluster.nodes if each is not damaged]
         for node in cluster.nodes:
-            await node.crash(power_loss=True)
+            await node.cut_power()
         damage(damaged)
         damaged.start()
         others[0].start()

@@ -4,20 +4,16 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.broker import Broker
+from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
 from ottla.kraft.raft.errors import NotLeaderError
 from ottla.lab.loop import simulate
-from tests.simulation.cluster import SimCluster, until
+from ottla.lab.sim_cluster import SimCluster, until
 
 A_CHANGE = AlterConfigs(
-    changes=(
-        ConfigChange(
-            resource=ConfigResource(ResourceType.BROKER, ""), set={"log.retention.ms": "1000"}
-        ),
-    )
+    changes=(ConfigChange(resource=ConfigResource(ResourceType.BROKER, ""), set={"log.retention.ms": "1000"}),)
 )
 
 
@@ -25,13 +21,11 @@ async def _cut_off(cluster: SimCluster) -> Broker:
     def active() -> list[Broker]:
         return [broker for broker in cluster.brokers() if broker.controller.active]
 
-    await until(
-        lambda: active() and all(broker.lease.holds for broker in cluster.brokers()), 10, "leases"
-    )
+    await until(lambda: active() and all(broker.lease.holds for broker in cluster.brokers()), 10, "leases")
     broker = active()[0]
     for other in {1, 2, 3} - {broker.node_id}:
-        cluster.network.cut_way(broker.node_id, other)
-        cluster.network.cut_way(other, broker.node_id)
+        cluster.cut(broker.node_id, other)
+        cluster.cut(other, broker.node_id)
     return broker
 
 
@@ -44,9 +38,7 @@ def test_its_lease_ends_a_heartbeat_after_its_leadership(
     steps_back_first: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def run() -> None:
-        cluster = SimCluster(
-            3, 3, broker_heartbeat_interval_ms=200, broker_session_timeout_ms=20_000
-        )
+        cluster = SimCluster(3, 3, broker_heartbeat_interval_ms=200, broker_session_timeout_ms=20_000)
         await cluster.found()
         broker = await _cut_off(cluster)
         if steps_back_first:

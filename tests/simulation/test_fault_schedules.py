@@ -1,4 +1,4 @@
-"""Fault schedules with a name: each is a way in which others lost, doubled or made up records."""
+"""ScheduledFault schedules with a name: each is a way in which others lost, doubled or made up records."""
 
 import asyncio
 from collections.abc import Awaitable
@@ -6,13 +6,35 @@ from collections.abc import Awaitable
 import pytest
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.handlers.fetch import FetchFrom
-from ottla.cluster.handlers.produce import ACKS_ALL, ACKS_LEADER, PartitionBatches, ProduceHandler
+from ottla.cluster.services.fetch import FetchPosition
+from ottla.cluster.services.produce import ACKS_ALL, ACKS_LEADER, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.lab.faults import Cut, FullDisk, Isolate, Kill, PowerCut
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import (
+    CONTROLLER,
+    LEADER,
+    TOPIC,
+    BreakingConnections,
+    CutOneWay,
+    Deafen,
+    FailingDisk,
+    FailingLogs,
+    FreeDisks,
+    HealAll,
+    Mute,
+    OfAll,
+    Restart,
+    ScheduledFault,
+    ShortPowerCut,
+    SlowDisk,
+    SlowNetwork,
+    StartAll,
+    leader_id,
+)
+from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
-from tests.simulation.faults import CONTROLLER, LEADER, Fault, leader_id, strike
 from tests.simulation.one_partition import batch, new_isr, produce, retain, start
 from tests.simulation.scenario import run_scenario
 from tests.simulation.workload import create_topic
@@ -20,96 +42,103 @@ from tests.simulation.workload import create_topic
 SEEDS = range(3)
 # More than the quorum keeps behind a snapshot for those who lag (RaftConfig.trailing_entries).
 CHANGES = 1100
+TOPICS = 10
 
 
-def rolls(seconds: float) -> list[Fault]:
-    return [
-        Fault(at_s, "roll", 1 + index % 3) for index, at_s in enumerate(range(1, int(seconds), 2))
-    ]
+class MoreTopics(OfAll):
+    """TOPICS more topics are made, by the broker with the newest metadata: it is not cut off."""
+
+    async def strike(self) -> None:
+        broker = max(self._cluster.brokers(), key=lambda each: each.image.offset)
+        topics = tuple(
+            NewTopic(name=f"more-{number}", partitions=1, replication_factor=self._cluster.size)
+            for number in range(TOPICS)
+        )
+        await broker.admin.change(ANYBODY, CreateTopics(topics=topics), 5.0)
+
+
+def rolls(seconds: float) -> list[ScheduledFault]:
+    return [ScheduledFault(at_s, Restart, 1 + index % 3) for index, at_s in enumerate(range(1, int(seconds), 2))]
 
 
 SCHEDULES = {
     "the leader is cut from the controller, not from its followers": [
-        Fault(0.5, "cut", LEADER, CONTROLLER),
-        Fault(3.5, "heal"),
+        ScheduledFault(0.5, Cut, LEADER, CONTROLLER),
+        ScheduledFault(3.5, HealAll),
     ],
-    "the leader is not heard": [Fault(0.5, "mute", LEADER), Fault(3.5, "heal")],
-    "the leader hears nothing": [Fault(0.5, "deafen", LEADER), Fault(3.5, "heal")],
-    "the controller is not heard": [Fault(0.5, "mute", CONTROLLER), Fault(3.5, "heal")],
+    "the leader is not heard": [ScheduledFault(0.5, Mute, LEADER), ScheduledFault(3.5, HealAll)],
+    "the leader hears nothing": [ScheduledFault(0.5, Deafen, LEADER), ScheduledFault(3.5, HealAll)],
+    "the controller is not heard": [ScheduledFault(0.5, Mute, CONTROLLER), ScheduledFault(3.5, HealAll)],
     "one way to the leader is cut, then it loses power": [
-        Fault(0.5, "cut_one_way", 1, LEADER),
-        Fault(1.5, "power", LEADER),
-        Fault(3.0, "heal"),
-        Fault(3.1, "restart"),
+        ScheduledFault(0.5, CutOneWay, 1, LEADER),
+        ScheduledFault(1.5, PowerCut, LEADER),
+        ScheduledFault(3.0, HealAll),
+        ScheduledFault(3.1, StartAll),
     ],
-    "every node loses power, again and again": [
-        Fault(0.4 + 0.7 * index, "power_all") for index in range(6)
-    ],
+    "every node loses power, again and again": [ScheduledFault(0.4 + 0.7 * index, ShortPowerCut) for index in range(6)],
     "the leader dies, the next leader dies (KIP-279)": [
-        Fault(0.5, "crash", LEADER),
-        Fault(1.0, "restart"),
-        Fault(1.1, "power", LEADER),
-        Fault(1.6, "restart"),
-        Fault(1.7, "power", LEADER),
-        Fault(2.4, "restart"),
+        ScheduledFault(0.5, Kill, LEADER),
+        ScheduledFault(1.0, StartAll),
+        ScheduledFault(1.1, PowerCut, LEADER),
+        ScheduledFault(1.6, StartAll),
+        ScheduledFault(1.7, PowerCut, LEADER),
+        ScheduledFault(2.4, StartAll),
     ],
     "the last one standing loses power (KIP-966)": [
-        Fault(0.5, "power", 1),
-        Fault(1.0, "power", 2),
-        Fault(2.0, "power", 3),
-        Fault(2.1, "restart"),
+        ScheduledFault(0.5, PowerCut, 1),
+        ScheduledFault(1.0, PowerCut, 2),
+        ScheduledFault(2.0, PowerCut, 3),
+        ScheduledFault(2.1, StartAll),
     ],
     "controller and leader die together": [
-        Fault(0.5, "power", LEADER),
-        Fault(0.5, "power", CONTROLLER),
-        Fault(2.0, "restart"),
+        ScheduledFault(0.5, PowerCut, LEADER),
+        ScheduledFault(0.5, PowerCut, CONTROLLER),
+        ScheduledFault(2.0, StartAll),
     ],
-    "the leader's disk dies (S1)": [Fault(0.5, "bad_disk", LEADER)],
-    "the leader's partition logs cannot be synced (S1, KAFKA-10778)": [
-        Fault(0.5, "bad_logs", LEADER),
-    ],
+    "the leader's disk dies (S1)": [ScheduledFault(0.5, FailingDisk, LEADER)],
+    "the leader's partition logs cannot be synced (S1, KAFKA-10778)": [ScheduledFault(0.5, FailingLogs, LEADER)],
     "a follower's partition logs cannot be synced, then the leader dies": [
-        Fault(0.5, "bad_logs", 1),
-        Fault(1.5, "power", LEADER),
-        Fault(2.5, "restart"),
+        ScheduledFault(0.5, FailingLogs, 1),
+        ScheduledFault(1.5, PowerCut, LEADER),
+        ScheduledFault(2.5, StartAll),
     ],
     "the leader's disk is full, then there is room again (S7)": [
-        Fault(0.5, "full_disk", LEADER),
-        Fault(3.0, "room"),
+        ScheduledFault(0.5, FullDisk, LEADER),
+        ScheduledFault(3.0, FreeDisks),
     ],
     "a follower's disk is full, then the leader dies (S7)": [
-        Fault(0.5, "full_disk", 1),
-        Fault(0.6, "full_disk", 2),
-        Fault(1.5, "power", LEADER),
-        Fault(2.5, "restart"),
-        Fault(3.0, "room"),
+        ScheduledFault(0.5, FullDisk, 1),
+        ScheduledFault(0.6, FullDisk, 2),
+        ScheduledFault(1.5, PowerCut, LEADER),
+        ScheduledFault(2.5, StartAll),
+        ScheduledFault(3.0, FreeDisks),
     ],
     "all disks are full (S7)": [
-        *(Fault(0.5, "full_disk", node) for node in (1, 2, 3)),
-        Fault(3.0, "room"),
+        *(ScheduledFault(0.5, FullDisk, node) for node in (1, 2, 3)),
+        ScheduledFault(3.0, FreeDisks),
     ],
     "a deposed leader comes back, and its slow disk has new topics to make (row 13)": [
-        Fault(0.4, "slow_disk", LEADER),
-        Fault(0.5, "isolate", LEADER),
-        Fault(3.5, "topics"),
-        Fault(3.6, "heal"),
-        Fault(4.8, "room"),
+        ScheduledFault(0.4, SlowDisk, LEADER),
+        ScheduledFault(0.5, Isolate, LEADER),
+        ScheduledFault(3.5, MoreTopics),
+        ScheduledFault(3.6, HealAll),
+        ScheduledFault(4.8, FreeDisks),
     ],
     "no node hears another, and the same leads again afterwards": [
-        Fault(0.5, "isolate", 1),
-        Fault(0.5, "isolate", 2),
-        Fault(3.5, "heal"),
+        ScheduledFault(0.5, Isolate, 1),
+        ScheduledFault(0.5, Isolate, 2),
+        ScheduledFault(3.5, HealAll),
     ],
     "rolling restarts": rolls(8),
     "everything is slow while leaders move": [
-        Fault(0.1, "slow"),
-        Fault(0.8, "power", LEADER),
-        Fault(1.6, "restart"),
-        Fault(2.6, "crash", LEADER),
-        Fault(3.2, "restart"),
-        Fault(4.2, "power", LEADER),
+        ScheduledFault(0.1, SlowNetwork),
+        ScheduledFault(0.8, PowerCut, LEADER),
+        ScheduledFault(1.6, StartAll),
+        ScheduledFault(2.6, Kill, LEADER),
+        ScheduledFault(3.2, StartAll),
+        ScheduledFault(4.2, PowerCut, LEADER),
     ],
-    "connections break while leaders move": [Fault(0.1, "breaks"), *rolls(6)],
+    "connections break while leaders move": [ScheduledFault(0.1, BreakingConnections), *rolls(6)],
 }
 
 
@@ -132,8 +161,8 @@ def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
         assert old is not None
         await produce(old, ACKS_ALL, 1.0)
         for other in (1, 2, 3):
-            cluster.network.cut_way(old_id, other)
-            cluster.network.cut_way(other, old_id)
+            cluster.cut(old_id, other)
+            cluster.cut(other, old_id)
         cut_s = loop.time()
         session_s = old.config.broker_session_timeout_ms / 1000
         while loop.time() < cut_s + 3 * session_s:
@@ -144,7 +173,7 @@ def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
                 with pytest.raises(NotLeaderOrFollowerError):
                     await produce(old, ACKS_LEADER, 0.1)
                 assert isinstance(
-                    old.fetch.read(ANYBODY, FetchFrom(TOPIC, 0, 0, -1, 1 << 20), 1 << 20).error,
+                    old.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20).error,
                     NotLeaderOrFollowerError,
                 )
             await asyncio.sleep(0.05)
@@ -169,23 +198,17 @@ def test_who_waits_at_a_leader_whose_lease_ends_is_told_to_look_elsewhere() -> N
         old = cluster.node(old_id).broker
         assert old is not None
         await produce(old, ACKS_ALL, 1.0)
-        await strike(cluster, Fault(0, "isolate", old_id))
+        await Isolate(cluster, old_id).strike()
         cut_s = loop.time()
         async with asyncio.TaskGroup() as tasks:
             producing = tasks.create_task(_error_of(produce(old, ACKS_ALL, 30.0)))
             reading = tasks.create_task(
-                old.fetch.fetch(
-                    ANYBODY,
-                    [FetchFrom(TOPIC, 0, 1, -1, 1)],
-                    max_wait_s=30.0,
-                    min_bytes=1,
-                    max_bytes=1,
-                )
+                old.fetch.fetch(ANYBODY, [FetchPosition(TOPIC, 0, 1, -1, 1)], max_wait_s=30.0, min_bytes=1, max_bytes=1)
             )
         assert loop.time() - cut_s <= old.config.broker_session_timeout_ms / 1000 + 0.01
         assert isinstance(producing.result(), NotLeaderOrFollowerError)
         assert isinstance(reading.result()[0].error, NotLeaderOrFollowerError)
-        cluster.network.heal()
+        cluster.heal_all()
         await until(lambda: len(new_isr(cluster)) == 3, 10.0, "a full ISR")
         await cluster.stop()
 
@@ -218,12 +241,9 @@ def test_a_leader_whose_log_cannot_be_synced_is_replaced_and_comes_back_after_a_
         new = cluster.node(leader_id(cluster) or 0).broker
         assert new is not None
         await produce(new, ACKS_ALL, 1.0)
-        assert (
-            new.fetch.read(ANYBODY, FetchFrom(TOPIC, 0, 0, -1, 1 << 20), 1 << 20).high_watermark
-            >= 2
-        )
+        assert new.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20).high_watermark >= 2
         assert new.image.brokers[old_id].fenced, "until the operator restarts it"
-        await node.crash(power_loss=True)
+        await node.cut_power()
         node.disk.failing = None
         node.start()
         await until(lambda: len(new_isr(cluster)) == 3, 10.0, "a full ISR")
@@ -241,14 +261,12 @@ def test_a_leader_that_dies_is_replaced_in_a_third_of_a_second() -> None:
         old_id = leader_id(cluster)
         assert old_id is not None
         died_s = loop.time()
-        await cluster.node(old_id).crash(power_loss=False)
+        await cluster.node(old_id).kill()
         while True:
             for broker in cluster.brokers():
-                results = broker.produce.begin(
-                    ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"y"))], ACKS_ALL
-                )
+                results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"y"))], ACKS_ALL)
                 if results[0].error is None:
-                    await ProduceHandler.finish(results, 5.0)
+                    await ProduceService.finish(results, 5.0)
                     if results[0].error is None:
                         took_s = loop.time() - died_s
                         await cluster.stop()
@@ -265,13 +283,13 @@ def test_a_node_that_was_away_for_long_comes_back_through_a_snapshot() -> None:
 
     async def run() -> None:
         cluster = SimCluster(5, 3, metadata_log_max_record_bytes_between_snapshots=1024)
-        cluster.start()
+        cluster.start_all()
         rng = cluster.stream("admin")
         await create_topic(cluster, rng, 2, min_isr=2)
         away = cluster.node(3)
         assert away.broker is not None
         knew = away.broker.driver.status().last_index
-        await away.crash(power_loss=True)
+        await away.cut_power()
         for number in range(CHANGES):
             await retain(cluster, 3_600_000 + number)
         away.start()
@@ -279,8 +297,7 @@ def test_a_node_that_was_away_for_long_comes_back_through_a_snapshot() -> None:
         def equal() -> bool:
             images = [broker.image for broker in cluster.brokers()]
             return len(images) == 3 and all(
-                image.configs == images[0].configs
-                and all(len(each.isr) == 3 for _, _, each in image.partitions())
+                image.configs == images[0].configs and all(len(each.isr) == 3 for _, _, each in image.partitions())
                 for image in images
             )
 

@@ -5,13 +5,14 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from ottla.cluster.broker import Broker
+from ottla.cluster.node.broker import Broker
 from ottla.kraft import recovery
 from ottla.kraft.metadata.recovery import LEADER_EPOCHS
-from ottla.kraft.raft.ready import Role
+from ottla.kraft.raft.ready import LeadershipFact, Role
 from ottla.kraft.store import RaftStore
 from ottla.lab.loop import simulate
-from tests.simulation.cluster import TOPIC, SimCluster, SimNode, until
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from tests.simulation.scenario import check_end, peace
 from tests.simulation.workload import History, create_topic, produce
 from tests.soak import histories
@@ -68,16 +69,16 @@ def test_any_order_of_starts_and_crashes_makes_one_cluster(seed: int) -> None:
                 node = rng.choice(cluster.nodes)
                 if rng.random() < 0.25:
                     other = rng.choice(cluster.nodes)
-                    cluster.network.cut_way(node.node_id, other.node_id)
+                    cluster.cut(node.node_id, other.node_id)
                 elif rng.random() < 0.3:
-                    cluster.network.heal()
+                    cluster.heal_all()
                 elif not node.alive:
                     node.start()
                 elif rng.random() < 0.4:
-                    await node.crash(power_loss=True)
+                    await node.cut_power()
                 await asyncio.sleep(rng.choice((0.0, 0.02, 0.2, 1.0)))
-            cluster.network.heal()
-            cluster.start()
+            cluster.heal_all()
+            cluster.start_all()
             await until(cluster.is_whole, 40, "one cluster")
             await asyncio.sleep(1)
             watching.cancel()
@@ -115,21 +116,21 @@ def test_a_majority_without_folders_waits_for_the_survivor(lost: tuple[int, ...]
         await cluster.found()
         founded = _clusters(cluster)
         (survivor,) = {1, 2, 3} - set(lost)
-        await cluster.node(survivor).crash(power_loss=False)
+        await cluster.node(survivor).kill()
         for node_id in lost:
             await cluster.node(node_id).lose_folder()
             cluster.node(node_id).start()
         await asyncio.sleep(QUIET_S)
         assert _clusters(cluster) == set()
         for node_id in lost:
-            waits_for = _broker(cluster.node(node_id)).missing.waits_for
+            waits_for = _broker(cluster.node(node_id)).controller_location.waits_for
             assert f"waits for node {survivor}" in waits_for
         cluster.node(survivor).start()
         await asyncio.sleep(QUIET_S)
         assert _clusters(cluster) == founded
         for broker in cluster.brokers():
-            told = broker.missing.reason
-            assert f"stop node {survivor} and go on with what it knows" in told, "the way out"
+            told = broker.controller_location.why_missing
+            assert f"stop node {survivor} and recover from its metadata" in told, "the way out"
 
     _run(work)
 
@@ -181,14 +182,12 @@ def test_two_clusters_that_are_given_each_other_as_voters_go_on_apart() -> None:
         for node in cluster.nodes:
             await node.leave()
             node.voters = (1, 2)
-        cluster.start()
+        cluster.start_all()
         await until(lambda: all(map(_serves, cluster.nodes)), 10, "both serve again")
         await asyncio.sleep(QUIET_S)
         assert _clusters(cluster) == founded
         assert all(map(_serves, cluster.nodes))
-        assert _broker(cluster.node(1)).strangers.clusters == {
-            2: _broker(cluster.node(2)).incarnation.cluster_id
-        }
+        assert _broker(cluster.node(1)).foreign_voters.clusters == {2: _broker(cluster.node(2)).incarnation.cluster_id}
 
     _run(work, nodes=2)
 
@@ -200,16 +199,15 @@ def test_nodes_that_come_back_at_another_address_are_let_in(moved: tuple[int, ..
     async def work(cluster: SimCluster) -> None:
         await cluster.found()
         for node_id in moved:
-            await cluster.node(node_id).crash(power_loss=False)
+            await cluster.node(node_id).kill()
         for node_id in moved:
             cluster.node(node_id).address = f"moved{node_id}:9999"
-        cluster.start()
+        cluster.start_all()
 
         def known() -> bool:
             wanted = {node.node_id: node.address for node in cluster.nodes}
             return cluster.is_whole() and all(
-                {each.node_id: each.address for each in broker.driver.node.membership.members}
-                == wanted
+                {each.node_id: each.address for each in broker.driver.node.membership.members} == wanted
                 and broker.driver.node.leader_id is not None
                 for broker in cluster.brokers()
             )
@@ -218,6 +216,35 @@ def test_nodes_that_come_back_at_another_address_are_let_in(moved: tuple[int, ..
         await until(lambda: all(map(_serves, cluster.nodes)), 10, "brokers that serve")
 
     _run(work)
+
+
+@pytest.mark.parametrize("seed", range(histories(30)))
+def test_nodes_find_each_other_whoever_has_moved_and_starts_first(seed: int) -> None:
+    """Issue 25, row 11: a node heard the leader that had found it, could not answer it, and stayed out for ever."""
+
+    async def work(cluster: SimCluster) -> None:
+        rng = cluster.stream("moves")
+        await cluster.found()
+        moved = rng.sample(cluster.nodes, rng.choice((2, 3, 3)))
+        restarted = moved if rng.random() < 0.5 else rng.sample(cluster.nodes, 3)
+        for node in restarted:
+            await node.kill()
+        for node in moved:
+            node.address = f"moved{node.node_id}:9999"
+        for node in restarted:
+            node.start()
+            await asyncio.sleep(rng.choice((0, 0.05, 0.3, 1.0, 3.0)) * rng.random())
+        await until(lambda: len(cluster.brokers()) == 3, 10, "open data folders")
+        roles: list[LeadershipFact] = []
+        for broker in cluster.brokers():
+            broker.driver.on_leadership.add(roles.append)
+        await until(lambda: cluster.is_whole() and all(map(_serves, cluster.nodes)), 20, "a whole cluster")
+        await asyncio.sleep(QUIET_S)
+        assert len(roles) < 30, "each is a line in a log"
+        known = {each.node_id: each.address for each in _broker(cluster.nodes[0]).driver.node.membership.members}
+        assert known == {node.node_id: node.address for node in cluster.nodes}
+
+    _run(work, seed)
 
 
 def test_a_second_node_with_an_id_that_is_taken_is_told_by_whom() -> None:
@@ -230,14 +257,14 @@ def test_a_second_node_with_an_id_that_is_taken_is_told_by_whom() -> None:
         second.lives = 1
         second.start()
         await until(
-            lambda: second.broker is not None and "is taken" in second.broker.missing.waits_for,
+            lambda: second.broker is not None and "is taken" in second.broker.controller_location.waits_for,
             10,
             "the word",
         )
-        assert "node 3 lives at node3:9190" in _broker(second).missing.waits_for
-        assert "is taken" in _broker(second).missing.reason
+        assert "node 3 runs at node3:9190" in _broker(second).controller_location.waits_for
+        assert "is taken" in _broker(second).controller_location.why_missing
         assert cluster.is_whole()
-        await second.crash(power_loss=False)
+        await second.kill()
 
     _run(work)
 
@@ -245,15 +272,15 @@ def test_a_second_node_with_an_id_that_is_taken_is_told_by_whom() -> None:
 def test_lists_that_differ_found_nothing_and_are_both_named() -> None:
     async def work(cluster: SimCluster) -> None:
         cluster.node(2).voters = (1, 2)
-        cluster.start()
+        cluster.start_all()
         await asyncio.sleep(QUIET_S)
         assert _clusters(cluster) == set()
-        told = _broker(cluster.node(1)).missing.waits_for
+        told = _broker(cluster.node(1)).controller_location.waits_for
         assert "node 1 has the voters 1, 2, 3" in told
         assert "node 2 has 1, 2" in told
         await cluster.node(2).leave()
         cluster.node(2).voters = (1, 2, 3)
-        cluster.start()
+        cluster.start_all()
         await until(cluster.is_whole, 20, "one cluster")
 
     _run(work)
@@ -276,9 +303,9 @@ def test_a_survivor_goes_on_without_its_majority_and_the_others_join_it(others_l
         epochs = _broker(survivor).image.partition(TOPIC, 0)
         assert epochs is not None
         for node in cluster.nodes:
-            await node.crash(power_loss=False)
+            await node.kill()
         store = await RaftStore.open(survivor.disk)
-        known = await recovery.go_on_alone(store, 3, survivor.address)
+        known = await recovery.continue_as_only_voter(store, 3, survivor.address, cluster.stream("recovery"))
         await store.close()
         assert known.membership.voters == {1, 2, 3}
         survivor.start()
@@ -291,7 +318,7 @@ def test_a_survivor_goes_on_without_its_majority_and_the_others_join_it(others_l
             for node in cluster.nodes[:2]:
                 await until(lambda: not node.alive, 10, "the end of who was left behind")  # noqa: B023
                 assert "was recovered without this node" in node.take_outcome()
-            cluster.start()
+            cluster.start_all()
         await until(cluster.is_whole, 20, "three voters again")
         assert _clusters(cluster) == founded
         found = _broker(survivor).image.partition(TOPIC, 0)

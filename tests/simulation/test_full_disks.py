@@ -4,16 +4,26 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.handlers.fetch import FetchFrom
-from ottla.cluster.handlers.produce import ACKS_ALL
-from ottla.cluster.replication.disk_guard import RESERVE_BYTES
+from ottla.cluster.replication.disk_guard import FILLED_BYTES_S, POLL_MAX_S, POLL_S, RESERVE_BYTES
+from ottla.cluster.services.fetch import FetchPosition
+from ottla.cluster.services.produce import ACKS_ALL
 from ottla.errors import OttlaError
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC, leader_id
+from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.storage.errors import DiskFullError
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimNode, until
-from tests.simulation.faults import leader_id
-from tests.simulation.one_partition import leading, new_isr, produce, retain, start
+from tests.simulation import one_partition
+from tests.simulation.one_partition import leading, new_isr, produce, retain
+
+
+async def start(seed: int, **settings: int) -> SimCluster:
+    """A cluster with one partition, whose disks may be full soon: nodes look at them often."""
+    cluster = await one_partition.start(seed, **settings)
+    for node_id in (1, 2, 3):
+        cluster.node(node_id).disk.capacity = int(POLL_S * FILLED_BYTES_S)
+    await asyncio.sleep(POLL_MAX_S)
+    return cluster
 
 
 def fill(node: SimNode) -> None:
@@ -72,7 +82,7 @@ def test_when_all_disks_are_full_the_leader_refuses_reads_on_and_recovers() -> N
             await produce(broker, ACKS_ALL, 1.0)
         assert raised.value.retriable
         assert broker.partitions.serve(TOPIC, 0).log.log_end_offset == end
-        found = broker.fetch.read(ANYBODY, FetchFrom(TOPIC, 0, 0, -1, 1 << 20), 1 << 20)
+        found = broker.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20)
         assert found.next_offset == 1
         await retain(cluster, 7_200_000)
         for each in cluster.nodes:

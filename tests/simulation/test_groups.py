@@ -5,22 +5,16 @@ from collections.abc import Sequence
 
 import pytest
 
-from ottla.cluster.broker import Broker
+from ottla.cluster.node.broker import Broker
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
-from tests.simulation.cluster import SimCluster, until
-from tests.simulation.faults import Fault, random_faults, suffer
-from tests.simulation.groups import (
-    Groups,
-    commit,
-    create_offsets_topic,
-    keep_committing,
-    positions,
-    serving,
-)
+from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
+from ottla.lab.sim_cluster import SimCluster, until
+from tests.simulation.groups import Groups, commit, create_offsets_topic, keep_committing, positions, serving
 from tests.simulation.invariants import Watcher
 from tests.simulation.scenario import peace
 from tests.simulation.workload import create_topic
+from tests.soak import histories
 
 PARTITIONS = 3
 CHUNK = 5
@@ -28,12 +22,10 @@ CHUNK = 5
 SETTLE_S = 60.0
 
 
-async def scenario(
-    seed: int, faults: Sequence[Fault] | None = None, seconds: float = 12.0
-) -> tuple[int, int]:
+async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 12.0) -> tuple[int, int]:
     """Members and loners under faults, then peace. Returns how many commits of each kind were acknowledged."""
     cluster = SimCluster(seed)
-    cluster.start()
+    cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
     await create_offsets_topic(cluster)
     stop = asyncio.Event()
@@ -46,7 +38,7 @@ async def scenario(
             for group, limit_s in (("patient", 6.0), ("hasty", 0.05))
         ]
         schedule = random_faults(cluster, seconds) if faults is None else faults
-        await suffer(cluster, schedule, seconds)
+        await inject_faults(cluster, schedule, seconds)
         await peace(cluster, PARTITIONS)
         await members.settled(SETTLE_S)
         before = members.acknowledged
@@ -59,7 +51,7 @@ async def scenario(
     return members.acknowledged, sum(each.result() for each in loners)
 
 
-@pytest.mark.parametrize("first", range(3000, 3040, CHUNK))
+@pytest.mark.parametrize("first", range(3000, 3000 + histories(40), CHUNK))
 def test_commits_survive_random_faults(first: int) -> None:
     for seed in range(first, first + CHUNK):
         try:
@@ -88,14 +80,14 @@ def test_an_old_coordinator_acknowledges_nothing_by_the_high_watermark_of_the_ne
 
     async def run(seed: int) -> None:
         cluster = SimCluster(seed)
-        cluster.start()
+        cluster.start_all()
         await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
         await create_offsets_topic(cluster)
         old = await serving(cluster)
         await until_committed(old, 1)
         for node in cluster.nodes:
-            cluster.network.cut_way(old.node_id, node.node_id)
-            cluster.network.cut_way(node.node_id, old.node_id)
+            cluster.cut(old.node_id, node.node_id)
+            cluster.cut(node.node_id, old.node_id)
         shard = old.groups._coordinators.shard("g")
         late = asyncio.ensure_future(commit(old, "g", {0: 2}))
         await asyncio.sleep(0.01)
@@ -104,7 +96,7 @@ def test_an_old_coordinator_acknowledges_nothing_by_the_high_watermark_of_the_ne
         new = await serving(cluster, old)
         for offset in range(10, 15):
             await until_committed(new, offset)
-        cluster.network.heal()
+        cluster.heal_all()
         follower = shard.partition
         await until(lambda: follower.high_watermark > appended, 10.0, "the followed log")
         with pytest.raises(OttlaError, match="refused with") as refusal:

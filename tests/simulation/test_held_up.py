@@ -2,17 +2,18 @@
 
 import asyncio
 from collections.abc import Sequence
+from typing import Any
 
 import pytest
 
-from ottla.cluster.broker import Broker
+from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata.broker_leases import BrokerLeases
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import Record
-from ottla.kraft.metadata.requests import CreateTopics, FenceBroker, NewTopic, Request, SettleBroker
-from ottla.kraft.quorum_controller import ControllerAnswer, QuorumController
+from ottla.kraft.metadata.requests import CreateTopics, FenceBroker, NewTopic, SettleBroker
+from ottla.kraft.quorum_controller import QuorumController
 from ottla.lab.loop import SimLoop, simulate
-from tests.simulation.cluster import SimCluster, until
+from ottla.lab.sim_cluster import SimCluster, until
 from tests.soak import histories
 
 SESSION_MS = 1300
@@ -43,11 +44,7 @@ def _fenced(broker: Broker) -> list[int]:
 @pytest.mark.parametrize("seed", range(histories(5)))
 def test_nobody_is_fenced_for_a_silence_in_which_nothing_ran(seed: int) -> None:
     async def run() -> None:
-        cluster = SimCluster(
-            seed,
-            broker_session_timeout_ms=SESSION_MS,
-            controller_quorum_election_timeout_ms=5000,
-        )
+        cluster = SimCluster(seed, broker_session_timeout_ms=SESSION_MS, controller_quorum_election_timeout_ms=5000)
         await cluster.found()
         controller = await _serving(cluster)
         epochs = {each.node_id: each.broker_epoch for each in controller.image.brokers.values()}
@@ -59,17 +56,13 @@ def test_nobody_is_fenced_for_a_silence_in_which_nothing_ran(seed: int) -> None:
             loop.hold_up(1.2 * SESSION_MS / 1000)
         await asyncio.sleep(2.0)
         assert controller.image.offset == offset, "somebody was fenced, and unfenced again"
-        assert epochs == {
-            each.node_id: each.broker_epoch for each in controller.image.brokers.values()
-        }
+        assert epochs == {each.node_id: each.broker_epoch for each in controller.image.brokers.values()}
         await cluster.stop()
 
     simulate(run())
 
 
-def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_lease(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_lease(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two leases run out at once, and the change that fences the first takes longer than a heartbeat."""
 
     async def run() -> None:
@@ -78,13 +71,18 @@ def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_lease(
         controller = await _serving(cluster)
         others = [node_id for node_id in (1, 2, 3) if node_id != controller.node_id]
         fenced: list[int] = []
-        handle, expired = QuorumController._handle, BrokerLeases.expired
+        settle, expired = QuorumController._settle_some, BrokerLeases.expired
+        applied = QuorumController._applied
 
-        async def slow(self: QuorumController, request: Request) -> ControllerAnswer:
+        async def noting(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
             if isinstance(request, FenceBroker):
                 fenced.append(request.node_id)
+            await settle(self, request)
+
+        async def slow(self: QuorumController, proposed: Any) -> None:
+            if fenced:
                 await asyncio.sleep(1.0)
-            return await handle(self, request)
+            await applied(self, proposed)
 
         def both_at_once(self: BrokerLeases, now_ms: int) -> list[int]:
             if fenced:
@@ -93,7 +91,8 @@ def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_lease(
                 self.forget(node_id)
             return others
 
-        monkeypatch.setattr(QuorumController, "_handle", slow)
+        monkeypatch.setattr(QuorumController, "_settle_some", noting)
+        monkeypatch.setattr(QuorumController, "_applied", slow)
         monkeypatch.setattr(BrokerLeases, "expired", both_at_once)
         await until(lambda: bool(_fenced(controller)), 10, "a fenced broker")
         await asyncio.sleep(2.0)
@@ -103,9 +102,7 @@ def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_lease(
     simulate(run())
 
 
-async def _with_many(
-    cluster: SimCluster, *, partitions: int, replication_factor: int
-) -> tuple[Broker, int]:
+async def _with_many(cluster: SimCluster, *, partitions: int, replication_factor: int) -> tuple[Broker, int]:
     """Found the cluster and make a topic. Returns the controller, and another node that may die."""
     await cluster.found()
     controller = await _serving(cluster)
@@ -114,55 +111,52 @@ async def _with_many(
     return controller, next(each for each in (1, 2, 3) if each != controller.node_id)
 
 
-def test_a_broker_that_dies_with_very_many_partitions_holds_nobody_up(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_broker_that_dies_with_very_many_partitions_holds_nobody_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """Row 36: whoever applies a change of thousands of partitions answers nobody meanwhile, and is taken for dead."""
     sizes: list[int] = []
-    commit = QuorumController._commit
+    ahead: list[int] = []
+    propose = QuorumController._propose
 
-    async def counting(
-        self: QuorumController, base: MetadataImage, batch: Sequence[Record], offset: int
-    ) -> None:
+    def counting(self: QuorumController, base: MetadataImage, batch: Sequence[Record], offset: int) -> Any:
         sizes.append(len(batch))
-        await commit(self, base, batch, offset)
+        ahead.append(offset - controllers[0].image.offset - 1)
+        return propose(self, base, batch, offset)
+
+    controllers: list[Broker] = []
 
     async def run() -> None:
         cluster = SimCluster(1)
         controller, dies = await _with_many(cluster, partitions=1200, replication_factor=3)
-        monkeypatch.setattr(QuorumController, "_commit", counting)
-        await cluster.node(dies).crash(power_loss=False)
+        controllers.append(controller)
+        monkeypatch.setattr(QuorumController, "_propose", counting)
+        await cluster.node(dies).kill()
         await until(lambda: not _in_isrs(controller.image, dies), 10, "the end of its fencing")
         assert sum(sizes) >= 1200
         assert max(sizes) <= 501
+        # The next partitions change while the disks of a majority have those before them (issue 25, row 20).
+        assert max(ahead) == 1
         await cluster.stop()
 
     simulate(run())
 
 
-def test_a_new_incarnation_is_in_no_isr_for_what_the_last_one_had(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_new_incarnation_is_in_no_isr_for_what_the_last_one_had(monkeypatch: pytest.MonkeyPatch) -> None:
     """It comes back before the fencing of the last one is over, without what that one had not synced."""
-    handle = QuorumController._handle
+    settle = QuorumController._settle_some
 
-    async def slowly(self: QuorumController, request: Request) -> ControllerAnswer:
-        answer = await handle(self, request)
-        if isinstance(request, FenceBroker | SettleBroker):
-            await asyncio.sleep(1.0)
-        return answer
+    async def slowly(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
+        await settle(self, request)
+        await asyncio.sleep(1.0)
 
     async def run() -> None:
         cluster = SimCluster(2)
         controller, dies = await _with_many(cluster, partitions=1200, replication_factor=3)
         epoch = controller.image.brokers[dies].broker_epoch
-        monkeypatch.setattr(QuorumController, "_handle", slowly)
-        await cluster.node(dies).crash(power_loss=True)
+        monkeypatch.setattr(QuorumController, "_settle_some", slowly)
+        await cluster.node(dies).cut_power()
         await until(lambda: dies in _fenced(controller), 10, "its fencing")
         cluster.node(dies).start()
-        await until(
-            lambda: controller.image.brokers[dies].broker_epoch > epoch, 30, "its registration"
-        )
+        await until(lambda: controller.image.brokers[dies].broker_epoch > epoch, 30, "its registration")
         assert not _in_isrs(controller.image, dies)
         await cluster.stop()
 
@@ -171,31 +165,28 @@ def test_a_new_incarnation_is_in_no_isr_for_what_the_last_one_had(
 
 def test_the_next_controller_finishes_a_fencing(monkeypatch: pytest.MonkeyPatch) -> None:
     """The last one died when it had fenced a broker, and taken it out of the first of very many ISRs."""
-    handle = QuorumController._handle
+    settle = QuorumController._settle_some
     stuck: list[QuorumController] = []
 
-    async def for_ever(self: QuorumController, request: Request) -> ControllerAnswer:
+    async def for_ever(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
         if isinstance(request, SettleBroker) and self in stuck:
             await asyncio.Event().wait()
-        return await handle(self, request)
+        await settle(self, request)
 
     async def run() -> None:
         cluster = SimCluster(3)
         controller, dies = await _with_many(cluster, partitions=1800, replication_factor=2)
         first = controller.node_id
         stuck.append(controller.controller)
-        monkeypatch.setattr(QuorumController, "_handle", for_ever)
-        await cluster.node(dies).crash(power_loss=False)
+        monkeypatch.setattr(QuorumController, "_settle_some", for_ever)
+        await cluster.node(dies).kill()
         await until(lambda: dies in _fenced(controller), 10, "its fencing")
         # Some of the 700 that are left are not the first controller's, whose own fencing would settle those.
         assert _in_isrs(controller.image, dies) == 700
-        await cluster.node(first).crash(power_loss=False)
+        await cluster.node(first).kill()
         cluster.node(first).start()
         await until(
-            lambda: any(
-                each.controller.active and not _in_isrs(each.image, dies)
-                for each in cluster.brokers()
-            ),
+            lambda: any(each.controller.active and not _in_isrs(each.image, dies) for each in cluster.brokers()),
             30,
             "the end of it",
         )

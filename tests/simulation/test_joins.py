@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.broker import Broker
+from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.replies import Done
 from ottla.kraft.metadata.requests import (
@@ -18,8 +18,9 @@ from ottla.kraft.metadata.requests import (
 )
 from ottla.kraft.quorum_controller import ControllerAnswer, QuorumController
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
 from tests.soak import histories
 
 BEHIND_S = 0.2
@@ -70,7 +71,7 @@ def test_a_replica_that_hears_of_its_assignment_before_the_leader_joins(seed: in
             5,
             "the topic everywhere",
         )
-        cluster.network.cut_way(controller.node_id, leader)
+        cluster.cut(controller.node_id, leader)
         wanted = Reassignment(topic=TOPIC, partition=0, replicas=(joins, stays))
         request = AlterPartitionReassignments(reassignments=(wanted,))
         await controller.admin.change(ANYBODY, request, 5.0)
@@ -78,19 +79,15 @@ def test_a_replica_that_hears_of_its_assignment_before_the_leader_joins(seed: in
         behind = cluster.node(leader).broker
         assert behind is not None
         assert joins not in _partition(behind).replicas, "the leader is not behind"
-        cluster.network.heal()
-        await until(
-            lambda: _partition(controller).replicas == (joins, stays), JOIN_S, "the end of the move"
-        )
+        cluster.heal_all()
+        await until(lambda: _partition(controller).replicas == (joins, stays), JOIN_S, "the end of the move")
         await cluster.stop()
 
     simulate(run())
 
 
 @pytest.mark.parametrize("seed", range(histories(5)))
-def test_a_broker_that_had_to_register_again_joins(
-    seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_broker_that_had_to_register_again_joins(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """KIP-903: it hears of its new epoch from the log before the controller's answer tells it that this is its own."""
 
     async def run() -> None:
@@ -113,12 +110,8 @@ def test_a_broker_that_had_to_register_again_joins(
         # A voter that lives is not struck off: the controller hears of no vote, and of the death a moment before.
         monkeypatch.setattr(controller.controller, "_voters", frozenset)
         async with asyncio.TaskGroup() as group:
-            group.create_task(
-                controller.controller.submit(FenceBroker(node_id=joins, broker_epoch=before))
-            )
-            gone = group.create_task(
-                controller.controller.submit(UnregisterBrokerRequest(node_id=joins))
-            )
+            group.create_task(controller.controller.submit(FenceBroker(node_id=joins, broker_epoch=before)))
+            gone = group.create_task(controller.controller.submit(UnregisterBrokerRequest(node_id=joins)))
         assert gone.result().reply == Done()
         await until(lambda: joins in controller.image.brokers, 10, "another registration")
         assert controller.image.brokers[joins].broker_epoch > before

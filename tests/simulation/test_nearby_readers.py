@@ -6,24 +6,25 @@ from collections.abc import Sequence
 import pytest
 
 from ottla.lab.loop import simulate
-from tests.simulation.cluster import SimCluster, until
-from tests.simulation.faults import Fault, random_faults, suffer
+from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
+from ottla.lab.sim_cluster import SimCluster, until
 from tests.simulation.invariants import Watcher
 from tests.simulation.nearby import NearbyReader
 from tests.simulation.scenario import check_end, peace
 from tests.simulation.workload import History, create_topic, produce
+from tests.soak import histories
 
 PARTITIONS = 2
 CHUNK = 5
 
 
 async def scenario(
-    seed: int, faults: Sequence[Fault] | None = None, seconds: float = 6.0
+    seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 6.0
 ) -> list[NearbyReader]:
     """A reader in each rack for each partition. Returns them."""
     cluster = SimCluster(seed)
     history = History()
-    cluster.start()
+    cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
     stop = asyncio.Event()
     readers = [
@@ -37,15 +38,11 @@ async def scenario(
             tasks.create_task(reader.run(stop))
         for partition in range(PARTITIONS):
             tasks.create_task(produce(cluster, history, partition, f"p{partition}", stop))
-        await suffer(
-            cluster, random_faults(cluster, seconds) if faults is None else faults, seconds
-        )
+        await inject_faults(cluster, random_faults(cluster, seconds) if faults is None else faults, seconds)
         await peace(cluster, PARTITIONS)
         before = [reader.read for reader in readers]
         await until(
-            lambda: all(
-                reader.read > earlier for reader, earlier in zip(readers, before, strict=True)
-            ),
+            lambda: all(reader.read > earlier for reader, earlier in zip(readers, before, strict=True)),
             20.0,
             "all readers reading on after all faults",
         )
@@ -55,7 +52,7 @@ async def scenario(
     return readers
 
 
-def run(seed: int, faults: Sequence[Fault] | None = None) -> list[NearbyReader]:
+def run(seed: int, faults: Sequence[ScheduledFault] | None = None) -> list[NearbyReader]:
     try:
         return simulate(scenario(seed, faults))
     except BaseException as error:
@@ -63,7 +60,7 @@ def run(seed: int, faults: Sequence[Fault] | None = None) -> list[NearbyReader]:
         raise
 
 
-@pytest.mark.parametrize("first", range(5000, 5040, CHUNK))
+@pytest.mark.parametrize("first", range(5000, 5000 + histories(40), CHUNK))
 def test_nothing_read_from_a_follower_is_taken_back(first: int) -> None:
     for seed in range(first, first + CHUNK):
         assert sum(reader.from_followers for reader in run(seed)) > 0

@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.broker import Broker
-from ottla.cluster.handlers.produce import ACKS_ALL, PartitionBatches, ProduceHandler
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC, leader_id
+from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
-from tests.simulation.faults import leader_id
 from tests.simulation.workload import create_topic
 from tests.storage.batches import batch
 
@@ -21,7 +21,7 @@ RECORDS = 10
 async def produce(cluster: SimCluster, broker: Broker) -> None:
     old = batch(b"x" * 200_000, timestamp_ms=cluster.wall_ms() - MONTH_MS)
     results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, old)], ACKS_ALL)
-    await ProduceHandler.finish(results, 5.0)
+    await ProduceService.finish(results, 5.0)
     assert results[0].error is None
 
 
@@ -41,14 +41,12 @@ def starts(cluster: SimCluster) -> list[int]:
 
 @pytest.mark.parametrize("power_loss", [True, False])
 @pytest.mark.parametrize("reinstalled", [True, False])
-def test_retention_counts_from_the_append_on_whatever_disk(
-    power_loss: bool, reinstalled: bool
-) -> None:
+def test_retention_counts_from_the_append_on_whatever_disk(power_loss: bool, reinstalled: bool) -> None:
     """400 of 400 acknowledged records were gone 20 s after the leader had been killed."""
 
     async def run() -> None:
         cluster = SimCluster(4, 3, log_retention_check_interval_ms=5000)
-        cluster.start()
+        cluster.start_all()
         retention = {"segment.bytes": "1048576", "retention.ms": str(int(RETENTION_S * 1000))}
         await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2, **retention)
         await until(lambda: in_sync(cluster), 10.0, "a full ISR")
@@ -61,7 +59,7 @@ def test_retention_counts_from_the_append_on_whatever_disk(
             await asyncio.sleep(RETENTION_S / 3)
             await node.lose_folder()
         else:
-            await node.crash(power_loss=power_loss)
+            await (node.cut_power() if power_loss else node.kill())
         node.start()
         await until(lambda: len(starts(cluster)) == 3, 10.0, "three replicas")
         await asyncio.sleep(appended_s + RETENTION_S - 5.0 - asyncio.get_running_loop().time())

@@ -4,7 +4,7 @@ import asyncio
 
 from ottla.cluster.failover.readiness import Readiness
 from ottla.lab.loop import simulate
-from tests.simulation.cluster import SimCluster, until
+from ottla.lab.sim_cluster import SimCluster, until
 
 SESSION_S = 1.3
 
@@ -16,17 +16,19 @@ def _reason(readiness: Readiness, name: str) -> str:
 def test_the_last_of_three_nodes_is_not_ready_within_two_sessions() -> None:
     async def run() -> None:
         cluster = SimCluster(5, 3)
-        cluster.start()
+        cluster.start_all()
         await until(lambda: len(cluster.brokers()) == 3, 10, "three brokers")
         last = cluster.brokers()[2].readiness
         assert _reason(last, "lease").startswith("not in the cluster yet: ")
-        assert _reason(last, "doors")
+        assert _reason(last, "listeners")
         last.opened()
         await until(lambda: not last.reason, 20, "readiness")
+        members = cluster.brokers()[0].driver.status
+        await until(lambda: sum(each.voter for each in members().members) == 3, 20, "three voters")
         for node in cluster.nodes[:2]:
-            await node.crash(power_loss=False)
+            await node.kill()
         await until(lambda: last.reason, 2 * SESSION_S, "the end of readiness")
-        await until(lambda: "nobody answers at nodes 1 and 2" in last.reason, 5, "who is missing")
+        await until(lambda: "nodes 1 and 2 do not answer" in last.reason, 5, "who is missing")
         assert not _reason(last, "stopping")
         cluster.node(1).start()
         await until(lambda: not last.reason, 30, "readiness again")
@@ -44,7 +46,7 @@ def test_a_node_that_waits_for_others_says_for_whom() -> None:
         await until(lambda: len(cluster.brokers()) == 1, 10, "the broker")
         alone = cluster.brokers()[0].readiness
         await until(lambda: "waits for nodes 2 and 3" in alone.reason, 20, "the reason")
-        cluster.start()
+        cluster.start_all()
         alone.opened()
         await until(lambda: not alone.reason, 20, "readiness")
         await cluster.stop()
@@ -57,7 +59,7 @@ def test_a_broker_that_is_fenced_is_not_ready() -> None:
 
     async def run() -> None:
         cluster = SimCluster(7, 3)
-        cluster.start()
+        cluster.start_all()
         await until(lambda: len(cluster.brokers()) == 3, 10, "three brokers")
         broker = cluster.brokers()[1]
         readiness = broker.readiness

@@ -2,14 +2,16 @@
 
 import pytest
 
+from ottla.lab.faults import Kill
 from ottla.lab.loop import simulate
-from tests.simulation.faults import Fault
+from ottla.lab.schedules import ScheduledFault, StartAll
 from tests.simulation.recreation import run_recreation
+from tests.soak import histories
 
 CHUNK = 10
 
 
-@pytest.mark.parametrize("first", range(0, 30, CHUNK))
+@pytest.mark.parametrize("first", range(0, histories(30), CHUNK))
 def test_a_recreated_topic_shares_nothing_with_the_one_before(first: int) -> None:
     lives = [simulate(run_recreation(seed)) for seed in range(first, first + CHUNK)]
     assert max(lives) > 1, "no topic was ever deleted and made again: this proved nothing"
@@ -17,5 +19,5 @@ def test_a_recreated_topic_shares_nothing_with_the_one_before(first: int) -> Non
 
 def test_a_node_that_slept_through_the_deletion_takes_part_in_the_new_topic() -> None:
     """Its old log lies in the folder that the new one needs: it is removed because its id is nobody's any more."""
-    faults = [Fault(0.3, "crash", 3), Fault(3.0, "restart")]
+    faults = [ScheduledFault(0.3, Kill, 3), ScheduledFault(3.0, StartAll)]
     assert simulate(run_recreation(7, faults)) > 2

@@ -4,15 +4,15 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.broker import Broker
 from ottla.cluster.membership.admission import JoinQuorum
+from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC, leader_id
+from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
-from tests.simulation.faults import leader_id
 from tests.simulation.invariants import Watcher
 from tests.simulation.scenario import check_end, peace
 from tests.simulation.workload import History, create_topic, produce
@@ -37,7 +37,7 @@ def _voters(broker: Broker) -> set[int]:
 
 async def _removed(cluster: SimCluster, node_id: int) -> Broker:
     """The node loses power and is taken out by the others. Returns the broker that leads the quorum then."""
-    await cluster.node(node_id).crash(power_loss=True)
+    await cluster.node(node_id).cut_power()
     while True:
         broker = await _at_leader(cluster)
         try:
@@ -58,7 +58,7 @@ async def _change_much(broker: Broker) -> None:
 async def _come_back(seed: int, *, leader_goes: bool, behind_a_snapshot: bool) -> None:
     cluster = SimCluster(seed, 3, metadata_log_max_record_bytes_between_snapshots=1024)
     history, stop = History(), asyncio.Event()
-    cluster.start()
+    cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(Watcher(cluster).run(stop))
@@ -77,9 +77,7 @@ async def _come_back(seed: int, *, leader_goes: bool, behind_a_snapshot: bool) -
         term = leader.driver.node.term
 
         cluster.node(gone).start()
-        await until(
-            lambda: gone in leader.driver.node.membership.learners, 20, "back, as a learner"
-        )
+        await until(lambda: gone in leader.driver.node.membership.learners, 20, "back, as a learner")
         await leader.quorum.add(ANYBODY, gone)
         await until(lambda: _voters(leader) == {1, 2, 3}, 10, "three voters")
         assert leader.driver.node.term == term, "the node that came back disturbed the others"
@@ -106,7 +104,7 @@ def test_it_catches_up_by_a_snapshot(leader_goes: bool) -> None:
 def test_a_voter_removed_alive_stays_out_until_it_is_started_again() -> None:
     async def run() -> None:
         cluster = SimCluster(5, 3)
-        cluster.start()
+        cluster.start_all()
         await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
         leader = await _at_leader(cluster)
         out = leader.node_id % 3 + 1
@@ -114,7 +112,7 @@ def test_a_voter_removed_alive_stays_out_until_it_is_started_again() -> None:
         await asyncio.sleep(10)
         assert leader.driver.node.membership.find(out) is None
         await cluster.node(out).leave()
-        cluster.start()
+        cluster.start_all()
         await until(lambda: out in leader.driver.node.membership.learners, 20, "a learner")
         await cluster.stop()
 
@@ -132,7 +130,7 @@ def test_a_voter_that_only_lost_touch_keeps_the_address_that_the_others_know() -
         before = leader.driver.node.membership
         asked = cluster.node(other).broker
         assert asked is not None
-        join = JoinQuorum(other, "localhost:9190", folder=asked.enrolment.introduction().folder)
+        join = JoinQuorum(other, "localhost:9190", directory_id=asked.joiner.introduction().directory_id)
         await asked.quorum.join({leader.node_id: cluster.address(leader.node_id)}, join)
         assert leader.driver.node.membership == before
         await cluster.stop()

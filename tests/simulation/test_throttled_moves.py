@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.broker import Broker
-from ottla.cluster.handlers.produce import ACKS_ALL, PartitionBatches, ProduceHandler
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.kraft.metadata.effective_config import broker_resource, topic_resource
 from ottla.kraft.metadata.replies import ConfigsAltered
 from ottla.kraft.metadata.requests import (
@@ -17,8 +17,9 @@ from ottla.kraft.metadata.requests import (
     Reassignment,
 )
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
 from tests.storage.batches import batch
 
 RATE = 100_000
@@ -27,10 +28,8 @@ SECONDS = 10
 
 async def _fill(leader: Broker) -> None:
     for _ in range(SECONDS):
-        results = leader.produce.begin(
-            ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"x" * RATE))], ACKS_ALL
-        )
-        await ProduceHandler.finish(results, 5.0)
+        results = leader.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"x" * RATE))], ACKS_ALL)
+        await ProduceService.finish(results, 5.0)
         assert results[0].error is None
 
 

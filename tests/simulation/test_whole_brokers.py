@@ -6,13 +6,14 @@ A failure names its seed: `simulate(run_scenario(seed))` repeats it exactly.
 import os
 import subprocess
 import sys
+from typing import Any
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ottla.lab.loop import simulate
-from tests.simulation.faults import KINDS, Fault
+from ottla.lab.schedules import DRAWN, ScheduledFault
 from tests.simulation.scenario import Outcome, run_scenario
 from tests.soak import histories
 
@@ -33,13 +34,13 @@ def test_nothing_acknowledged_is_lost_under_random_faults(first: int) -> None:
     assert sum(run(seed).acked for seed in range(first, first + CHUNK)) > 0
 
 
-@pytest.mark.parametrize("first", range(1000, 1000 + 3 * CHUNK, CHUNK))
+@pytest.mark.parametrize("first", range(1000, 1000 + histories(3 * CHUNK), CHUNK))
 def test_a_single_node_keeps_what_it_acknowledged_through_power_losses(first: int) -> None:
     """R12, S5: there is nobody else who has it."""
     assert sum(run(seed, nodes=1).acked for seed in range(first, first + CHUNK)) > 0
 
 
-@pytest.mark.parametrize("seed", range(2000, 2010))
+@pytest.mark.parametrize("seed", range(2000, 2000 + histories(10)))
 def test_five_nodes_keep_it_too(seed: int) -> None:
     run(seed, nodes=5)
 
@@ -60,11 +61,7 @@ def test_a_run_does_not_depend_on_hash_seeds() -> None:
     outputs = {
         subprocess.run(
             [sys.executable, "-c", script],
-            env={
-                **os.environ,
-                "PYTHONHASHSEED": hash_seed,
-                "PYTHONPATH": os.pathsep.join(sys.path),
-            },
+            env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": os.pathsep.join(sys.path)},
             capture_output=True,
             text=True,
             check=True,
@@ -76,13 +73,18 @@ def test_a_run_does_not_depend_on_hash_seeds() -> None:
     assert "trace" in outputs.pop()
 
 
+def scheduled(at_s: float, drawn: tuple[type[Any], int], *nodes: int) -> ScheduledFault:
+    kind, count = drawn
+    return ScheduledFault(at_s, kind, *nodes[:count])
+
+
 FAULTS = st.lists(
     st.builds(
-        Fault,
-        at_s=st.floats(0.0, 3.0),
-        kind=st.sampled_from(sorted(set(KINDS))),
-        node=st.integers(-1, 3),
-        other=st.integers(-1, 3),
+        scheduled,
+        st.floats(0.0, 3.0),
+        st.sampled_from(list(dict.fromkeys(DRAWN))),
+        st.integers(-1, 3),
+        st.integers(-1, 3),
     ),
     max_size=10,
 )
@@ -90,6 +92,6 @@ FAULTS = st.lists(
 
 @settings(max_examples=12, deadline=None, derandomize=True)
 @given(faults=FAULTS, seed=st.integers(0, 3))
-def test_no_schedule_of_faults_breaks_a_promise(faults: list[Fault], seed: int) -> None:
+def test_no_schedule_of_faults_breaks_a_promise(faults: list[ScheduledFault], seed: int) -> None:
     """Schedules are data: hypothesis shrinks one that does harm."""
     simulate(run_scenario(seed, faults, seconds=3.0))

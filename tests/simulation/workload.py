@@ -10,17 +10,18 @@ from collections.abc import Awaitable
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from ottla.cluster.broker import Broker
-from ottla.cluster.handlers.fetch import FetchFrom
-from ottla.cluster.handlers.produce import ACKS_ALL, PartitionBatches, ProduceHandler
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.fetch import FetchPosition
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches
 from ottla.storage.errors import OffsetOutOfRangeError
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
 
 CREATE_LIMIT_S = 300.0
 T = TypeVar("T")
@@ -45,9 +46,7 @@ class History:
         """A reader saw a value. What was read once is never taken back (bugs I6, R4)."""
         known = self.seen.setdefault(partition, {})
         before = known.setdefault(offset, value)
-        assert before == value, (
-            f"offset {offset} of partition {partition} was {before}, now it is {value}"
-        )
+        assert before == value, f"offset {offset} of partition {partition} was {before}, now it is {value}"
 
     def check_final(self, partition: int, log: list[tuple[int, str]]) -> None:
         """The whole log at the end: acked once and in order, reads still true."""
@@ -61,18 +60,12 @@ class History:
         for offset, value in self.seen.get(partition, {}).items():
             assert by_offset.get(offset) == value, f"{value} was read at {offset} and is gone"
         for producer in {value.split("/")[0] for value in values}:
-            numbers = [
-                int(value.split("/")[1]) for value in values if value.startswith(f"{producer}/")
-            ]
+            numbers = [int(value.split("/")[1]) for value in values if value.startswith(f"{producer}/")]
             assert numbers == sorted(numbers), f"records of {producer} are out of order"
 
 
 async def call(
-    cluster: SimCluster,
-    rng: random.Random,
-    broker: Broker,
-    work: Awaitable[T],
-    limit_s: float = CALL_S,
+    cluster: SimCluster, rng: random.Random, broker: Broker, work: Awaitable[T], limit_s: float = CALL_S
 ) -> T:
     """A client's call to a broker: takes time both ways, has a timeout, gets no answer from the dead."""
     result: T | OSError
@@ -91,9 +84,7 @@ async def call(
     return result
 
 
-async def create_topic(
-    cluster: SimCluster, rng: random.Random, partitions: int, min_isr: int, **configs: str
-) -> None:
+async def create_topic(cluster: SimCluster, rng: random.Random, partitions: int, min_isr: int, **configs: str) -> None:
     """Make the topic once all nodes vote, asking anybody until it is there."""
     await until(cluster.is_whole, CREATE_LIMIT_S, "a cluster in which all nodes vote")
     topic = NewTopic(
@@ -109,10 +100,7 @@ async def create_topic(
         for broker in cluster.brokers():
             try:
                 reply = await call(
-                    cluster,
-                    rng,
-                    broker,
-                    broker.admin.change(ANYBODY, CreateTopics(topics=(topic,)), 1.0),
+                    cluster, rng, broker, broker.admin.change(ANYBODY, CreateTopics(topics=(topic,)), 1.0)
                 )
             except (OttlaError, TimeoutError):
                 continue
@@ -134,9 +122,7 @@ def leader_of(cluster: SimCluster, partition: int, rng: random.Random) -> Broker
     return cluster.node(found.leader).broker if cluster.node(found.leader).alive else None
 
 
-async def produce(
-    cluster: SimCluster, history: History, partition: int, name: str, stop: asyncio.Event
-) -> None:
+async def produce(cluster: SimCluster, history: History, partition: int, name: str, stop: asyncio.Event) -> None:
     """One idempotent producer: one batch after the other, each until it is acknowledged."""
     rng = cluster.stream(f"producer {name}")
     producer_id = int(name[1:])
@@ -171,9 +157,7 @@ async def _until_acked(
                 pass
             except OttlaError as error:
                 if not error.retriable:
-                    raise AssertionError(
-                        f"a client was told that it is hopeless: {error!r}"
-                    ) from error
+                    raise AssertionError(f"a client was told that it is hopeless: {error!r}") from error
         if stop.is_set():
             return None
         await asyncio.sleep(rng.uniform(0.005, 0.05))
@@ -181,7 +165,7 @@ async def _until_acked(
 
 async def produce_once(broker: Broker, partition: int, batch: bytes) -> int:
     results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, partition, batch)], ACKS_ALL)
-    await ProduceHandler.finish(results, 1.0)
+    await ProduceService.finish(results, 1.0)
     if results[0].error is not None:
         raise results[0].error
     return results[0].base_offset
@@ -194,16 +178,14 @@ async def read(cluster: SimCluster, history: History, partition: int, stop: asyn
     while not stop.is_set():
         broker = leader_of(cluster, partition, rng)
         if broker is not None:
-            request = FetchFrom(TOPIC, partition, offset, -1, 4096)
+            request = FetchPosition(TOPIC, partition, offset, -1, 4096)
             try:
                 found = (
                     await call(
                         cluster,
                         rng,
                         broker,
-                        broker.fetch.fetch(
-                            ANYBODY, [request], max_wait_s=0.2, min_bytes=1, max_bytes=4096
-                        ),
+                        broker.fetch.fetch(ANYBODY, [request], max_wait_s=0.2, min_bytes=1, max_bytes=4096),
                     )
                 )[0]
             except (OttlaError, TimeoutError):

@@ -1,4 +1,4 @@
-"""Batches and short cuts for the tests of storage."""
+"""Batches and helpers for the storage tests."""
 
 import asyncio
 from collections.abc import Coroutine, Sequence
@@ -25,7 +25,7 @@ def batch(
     leader_epoch: int = -1,
     compression: Compression = Compression.NONE,
 ) -> bytes:
-    """A batch with one record per value, a millisecond apart."""
+    """Return a batch with one record per value. Their timestamps are a millisecond apart."""
     builder = BatchBuilder()
     for index, value in enumerate(values or (b"value",)):
         builder.append(timestamp_ms + index, key, value)
@@ -40,17 +40,17 @@ def batch(
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
-    """On a loop of its own."""
+    """Run a coroutine on a new event loop."""
     return asyncio.run(coroutine)
 
 
 def state_of(log: PartitionLog) -> LogState:
-    """What no user of a log sees: for tests of what lies in its files."""
+    """Return a log's internal state, for tests of its files."""
     return log._state
 
 
 async def flush(log: PartitionLog) -> None:
-    """Make everything durable, as group commit does."""
+    """Sync all records, like group commit."""
     while log.dirty:
         ticket = log.begin_flush()
         try:
@@ -61,7 +61,7 @@ async def flush(log: PartitionLog) -> None:
 
 
 def batches_of(log: PartitionLog, *, max_bytes: int = 1 << 20) -> list[tuple[int, int, bytes]]:
-    """(base offset, leader epoch, bytes) of every batch that a reader gets, from the log's first batch on."""
+    """Return (base offset, leader epoch, bytes) of every batch in the log."""
     found: list[tuple[int, int, bytes]] = []
     offset = log.log_start_offset
     while offset < log.log_end_offset:
@@ -70,18 +70,14 @@ def batches_of(log: PartitionLog, *, max_bytes: int = 1 << 20) -> list[tuple[int
             break
         for position, header in iter_validated(data):
             found.append(
-                (
-                    header.base_offset,
-                    header.partition_leader_epoch,
-                    bytes(data[position : position + header.size]),
-                )
+                (header.base_offset, header.partition_leader_epoch, bytes(data[position : position + header.size]))
             )
             offset = header.next_offset
     return found
 
 
 def values_of(log: PartitionLog) -> list[bytes | None]:
-    """The values of all records."""
+    """Return the values of all records."""
     return [
         record.value
         for _, _, data in batches_of(log)
@@ -91,7 +87,7 @@ def values_of(log: PartitionLog) -> list[bytes | None]:
 
 
 def epochs_in(found: Sequence[tuple[int, int, bytes]]) -> list[tuple[int, int]]:
-    """(epoch, first offset) as the batches tell it."""
+    """Return the epochs in the batches, each with its first offset."""
     starts: dict[int, int] = {}
     for base, epoch, _ in found:
         starts.setdefault(epoch, base)

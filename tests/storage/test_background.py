@@ -1,13 +1,14 @@
-"""Background work takes little of an idle machine and next to nothing of a busy one."""
+"""Background work uses little CPU time on an idle machine and almost none on a busy one."""
 
 import pytest
 
+from ottla.clock import real_time
 from ottla.storage import background
-from ottla.storage.steps import Steps
+from ottla.storage.work_steps import Steps
 
 
 class Machine:
-    """Its clocks. busy: how much longer than it computes a thread takes."""
+    """The clocks of a simulated machine. busy: the elapsed time of a thread, relative to its CPU time."""
 
     def __init__(self, busy: float) -> None:
         self._busy = busy
@@ -22,11 +23,11 @@ class Machine:
 
 
 def _share(monkeypatch: pytest.MonkeyPatch, busy: float) -> float:
-    """Of a processor that long work gets."""
+    """Return the share of a processor that long work gets."""
     machine = Machine(busy)
-    monkeypatch.setattr(background, "perf_counter", lambda: machine.now_s)
-    monkeypatch.setattr(background, "thread_time", lambda: machine.ran_s)
-    monkeypatch.setattr(background, "sleep", machine.sleep)
+    monkeypatch.setattr(real_time, "perf_counter", lambda: machine.now_s)
+    monkeypatch.setattr(real_time, "thread_time", lambda: machine.ran_s)
+    monkeypatch.setattr(real_time, "sleep", machine.sleep)
 
     def work() -> Steps[None]:
         while True:
@@ -39,14 +40,14 @@ def _share(monkeypatch: pytest.MonkeyPatch, busy: float) -> float:
     return machine.ran_s / machine.now_s
 
 
-def test_on_an_idle_machine_it_works_a_fifth_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_background_work_uses_a_fifth_of_an_idle_processor(monkeypatch: pytest.MonkeyPatch) -> None:
     assert 0.15 < _share(monkeypatch, 1.0) < 0.3
 
 
-def test_where_others_need_the_processors_it_takes_little(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Row 35: three nodes that compact took one and a half of two cores."""
+def test_background_work_uses_little_of_a_busy_processor(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Row 35: three nodes used one and a half of two cores for compaction."""
     assert 0.02 < _share(monkeypatch, 3.0) < 0.1
 
 
-def test_it_goes_on_on_a_machine_that_is_always_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_background_work_makes_progress_on_a_machine_that_is_always_busy(monkeypatch: pytest.MonkeyPatch) -> None:
     assert _share(monkeypatch, 20.0) > 0.005

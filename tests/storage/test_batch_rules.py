@@ -1,4 +1,4 @@
-"""What a leader asks of a producer's batch, and what it corrects, held to what Apache Kafka 4.3 answers."""
+"""A leader rejects or corrects the same batches as Apache Kafka 4.3."""
 
 import asyncio
 import random
@@ -14,18 +14,19 @@ from ottla.records.errors import InvalidRecordError
 from ottla.records.record import decode_batch
 from ottla.storage.batch_rules import BATCHES_MAX, LOOKED_INTO_MAX
 from ottla.storage.errors import InvalidTimestampError, TransactionalBatchError
-from ottla.storage.judged_batches import judged
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
-from ottla.storage.steps import RECORDS_PER_STEP
+from ottla.storage.validated_batches import validate_batches
+from ottla.storage.work_steps import RECORDS_PER_STEP
 from tests.storage.batches import NOW_MS, batch, run
 from tests.storage.poison import (
     GOOD,
+    INVALID_HEADERS,
     SAME_OFFSET,
-    SEEN_BY_THE_HEADER,
-    SEEN_BY_WHO_DECODES,
+    UNDECODABLE,
     edited,
     with_attributes,
+    with_offset_deltas,
 )
 
 DAY_MS = 86_400_000
@@ -36,10 +37,10 @@ def log_with(**config: object) -> PartitionLog:
     return PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig(**config))  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize("shape", SEEN_BY_THE_HEADER)
-def test_what_the_header_shows_is_refused(shape: str) -> None:
+@pytest.mark.parametrize("shape", INVALID_HEADERS)
+def test_batches_with_an_inconsistent_header_are_rejected(shape: str) -> None:
     with pytest.raises(InvalidRecordError):
-        log_with().append_as_leader(SEEN_BY_THE_HEADER[shape], 0, NOW_MS)
+        log_with().append_as_leader(INVALID_HEADERS[shape], 0, NOW_MS)
 
 
 @pytest.mark.parametrize(
@@ -52,23 +53,23 @@ def test_what_the_header_shows_is_refused(shape: str) -> None:
     ],
     ids=["asked for", "compacted", "recompressed", "old records are refused"],
 )
-@pytest.mark.parametrize("shape", SEEN_BY_WHO_DECODES)
-def test_who_decodes_refuses_what_does_not_decode(shape: str, config: dict[str, object]) -> None:
-    """For good: a client that is told that the message was corrupt sends it again and again."""
+@pytest.mark.parametrize("shape", UNDECODABLE)
+def test_a_topic_that_decodes_batches_rejects_undecodable_ones(shape: str, config: dict[str, object]) -> None:
+    """The error is permanent: clients would retry a corrupt message forever."""
     log = log_with(**config)
     with pytest.raises(InvalidRecordError) as refused:
-        log.append_as_leader(SEEN_BY_WHO_DECODES[shape], 0, NOW_MS)
+        log.append_as_leader(UNDECODABLE[shape], 0, NOW_MS)
     assert not refused.value.retriable
     log.append_as_leader(GOOD, 0, NOW_MS)
 
 
-@pytest.mark.parametrize("shape", SEEN_BY_WHO_DECODES)
-def test_a_topic_that_does_not_ask_for_it_pays_for_no_check(shape: str) -> None:
-    log_with().append_as_leader(SEEN_BY_WHO_DECODES[shape], 0, NOW_MS)
+@pytest.mark.parametrize("shape", UNDECODABLE)
+def test_a_topic_without_checks_does_not_decode_batches(shape: str) -> None:
+    log_with().append_as_leader(UNDECODABLE[shape], 0, NOW_MS)
 
 
-def test_a_compacted_topic_takes_no_records_that_claim_one_offset() -> None:
-    """Of a batch that has lost one, nobody could read the rest."""
+def test_a_compacted_topic_rejects_records_with_the_same_offset_delta() -> None:
+    """If compaction removed one of them, the others would be unreadable."""
     log = log_with()
     log.append_as_leader(SAME_OFFSET, 0, NOW_MS)
     assert log.log_end_offset == 2
@@ -76,7 +77,18 @@ def test_a_compacted_topic_takes_no_records_that_claim_one_offset() -> None:
         log_with(cleanup_policy="compact").append_as_leader(SAME_OFFSET, 0, NOW_MS)
 
 
-def test_transactions_are_refused_as_kafka_refuses_strangers() -> None:
+@pytest.mark.parametrize("codec", Compression)
+@pytest.mark.parametrize("deltas", [(0, 0), (0, 5), (1, 0), (1, 2), (-1, 0)])
+def test_a_topic_that_checks_records_rejects_wrong_offset_deltas(deltas: tuple[int, int], codec: Compression) -> None:
+    """Apache Kafka 4.1 rejects all of these in compressed batches, and stores uncompressed ones unchanged."""
+    log = log_with(records_check_enable=True)
+    with pytest.raises(InvalidRecordError, match="offset delta"):
+        log.append_as_leader(with_offset_deltas(*deltas, codec=codec), 0, NOW_MS)
+    log.append_as_leader(with_offset_deltas(0, 1, codec=codec), 0, NOW_MS)
+    assert log.log_end_offset == 2
+
+
+def test_transactions_are_rejected_with_kafkas_authorization_error() -> None:
     with pytest.raises(TransactionalBatchError) as refused:
         log_with().append_as_leader(with_attributes(0x10), 0, NOW_MS)
     assert refused.value.code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
@@ -92,8 +104,8 @@ def test_transactions_are_refused_as_kafka_refuses_strangers() -> None:
     ],
     ids=["none", "before the first", "far ahead", "said to be the leader's"],
 )
-def test_the_largest_timestamp_is_the_records(wrong: bytes) -> None:
-    """redpanda #25200: a client that leaves it at -1 could not be found by time."""
+def test_the_leader_corrects_the_maximum_timestamp(wrong: bytes) -> None:
+    """redpanda #25200: lookups by time missed the records of clients that leave it at -1."""
     log = log_with()
     log.append_as_leader(wrong, 0, NOW_MS)
     stored = log.read(0, 1, end_offset=2)
@@ -104,13 +116,13 @@ def test_the_largest_timestamp_is_the_records(wrong: bytes) -> None:
     assert found.offset == 1
 
 
-def test_a_wrong_header_gets_no_record_of_tomorrow_in() -> None:
+def test_a_wrong_maximum_timestamp_does_not_hide_a_record_from_the_future() -> None:
     ahead = edited(batch(b"v", timestamp_ms=NOW_MS + DAY_MS), MAX_AT, ">q", NOW_MS)
     with pytest.raises(InvalidTimestampError):
         log_with().append_as_leader(ahead, 0, NOW_MS)
 
 
-def test_only_the_leader_stamps_a_topic_of_its_own_time() -> None:
+def test_clients_cannot_set_the_log_append_time() -> None:
     log = log_with(message_timestamp_type="LogAppendTime")
     with pytest.raises(InvalidTimestampError):
         log.append_as_leader(with_attributes(0x08), 0, NOW_MS)
@@ -118,25 +130,25 @@ def test_only_the_leader_stamps_a_topic_of_its_own_time() -> None:
     assert parse_header(log.read(0, 1, end_offset=2)).max_timestamp == NOW_MS + 7
 
 
-def test_nobody_but_the_compactor_says_when_tombstones_may_go() -> None:
+def test_clients_cannot_set_the_delete_horizon() -> None:
     log = log_with(cleanup_policy="compact")
     log.append_as_leader(with_attributes(0x40), 0, NOW_MS)
     assert not parse_header(log.read(0, 1, end_offset=1)).has_delete_horizon
 
 
-def test_refusals_change_nothing() -> None:
+def test_rejected_batches_do_not_change_the_log() -> None:
     log = log_with()
-    for wrong in SEEN_BY_THE_HEADER.values():
+    for wrong in INVALID_HEADERS.values():
         with pytest.raises(OttlaError):
             log.append_as_leader(GOOD + wrong, 0, NOW_MS)
     assert (log.log_end_offset, log.size_bytes) == (0, 0)
 
 
-def test_a_batch_of_a_million_records_holds_nobody_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A search for a time in it takes turns, and an append that would have to look does not."""
+def test_a_batch_of_a_million_records_does_not_block_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A lookup by time runs in small steps. An append that would have to decode the records is rejected."""
 
     async def at_once(work: Callable[[], object]) -> object:
-        """While a thread unpacks the batch there are turns in any case."""
+        """Run the work without a thread, so that only the lookup's own pauses are counted."""
         return work()
 
     monkeypatch.setattr(asyncio, "to_thread", at_once)
@@ -159,25 +171,25 @@ def test_a_batch_of_a_million_records_holds_nobody_up(monkeypatch: pytest.Monkey
     assert turns > 8
 
     keyed = batch(*[b""] * (LOOKED_INTO_MAX + 1), key=b"k", compression=Compression.ZSTD)
-    with pytest.raises(InvalidRecordError, match="send 50000 at a time"):
+    with pytest.raises(InvalidRecordError, match="send at most 50000 at a time"):
         log_with(cleanup_policy="compact").append_as_leader(keyed, 0, NOW_MS)
-    # Several batches are no way round it.
+    # The limit applies to all batches of a request together.
     half = batch(*[b""] * (LOOKED_INTO_MAX // 2 + 1), key=b"k", compression=Compression.ZSTD)
     log_with(cleanup_policy="compact").append_as_leader(half, 0, NOW_MS)
-    with pytest.raises(InvalidRecordError, match="batches of 50002 records"):
+    with pytest.raises(InvalidRecordError, match="50002 records in batches"):
         log_with(cleanup_policy="compact").append_as_leader(half + half, 0, NOW_MS)
 
 
-def test_what_was_judged_by_other_settings_is_judged_anew() -> None:
-    """They may change while a thread is at it."""
+def test_a_batch_that_was_validated_with_old_settings_is_validated_again() -> None:
+    """The settings may change while a thread validates the batch."""
     log = log_with()
-    found = judged(batch(b"no key"), log.config, NOW_MS)
+    found = validate_batches(batch(b"no key"), log.config, NOW_MS)
     log.reconfigure(LogConfig(cleanup_policy="compact"))
     with pytest.raises(InvalidRecordError, match="with a key"):
         log.append_as_leader(found, 0, NOW_MS)
 
 
-def test_a_million_batches_in_one_piece_are_refused() -> None:
-    """Each is given its place while nobody else has a turn."""
+def test_a_request_with_too_many_batches_is_rejected() -> None:
+    """The offsets of all batches are assigned in one step of the event loop."""
     with pytest.raises(InvalidRecordError, match="send 1 to 2000 at a time"):
         log_with().append_as_leader(batch(b"x") * (BATCHES_MAX + 1), 0, NOW_MS)

@@ -1,4 +1,4 @@
-"""Small facts: atomic, checked, never guessed at."""
+"""Checkpoint files are written atomically and have a checksum."""
 
 import random
 
@@ -13,15 +13,13 @@ from tests.storage.batches import run
 
 
 @given(st.binary(max_size=50), st.integers(0, 65535))
-def test_what_goes_in_comes_out(payload: bytes, version: int) -> None:
+def test_decoding_restores_the_content(payload: bytes, version: int) -> None:
     assert checkpoint.decode(checkpoint.encode(payload, version), "f") == (version, payload)
 
 
 @given(st.binary(max_size=50), st.data())
-def test_any_flipped_bit_and_any_lost_byte_is_an_error_that_names_the_file(
-    payload: bytes, data: st.DataObject
-) -> None:
-    """S2, S6: every kind of file, one byte anywhere."""
+def test_a_damaged_file_raises_an_error_that_names_it(payload: bytes, data: st.DataObject) -> None:
+    """S2, S6: any flipped bit and any truncation is detected."""
     good = checkpoint.encode(payload, 1)
     at = data.draw(st.integers(0, len(good) - 1))
     flipped = bytearray(good)
@@ -31,7 +29,7 @@ def test_any_flipped_bit_and_any_lost_byte_is_an_error_that_names_the_file(
             checkpoint.decode(bad, "some/file")
 
 
-def test_missing_is_none_and_unreadable_is_an_error() -> None:
+def test_a_missing_file_is_none_and_an_unreadable_one_is_an_error() -> None:
     disk = SimDisk(random.Random(0))
     assert checkpoint.read(disk, "f") is None
     run(checkpoint.write(disk, "f", b"facts", 1))
@@ -41,7 +39,7 @@ def test_missing_is_none_and_unreadable_is_an_error() -> None:
 
 
 @given(st.integers(0, 1000))
-def test_a_power_loss_leaves_the_old_or_the_new_facts(seed: int) -> None:
+def test_a_power_failure_leaves_the_old_or_the_new_content(seed: int) -> None:
     """S4, KAFKA-16541; R2: term and vote are one record."""
     disk = SimDisk(random.Random(seed))
     run(checkpoint.write(disk, "f", b"old", 1))

@@ -1,4 +1,4 @@
-"""Compaction against a dict, and against power losses at every step."""
+"""Compaction, compared with a dictionary, and with a power failure after every step."""
 
 import asyncio
 import random
@@ -24,7 +24,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of
-from tests.storage.poison import SAME_OFFSET, SEEN_BY_WHO_DECODES
+from tests.storage.poison import SAME_OFFSET, UNDECODABLE
 
 CONFIG = LogConfig(
     cleanup_policy="compact",
@@ -36,12 +36,12 @@ CONFIG = LogConfig(
 
 
 def records_of(log: PartitionLog) -> list[Record]:
-    """All records."""
+    """Return all records."""
     return [record for _, _, data in batches_of(log) for record in decode_batch(data)]
 
 
 def picture(log: PartitionLog) -> dict[bytes, bytes]:
-    """What a reader of the whole log ends up with."""
+    """Return the latest value of each key, as a consumer of the whole log sees it."""
     found: dict[bytes, bytes] = {}
     for record in records_of(log):
         assert record.key is not None
@@ -52,12 +52,14 @@ def picture(log: PartitionLog) -> dict[bytes, bytes]:
 
 
 def new_log(disk: SimDisk) -> PartitionLog:
-    """Empty and compacted."""
+    """Return an empty log of a compacted topic."""
     return PartitionLog.create(disk, "t-0", CONFIG, now_ms=NOW_MS)
 
 
 def new_filled(disk: SimDisk, keys: int = 4) -> PartitionLog:
-    """Fifteen values in small closed segments, some of which fit into one, with a cut that no checkpoint knows."""
+    """Return a log with fifteen values in small closed segments, some of which can be merged. It was truncated after
+    the last checkpoint.
+    """
     log = new_log(disk)
     for number in range(15):
         if number == 6:
@@ -72,7 +74,7 @@ def new_filled(disk: SimDisk, keys: int = 4) -> PartitionLog:
 
 
 async def compact(log: PartitionLog, now_ms: int = NOW_MS) -> int:
-    """Everything closed."""
+    """Close the active segment and compact the log. Returns the number of rewritten segments."""
     state_of(log).roll(now_ms)
     await log.checkpoint()
     result = await log.compact(high_watermark=log.log_end_offset, now_ms=now_ms)
@@ -92,7 +94,7 @@ WRITES = st.lists(
 
 @settings(max_examples=60, deadline=None)
 @given(WRITES)
-def test_readers_end_up_with_the_same_picture(writes: list) -> None:  # type: ignore[type-arg]
+def test_compaction_keeps_the_latest_value_of_each_key(writes: list) -> None:  # type: ignore[type-arg]
     disk, now_ms = SimDisk(random.Random(0)), NOW_MS
     log, model = new_log(disk), dict[bytes, bytes]()
     offsets: dict[int, tuple[bytes | None, bytes | None]] = {}
@@ -118,7 +120,7 @@ def test_readers_end_up_with_the_same_picture(writes: list) -> None:  # type: ig
                 assert header.last_offset >= offset
 
 
-def test_only_the_last_of_each_key_stays_where_it_was() -> None:
+def test_only_the_last_record_of_each_key_stays_at_its_offset() -> None:
     log = new_log(SimDisk(random.Random(0)))
     for number in range(12):
         log.append_as_leader(batch(b"%d" % number, key=b"k%d" % (number % 3)), 0, NOW_MS)
@@ -127,8 +129,8 @@ def test_only_the_last_of_each_key_stays_where_it_was() -> None:
     assert log.log_end_offset == 12
 
 
-def test_tombstones_stay_for_a_while_and_then_go() -> None:
-    """KIP-534: the wait begins with the first compaction that meets them."""
+def test_tombstones_are_deleted_after_delete_retention_ms() -> None:
+    """KIP-534: the time starts with the first compaction that finds them."""
     log = new_log(SimDisk(random.Random(0)))
     log.append_as_leader(batch(b"v", key=b"k"), 0, NOW_MS)
     log.append_as_leader(batch(None, key=b"k"), 0, NOW_MS)
@@ -144,7 +146,7 @@ def test_tombstones_stay_for_a_while_and_then_go() -> None:
     assert [r.value for r in records_of(log)] == [b"other", b"x", b"y"]
 
 
-def test_the_last_batch_of_a_producer_stays_as_a_shell_so_that_its_retry_is_known() -> None:
+def test_the_last_batch_of_a_producer_stays_without_records_to_detect_its_retry() -> None:
     disk = SimDisk(random.Random(0))
     log = new_log(disk)
     sent = batch(b"1", key=b"k", producer_id=5, base_sequence=0)
@@ -159,7 +161,7 @@ def test_the_last_batch_of_a_producer_stays_as_a_shell_so_that_its_retry_is_know
     assert again.append_as_leader(sent, 0, NOW_MS).duplicate
 
 
-def test_a_power_loss_at_any_step_leaves_the_same_picture() -> None:
+def test_a_power_failure_at_any_step_loses_no_value() -> None:
     crashes = 0
     for crash_at in range(60):
         disk = SimDisk(random.Random(crash_at))
@@ -190,10 +192,10 @@ def test_a_power_loss_at_any_step_leaves_the_same_picture() -> None:
     assert crashes > 10
 
 
-def test_a_segment_is_written_out_in_parts_and_durable_before_it_takes_its_place(
+def test_a_compacted_segment_is_written_to_disk_in_parts_and_durable_before_it_is_renamed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """All that is dirty on a file system may have to be written before anybody's record is acknowledged."""
+    """A sync may have to write everything that is in the page cache, and acknowledgements wait for it."""
     monkeypatch.setattr(segment_work, "PART_BYTES", 1)
     disk = SimDisk(random.Random(1))
     log = new_filled(disk)
@@ -210,13 +212,11 @@ def test_a_segment_is_written_out_in_parts_and_durable_before_it_takes_its_place
 
 
 def segment_files(disk: SimDisk) -> set[str]:
-    """All files with records in them, half-made ones too."""
-    return {path for path in disk.files() if ".log" in path or "partial" in path} - {
-        "t-0/log.checkpoint"
-    }
+    """Return all files that contain records, including incomplete ones."""
+    return {path for path in disk.files() if ".log" in path or "partial" in path} - {"t-0/log.checkpoint"}
 
 
-def test_small_neighbours_become_one_segment() -> None:
+def test_small_adjacent_segments_are_merged() -> None:
     disk = SimDisk(random.Random(0))
     log = new_filled(disk, keys=15)
     log.reconfigure(msgspec.structs.replace(CONFIG, segment_bytes=10_000))
@@ -234,32 +234,40 @@ def test_small_neighbours_become_one_segment() -> None:
     assert again.append_times(0).last_ms == times.last_ms
 
 
+def test_segments_that_shrink_are_merged_in_the_same_run() -> None:
+    log = new_log(SimDisk(random.Random(0)))
+    log.reconfigure(msgspec.structs.replace(CONFIG, segment_bytes=2000))
+    while len(state_of(log).segments) <= 20:
+        log.append_as_leader(batch(b"x" * 200, key=b"k%d" % (log.log_end_offset % 3)), 0, NOW_MS)
+    run(flush(log))
+    run(log.checkpoint())
+    before, end = picture(log), log.log_end_offset
+    sizes = [segment.size for segment in state_of(log).segments[:-1]]
+    result = run(log.compact(high_watermark=end, now_ms=NOW_MS))
+    merged, _ = state_of(log).segments
+    assert picture(log) == before
+    assert (result.segments, result.bytes_before) == (20, sum(sizes))
+    assert result.bytes_after == merged.size < 2000
+
+
 @pytest.mark.parametrize(
     ("settings", "expected"),
     [
         ({"segment_bytes": 300}, [3, 1, 1]),
         ({"segment_bytes": 99}, [1, 1, 1, 1, 1]),
         ({"segment_bytes": 10_000}, [4, 1]),
-        (
-            {"segment_bytes": 10_000, "segment_index_bytes": 8, "index_interval_bytes": 150},
-            [2, 1, 1, 1],
-        ),
+        ({"segment_bytes": 10_000, "segment_index_bytes": 8, "index_interval_bytes": 150}, [2, 1, 1, 1]),
     ],
 )
-def test_a_group_is_no_larger_than_a_segment_may_be(
-    settings: dict[str, int], expected: list[int]
-) -> None:
-    """The last one here begins so far behind the others that an index cannot say it."""
+def test_merged_segments_do_not_exceed_the_segment_limits(settings: dict[str, int], expected: list[int]) -> None:
+    """The last segment here starts so far after the others that their index could not contain its offsets."""
     ends = [10, 20, 30, 35, 2**31 + 5]
     sizes = [100, 100, 100, 250, 60]
-    facts = [
-        DirtyFacts(base, end, size, 0, 0)
-        for base, end, size in zip([0, *ends], ends, sizes, strict=False)
-    ]
+    facts = [DirtyFacts(base, end, size, 0, 0) for base, end, size in zip([0, *ends], ends, sizes, strict=False)]
     assert grouped(facts, LogConfig(cleanup_policy="compact", **settings)) == expected  # type: ignore[arg-type]
 
 
-def test_more_keys_than_fit_are_compacted_in_several_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_more_keys_than_fit_into_memory_are_compacted_in_several_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(latest_offsets, "KEYS_MAX", 3)
     log = new_log(SimDisk(random.Random(0)))
     for number in range(40):
@@ -273,38 +281,38 @@ def test_more_keys_than_fit_are_compacted_in_several_runs(monkeypatch: pytest.Mo
 
 
 async def cut(log: PartitionLog) -> None:
-    """An unclean election."""
+    """Truncate the log and append to it, as after an unclean election."""
     log.truncate_to(8)
     log.append_as_leader(batch(b"other", key=b"k1"), 1, NOW_MS)
 
 
 async def cut_the_last(log: PartitionLog) -> None:
-    """No segment goes but the empty one."""
+    """Truncate only the last closed segment, and append."""
     log.truncate_to(14)
     log.append_as_leader(batch(b"other", key=b"k1"), 1, NOW_MS)
 
 
 async def delete_records(log: PartitionLog) -> None:
-    """As the handler does it, and retention after it."""
+    """Delete records like a DeleteRecords request, followed by retention."""
     log.advance_log_start(9)
     await log.checkpoint()
     await log.delete_expired(NOW_MS, 15)
 
 
 async def begin_anew(log: PartitionLog) -> None:
-    """A follower that fell behind its leader's log start."""
+    """Restart the log like a follower that is behind its leader's log start."""
     log.truncate_fully_and_start_at(100)
 
 
 async def append(log: PartitionLog) -> None:
-    """Also a new segment."""
+    """Append a record and start a new segment."""
     log.append_as_leader(batch(b"new", key=b"k2"), 0, NOW_MS)
     state_of(log).roll(NOW_MS)
     await log.checkpoint()
 
 
 async def close(log: PartitionLog) -> None:
-    """Nothing is written any more when it is closed, so that the folder may be renamed."""
+    """Close the log. Nothing may be written afterwards, because the directory may be renamed."""
     await log.close()
     assert isinstance(log.disk, SimDisk)
     files = log.disk.files()
@@ -315,13 +323,10 @@ async def close(log: PartitionLog) -> None:
 Meanwhile = Callable[[PartitionLog], Coroutine[Any, Any, None]]
 
 
-@pytest.mark.parametrize(
-    "meanwhile", [cut, cut_the_last, delete_records, begin_anew, append, close]
-)
-def test_whatever_happens_to_a_log_while_it_is_compacted_comes_out_as_without(
-    meanwhile: Meanwhile,
-) -> None:
-    """At every turn of the loop."""
+@pytest.mark.extended
+@pytest.mark.parametrize("meanwhile", [cut, cut_the_last, delete_records, begin_anew, append, close])
+def test_changes_during_a_compaction_have_the_same_result_as_without_it(meanwhile: Meanwhile) -> None:
+    """Tries the change after different numbers of iterations of the event loop."""
     swapped = list[int]()
     for turns in range(0, 130, 3):
         disk = SimDisk(random.Random(0))
@@ -346,7 +351,7 @@ def test_whatever_happens_to_a_log_while_it_is_compacted_comes_out_as_without(
         alone.disk.kill()  # type: ignore[attr-defined]
         other = PartitionLog.open(alone.disk, "t-0", CONFIG, clean=False, now_ms=NOW_MS)
         if meanwhile in (cut, cut_the_last) and swapped[-1]:
-            # What the lost records had superseded is gone with them.
+            # Compaction has removed the values that the truncated records replaced.
             assert picture_from(again).items() <= picture_from(other).items()
             continue
         assert picture_from(again) == picture_from(other)
@@ -355,14 +360,14 @@ def test_whatever_happens_to_a_log_while_it_is_compacted_comes_out_as_without(
 
 
 def picture_from(log: PartitionLog) -> dict[bytes, bytes]:
-    """What a reader ends up with who begins at the log's start."""
+    """Return the latest value of each key, as a consumer from the log start offset sees it."""
     start = log.log_start_offset
     records = [record for record in records_of(log) if record.offset >= start]
     return {r.key: r.value for r in records if r.key is not None and r.value is not None}
 
 
-def test_a_run_needs_little_memory(tmp_path: Path) -> None:
-    """Of a segment of 32 MB, with all its batches changed."""
+def test_compaction_needs_little_memory(tmp_path: Path) -> None:
+    """Compacts 32 MB of which every batch changes."""
     disk = RealDisk(tmp_path)
     log = PartitionLog.create(disk, "t-0", msgspec.structs.replace(CONFIG, segment_bytes=1 << 30))
     for number in range(64):
@@ -392,28 +397,24 @@ def test_a_run_needs_little_memory(tmp_path: Path) -> None:
     ("ratio", "dirty_from", "watermark", "expected"),
     [(0.5, 20, 40, 4), (0.6, 20, 40, 0), (0.0, 40, 40, 0), (0.0, 0, 35, 3), (1.0, 0, 40, 4)],
 )
-def test_compaction_waits_for_enough_that_is_new(
+def test_compaction_starts_at_the_minimum_dirty_ratio(
     ratio: float, dirty_from: int, watermark: int, expected: int
 ) -> None:
     config = LogConfig(cleanup_policy="compact", min_cleanable_dirty_ratio=ratio)
     facts = [DirtyFacts(10 * n, 10 * n + 10, 100, 0, 0) for n in range(4)]
-    found = worth_compacting(
-        facts, config, first_dirty_offset=dirty_from, high_watermark=watermark, now_ms=0
-    )
+    found = worth_compacting(facts, config, first_dirty_offset=dirty_from, high_watermark=watermark, now_ms=0)
     assert found == expected
 
 
 @pytest.mark.parametrize(("age_ms", "expected"), [(999, 0), (1000, 4)])
-def test_what_is_too_old_is_compacted_whatever_its_part(age_ms: int, expected: int) -> None:
+def test_records_older_than_the_maximum_lag_are_compacted_at_any_dirty_ratio(age_ms: int, expected: int) -> None:
     config = LogConfig(cleanup_policy="compact", max_compaction_lag_ms=1000)
     facts = [DirtyFacts(10 * n, 10 * n + 10, 100, NOW_MS, NOW_MS + 5) for n in range(4)]
-    found = worth_compacting(
-        facts, config, first_dirty_offset=30, high_watermark=40, now_ms=NOW_MS + age_ms
-    )
+    found = worth_compacting(facts, config, first_dirty_offset=30, high_watermark=40, now_ms=NOW_MS + age_ms)
     assert found == expected
 
 
-def test_the_active_segment_is_closed_for_what_is_too_old_in_it() -> None:
+def test_the_active_segment_is_closed_when_it_reaches_the_maximum_compaction_lag() -> None:
     log = new_log(SimDisk(random.Random(0)))
     log.reconfigure(LogConfig(cleanup_policy="compact", max_compaction_lag_ms=1000))
     log.append_as_leader(batch(b"v", key=b"k"), 0, NOW_MS)
@@ -423,8 +424,8 @@ def test_the_active_segment_is_closed_for_what_is_too_old_in_it() -> None:
     assert len(state_of(log).segments) == 2
 
 
-def test_a_batch_that_cannot_be_read_stays_whole_and_is_named_once() -> None:
-    """From a time when the topic was not compacted; all around it goes on."""
+def test_an_unreadable_batch_is_kept_unchanged_and_reported_once() -> None:
+    """Such batches are from a time when the topic was not compacted. The others are compacted."""
 
     async def compact_all(log: PartitionLog) -> CompactionResult:
         state_of(log).roll(NOW_MS)
@@ -434,7 +435,7 @@ def test_a_batch_that_cannot_be_read_stays_whole_and_is_named_once() -> None:
     log = new_log(SimDisk(random.Random(0)))
     log.reconfigure(msgspec.structs.replace(CONFIG, cleanup_policy="delete"))
     poison = set()
-    for number, wrong in enumerate((*SEEN_BY_WHO_DECODES.values(), SAME_OFFSET)):
+    for number, wrong in enumerate((*UNDECODABLE.values(), SAME_OFFSET)):
         log.append_as_leader(batch(b"%d" % number, key=b"k"), 0, NOW_MS)
         poison.add(log.append_as_leader(wrong, 0, NOW_MS).base_offset)
     log.append_as_leader(batch(b"last", key=b"k"), 0, NOW_MS)

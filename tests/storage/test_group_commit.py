@@ -1,4 +1,4 @@
-"""Many appends, one sync; and what a failed one means."""
+"""Group commit: many appends share a sync, and a failed sync takes its logs offline."""
 
 import asyncio
 import random
@@ -17,7 +17,7 @@ Story = Callable[[GroupCommit, SimDisk, list[PartitionLog]], Awaitable[None]]
 
 
 def play(story: Story, *, logs: int = 3, config: LogConfig | None = None) -> list[object]:
-    """Run a story beside a group commit; returns what it called back, in order."""
+    """Run a scenario with a group commit. Returns the callbacks in order."""
     events: list[object] = []
 
     async def stage() -> None:
@@ -37,7 +37,7 @@ def play(story: Story, *, logs: int = 3, config: LogConfig | None = None) -> lis
     return events
 
 
-def test_many_appends_to_many_logs_cost_one_sync() -> None:
+def test_many_appends_to_many_logs_share_one_sync() -> None:
     async def story(commit: GroupCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
         for log in logs * 10:
             log.append_as_leader(batch(b"v"), 0, NOW_MS)
@@ -48,7 +48,7 @@ def test_many_appends_to_many_logs_cost_one_sync() -> None:
     assert play(story) == [("t-0", 10), ("t-1", 10), ("t-2", 10)]
 
 
-def test_what_is_appended_during_a_sync_waits_for_the_next() -> None:
+def test_records_that_are_appended_during_a_sync_wait_for_the_next_one() -> None:
     async def story(commit: GroupCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
         log = logs[0]
         log.append_as_leader(batch(b"v"), 0, NOW_MS)
@@ -64,7 +64,7 @@ def test_what_is_appended_during_a_sync_waits_for_the_next() -> None:
     assert play(story) == [("t-0", 1), ("t-0", 2)]
 
 
-def test_a_new_segment_is_synced_after_the_one_before_it() -> None:
+def test_a_new_segment_is_synced_after_the_previous_one() -> None:
     async def story(commit: GroupCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
         for _number in range(6):
             logs[0].append_as_leader(batch(b"v"), 0, NOW_MS)
@@ -74,8 +74,8 @@ def test_a_new_segment_is_synced_after_the_one_before_it() -> None:
     assert events == [("t-0", 2), ("t-0", 4), ("t-0", 6)]
 
 
-def test_a_failed_sync_fences_every_log_in_it_and_the_others_go_on() -> None:
-    """S1: nobody can tell whose bytes were lost."""
+def test_a_failed_sync_takes_only_its_own_logs_offline() -> None:
+    """S1: it is unknown which of them lost data."""
 
     async def story(commit: GroupCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
         disk.fail_next_sync()
@@ -92,7 +92,7 @@ def test_a_failed_sync_fences_every_log_in_it_and_the_others_go_on() -> None:
     assert play(story) == [("t-0", LogOfflineError), ("t-1", LogOfflineError), ("t-2", 1)]
 
 
-def test_a_log_closed_while_someone_waits_ends_the_wait() -> None:
+def test_closing_a_log_ends_waiting_requests() -> None:
     async def story(commit: GroupCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
         logs[0].append_as_leader(batch(b"v"), 0, NOW_MS)
         async with asyncio.TaskGroup() as group:
@@ -104,12 +104,12 @@ def test_a_log_closed_while_someone_waits_ends_the_wait() -> None:
 
 
 async def expect_offline(waiting: Awaitable[None]) -> None:
-    """It ends with the log's error."""
+    """Check that the wait ends with the log's error."""
     with pytest.raises(LogOfflineError):
         await waiting
 
 
-def test_a_log_cut_below_what_is_waited_for_ends_the_wait() -> None:
+def test_truncating_a_log_ends_requests_that_wait_for_the_truncated_records() -> None:
     async def story(commit: GroupCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
         log = logs[0]
         for _number in range(3):
@@ -123,8 +123,8 @@ def test_a_log_cut_below_what_is_waited_for_ends_the_wait() -> None:
     play(story)
 
 
-def test_a_sync_proves_nothing_about_what_was_written_after_a_cut() -> None:
-    """S5, R11: the offsets are the same, the bytes are others."""
+def test_a_sync_does_not_cover_records_that_were_written_after_a_truncation() -> None:
+    """S5, R11: they have the same offsets but different bytes."""
     log = PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig())
     log.append_as_leader(batch(b"a", b"b"), 1, NOW_MS)
     log.append_as_leader(batch(b"c", b"d"), 1, NOW_MS)
@@ -135,7 +135,7 @@ def test_a_sync_proves_nothing_about_what_was_written_after_a_cut() -> None:
     assert log.synced_offset == 2
 
 
-def test_flush_os_asks_for_no_sync() -> None:
+def test_flush_policy_os_requests_no_sync() -> None:
     async def story(commit: GroupCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
         logs[0].append_as_leader(batch(b"v"), 0, NOW_MS)
         commit.request(logs[0])

@@ -1,4 +1,4 @@
-"""Sparse indexes, of offsets and of times, against a full list."""
+"""The sparse offset and time indexes, compared with complete lists."""
 
 from bisect import bisect_right
 
@@ -15,7 +15,7 @@ COLUMN = st.lists(st.integers(1, 2**31 - 1), unique=True, max_size=40).map(sorte
 
 
 @given(COLUMN, COLUMN, st.integers(0, 2**31))
-def test_the_floor_is_the_last_entry_at_or_before(
+def test_floor_returns_the_last_entry_at_or_before_an_offset(
     offsets: list[int], positions: list[int], asked: int
 ) -> None:
     pairs = list(zip(offsets, positions, strict=False))
@@ -31,7 +31,7 @@ def test_the_floor_is_the_last_entry_at_or_before(
     assert len(again) == sum(offset < asked for offset, _ in pairs)
 
 
-def test_the_bytes_are_kafkas() -> None:
+def test_index_files_have_kafkas_format() -> None:
     index, times = OffsetIndex(100), TimeIndex(100)
     index.append(101, 4096)
     times.append(7, 102)
@@ -40,13 +40,13 @@ def test_the_bytes_are_kafkas() -> None:
 
 
 @pytest.mark.parametrize("data", [b"x", bytes(16), bytes.fromhex("0000000100001000")])
-def test_an_offset_index_that_cannot_be_is_refused(data: bytes) -> None:
+def test_an_invalid_offset_index_is_rejected(data: bytes) -> None:
     with pytest.raises(UnreadableFileError):
         OffsetIndex.decode(0, data, 4096)
 
 
 @given(st.lists(st.integers(0, 50), max_size=40), st.integers(-1, 51), st.integers(0, 45))
-def test_no_record_at_or_after_a_time_lies_before_the_index_answer(
+def test_offset_before_returns_an_offset_before_all_records_from_that_time_on(
     stamps: list[int], asked: int, end: int
 ) -> None:
     times, best = TimeIndex(BASE), (-1, -1)
@@ -67,6 +67,6 @@ def test_no_record_at_or_after_a_time_lies_before_the_index_answer(
 
 
 @pytest.mark.parametrize("data", [b"x", bytes(24)])
-def test_a_time_index_that_cannot_be_is_refused(data: bytes) -> None:
+def test_an_invalid_time_index_is_rejected(data: bytes) -> None:
     with pytest.raises(UnreadableFileError):
         TimeIndex.decode(0, data)

@@ -1,6 +1,6 @@
-"""librdkafka as the oracle for batch bytes, through the mock broker that it brings along.
+"""Checks the batch format against librdkafka, with its mock broker.
 
-Batches that it produced are fetched raw and decoded here; batches built here are sent raw and consumed by it.
+Ottla decodes batches that librdkafka has produced, and librdkafka consumes batches that Ottla has encoded.
 """
 
 import socket
@@ -14,13 +14,10 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from ottla.records.batch import iter_validated
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder, Record, decode_batch
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 TOPIC = "oracle"
-RECORDS = [
-    (1_700_000_000_000 + n, b"k%d" % n if n % 3 else None, b"v" * n if n % 4 else None, n)
-    for n in range(200)
-]
+RECORDS = [(1_700_000_000_000 + n, b"k%d" % n if n % 3 else None, b"v" * n if n % 4 else None, n) for n in range(200)]
 HEADERS: list[tuple[str, bytes | None]] = [("name", b"value"), ("empty", b""), ("none", None)]
 CODECS = [kind.name.lower() for kind in Compression]
 PRODUCE, FETCH = 0, 1
@@ -28,7 +25,7 @@ PRODUCE, FETCH = 0, 1
 
 @pytest.fixture(scope="module")
 def broker() -> Iterator[tuple[str, int]]:
-    """Address of a mock broker with the topic."""
+    """Provide the address of a mock broker that has the topic."""
     keeper = Producer({"test.mock.num.brokers": 1, "linger.ms": 0})
     keeper.produce(TOPIC, b"first", partition=0)
     assert keeper.flush(20) == 0
@@ -38,7 +35,7 @@ def broker() -> Iterator[tuple[str, int]]:
 
 
 def call(broker: tuple[str, int], api: int, version: int, body: bytes) -> bytes:
-    """One Kafka request with a plain header; the response after its correlation id."""
+    """Send a Kafka request with header version 1. Returns the response without its correlation id."""
     head = struct.pack(">hhih", api, version, 7, 4) + b"test"
     with closing(socket.create_connection(broker, timeout=LIMIT_S)) as wire:
         wire.sendall(struct.pack(">i", len(head) + len(body)) + head + body)
@@ -48,12 +45,12 @@ def call(broker: tuple[str, int], api: int, version: int, body: bytes) -> bytes:
 
 
 def string(text: str) -> bytes:
-    """Kafka's string."""
+    """Encode a string for the Kafka protocol."""
     return struct.pack(">h", len(text)) + text.encode()
 
 
 def fetch(broker: tuple[str, int], offset: int) -> bytes:
-    """The raw batches from an offset on (Fetch version 4)."""
+    """Fetch the raw batches from an offset on (Fetch version 4)."""
     body = struct.pack(">iiiibi", -1, 500, 1, 1 << 24, 0, 1) + string(TOPIC)
     body += struct.pack(">iiqi", 1, 0, offset, 1 << 24)
     answer = call(broker, FETCH, 4, body)
@@ -66,7 +63,7 @@ def fetch(broker: tuple[str, int], offset: int) -> bytes:
 
 
 def produce(broker: tuple[str, int], batch: bytes) -> int:
-    """Send a raw batch (Produce version 3); its base offset."""
+    """Send a raw batch (Produce version 3). Returns its base offset."""
     body = struct.pack(">hhii", -1, -1, 10_000, 1) + string(TOPIC)
     body += struct.pack(">iii", 1, 0, len(batch)) + batch
     answer = call(broker, PRODUCE, 3, body)
@@ -76,12 +73,8 @@ def produce(broker: tuple[str, int], batch: bytes) -> int:
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_what_librdkafka_writes_is_read_here(broker: tuple[str, int], codec: str) -> None:
-    config = {
-        "bootstrap.servers": f"{broker[0]}:{broker[1]}",
-        "compression.codec": codec,
-        "linger.ms": 100,
-    }
+def test_ottla_decodes_batches_of_librdkafka(broker: tuple[str, int], codec: str) -> None:
+    config = {"bootstrap.servers": f"{broker[0]}:{broker[1]}", "compression.codec": codec, "linger.ms": 100}
     producer = Producer(config)
     offsets: list[int] = []
     for stamp, key, value, _ in RECORDS:
@@ -108,9 +101,7 @@ def test_what_librdkafka_writes_is_read_here(broker: tuple[str, int], codec: str
 
 
 @pytest.mark.parametrize("kind", list(Compression))
-def test_what_is_written_here_is_read_by_librdkafka(
-    broker: tuple[str, int], kind: Compression
-) -> None:
+def test_librdkafka_decodes_batches_of_ottla(broker: tuple[str, int], kind: Compression) -> None:
     builder = BatchBuilder()
     for stamp, key, value, _ in RECORDS:
         builder.append(stamp, key, value, HEADERS)

@@ -1,4 +1,4 @@
-"""Leader epochs: KIP-101, KIP-279, KIP-320."""
+"""The leader epochs of a log (KIP-101, KIP-279, KIP-320)."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from ottla.storage.leader_epochs import UNDEFINED, EpochEnd, LeaderEpochs
 
 
-def test_the_newest_epoch_ends_at_the_log_end() -> None:
+def test_the_newest_epoch_ends_at_the_end_of_the_log() -> None:
     assert LeaderEpochs([(1, 0), (3, 10)]).end_offset_for(3, 25) == EpochEnd(3, 25)
 
 
@@ -14,8 +14,8 @@ def test_an_old_epoch_ends_where_the_next_begins() -> None:
     assert LeaderEpochs([(1, 0), (3, 10)]).end_offset_for(1, 25) == EpochEnd(1, 10)
 
 
-def test_an_epoch_that_was_never_seen_is_answered_with_the_one_before_it() -> None:
-    """KIP-279: after a fast failover the follower asks for an epoch that the leader has not."""
+def test_the_answer_for_an_unknown_epoch_is_the_previous_one() -> None:
+    """KIP-279: after two failovers in a row, a follower may ask for an epoch that the leader does not have."""
     assert LeaderEpochs([(1, 0), (3, 10)]).end_offset_for(2, 25) == EpochEnd(1, 10)
 
 
@@ -29,20 +29,20 @@ def test_a_future_epoch_and_an_empty_log_are_unknown() -> None:
     assert LeaderEpochs([(5, 100)]).end_offset_for(-1, 120) == UNDEFINED
 
 
-def test_older_news_is_ignored() -> None:
+def test_older_epochs_are_ignored() -> None:
     epochs = LeaderEpochs([(5, 100)])
     assert not epochs.assign(5, 120)
     assert not epochs.assign(4, 120)
     assert epochs.entries() == [(5, 100)]
 
 
-def test_an_epoch_that_wrote_nothing_gives_way() -> None:
+def test_an_epoch_without_records_is_replaced_by_the_next_one() -> None:
     epochs = LeaderEpochs([(1, 0), (2, 10)])
     epochs.assign(3, 10)
     assert epochs.entries() == [(1, 0), (3, 10)]
 
 
-def test_cutting_the_end_drops_epochs_and_cutting_the_start_keeps_the_spanning_one() -> None:
+def test_truncation_removes_epochs_and_a_new_start_keeps_the_current_one() -> None:
     epochs = LeaderEpochs([(1, 0), (2, 10), (4, 20)])
     epochs.truncate_from_end(20)
     assert epochs.entries() == [(1, 0), (2, 10)]
@@ -53,8 +53,8 @@ def test_cutting_the_end_drops_epochs_and_cutting_the_start_keeps_the_spanning_o
 
 
 @given(st.lists(st.tuples(st.integers(0, 6), st.integers(1, 4)), max_size=20))
-def test_every_answer_is_what_a_scan_of_the_log_says(appends: list[tuple[int, int]]) -> None:
-    """Against the log as a list of epochs by offset."""
+def test_every_answer_matches_a_scan_of_the_log(appends: list[tuple[int, int]]) -> None:
+    """The log is modelled as a list of epochs by offset."""
     log: list[int] = []
     epochs = LeaderEpochs()
     for epoch, records in sorted(appends):

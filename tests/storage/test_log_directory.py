@@ -1,4 +1,4 @@
-"""A node's data folder: whose it is, and what is in it. The S rows are in test_storage_bugs."""
+"""A node's data directory: its owner and its logs. test_storage_bugs covers the bugs S1 to S7."""
 
 import asyncio
 import errno
@@ -22,13 +22,13 @@ def disk() -> SimDisk:
 
 
 async def loaded(disk: SimDisk) -> LogDirectory:
-    """Opened by node 1 of cluster c."""
+    """Open the data directory as node 1 of cluster c."""
     directory = await LogDirectory.open(disk, node_id=1, cluster_id="c")
     await directory.load(lambda _: CONFIG, now_ms=NOW_MS)
     return directory
 
 
-def test_two_processes_cannot_use_one_folder(disk: SimDisk) -> None:
+def test_two_processes_cannot_use_the_same_directory(disk: SimDisk) -> None:
     directory = run(LogDirectory.open(disk, node_id=1))
     with pytest.raises(DataDirectoryError, match="in use"):
         run(LogDirectory.open(disk, node_id=1))
@@ -36,14 +36,14 @@ def test_two_processes_cannot_use_one_folder(disk: SimDisk) -> None:
     run(LogDirectory.open(disk, node_id=1))
 
 
-def test_another_nodes_folder_is_refused_and_the_lock_given_back(disk: SimDisk) -> None:
+def test_the_directory_of_another_node_is_rejected_and_unlocked(disk: SimDisk) -> None:
     run(run(LogDirectory.open(disk, node_id=1)).close())
     with pytest.raises(DataDirectoryError, match="belongs to node 1, this is node 2"):
         run(LogDirectory.open(disk, node_id=2))
     run(LogDirectory.open(disk, node_id=1))
 
 
-def test_the_cluster_may_become_known_later_and_never_changes(disk: SimDisk) -> None:
+def test_the_cluster_id_can_be_set_once(disk: SimDisk) -> None:
     directory = run(LogDirectory.open(disk, node_id=1))
     assert directory.meta.cluster_id is None
     run(directory.set_cluster_id("c"))
@@ -55,14 +55,14 @@ def test_the_cluster_may_become_known_later_and_never_changes(disk: SimDisk) -> 
     assert run(LogDirectory.open(disk, node_id=1)).meta.cluster_id == "c"
 
 
-def test_a_folder_that_cannot_be_written_says_so(disk: SimDisk) -> None:
+def test_the_error_for_a_read_only_directory_says_so(disk: SimDisk) -> None:
     disk.fail_writes = errno.EACCES
     with pytest.raises(DataDirectoryError, match="not writable"):
         run(LogDirectory.open(disk, node_id=1))
 
 
 @pytest.mark.parametrize("how", ["close", "kill", "crash"])
-def test_logs_come_back_with_their_identity(disk: SimDisk, how: str) -> None:
+def test_logs_keep_their_identity_after_a_restart(disk: SimDisk, how: str) -> None:
     async def story() -> None:
         directory = await loaded(disk)
         for partition in range(3):
@@ -88,7 +88,7 @@ def test_logs_come_back_with_their_identity(disk: SimDisk, how: str) -> None:
     run(story())
 
 
-def test_after_loading_everything_that_was_found_is_durable(disk: SimDisk) -> None:
+def test_loading_syncs_all_records_that_it_finds(disk: SimDisk) -> None:
     async def story() -> None:
         directory = await loaded(disk)
         log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
@@ -103,8 +103,8 @@ def test_after_loading_everything_that_was_found_is_durable(disk: SimDisk) -> No
     run(story())
 
 
-def test_a_recreated_topic_has_nothing_of_the_deleted_one(disk: SimDisk) -> None:
-    """I8, KAFKA-12257: the UUID is the identity, the name is not."""
+def test_a_recreated_topic_has_no_records_of_the_deleted_one(disk: SimDisk) -> None:
+    """I8, KAFKA-12257: a topic is identified by its id, not by its name."""
 
     async def story() -> None:
         directory = await loaded(disk)
@@ -141,8 +141,8 @@ def test_deleted_logs_are_removed_in_the_background_also_after_a_restart(disk: S
 
 
 @pytest.mark.parametrize("name", ["t", "t" * 249])
-def test_whatever_is_on_its_way_out_has_a_name_of_its_own(disk: SimDisk, name: str) -> None:
-    """Two partitions of one topic, and one that came back and went again. Names may have 255 characters."""
+def test_deleted_logs_get_unique_directory_names(disk: SimDisk, name: str) -> None:
+    """Deletes two partitions of a topic, then one of them again after recreating it. Names may have 255 characters."""
 
     async def story() -> None:
         directory = await loaded(disk)
@@ -156,7 +156,7 @@ def test_whatever_is_on_its_way_out_has_a_name_of_its_own(disk: SimDisk, name: s
     run(story())
 
 
-def test_a_creation_cut_short_by_a_power_loss_is_begun_again() -> None:
+def test_creating_a_log_can_be_repeated_after_a_power_failure() -> None:
     for seed in range(40):
         disk = SimDisk(random.Random(seed))
 
@@ -174,7 +174,7 @@ def test_a_creation_cut_short_by_a_power_loss_is_begun_again() -> None:
         run(story())
 
 
-def test_the_metadata_log_lives_beside_the_topics(disk: SimDisk) -> None:
+def test_the_metadata_log_is_separate_from_the_partition_logs(disk: SimDisk) -> None:
     async def story() -> None:
         directory = await loaded(disk)
         log = await directory.open_extra("metadata", CONFIG, now_ms=NOW_MS, start_offset=1)
@@ -191,7 +191,7 @@ def test_the_metadata_log_lives_beside_the_topics(disk: SimDisk) -> None:
     run(story())
 
 
-def test_a_failed_close_is_no_clean_shutdown(disk: SimDisk) -> None:
+def test_a_shutdown_with_a_failed_close_is_not_clean(disk: SimDisk) -> None:
     async def story() -> None:
         directory = await loaded(disk)
         log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)

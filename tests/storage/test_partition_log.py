@@ -1,4 +1,4 @@
-"""One partition's log: what it takes, gives back, finds and refuses. The model test has the histories."""
+"""Appends, reads and lookups of a partition's log. test_partition_log_model tests random sequences of them."""
 
 import random
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.log_maintenance import expired_segments
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of, values_of
-from tests.storage.poison import SEEN_BY_WHO_DECODES, edited
+from tests.storage.poison import UNDECODABLE, edited
 
 
 @pytest.fixture
@@ -38,14 +38,16 @@ def log(disk: SimDisk) -> PartitionLog:
 
 
 def fill(log: PartitionLog, count: int, *, epoch: int = 0, step_ms: int = 10) -> None:
-    """`count` batches of two records, stamped a step apart."""
+    """Append `count` batches of two records, with timestamps `step_ms` apart."""
     for number in range(count):
         data = batch(b"a", b"b", timestamp_ms=NOW_MS + number * step_ms)
         log.append_as_leader(data, epoch, NOW_MS + number * step_ms)
 
 
-def test_a_checksum_is_computed_once_by_a_process(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Row 37: it was a sixth of what a consumer costs. What another process wrote is checked when it is first read."""
+def test_a_process_computes_each_checksum_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Row 37: checksums took a sixth of the CPU time of a consumer. Bytes of an earlier process are verified on their
+    first read.
+    """
     sums = list[int]()
 
     def counted(data: memoryview, before: int = 0) -> int:
@@ -71,18 +73,16 @@ def test_a_checksum_is_computed_once_by_a_process(monkeypatch: pytest.MonkeyPatc
         run(log.close())
 
 
-def test_offsets_are_given_once_and_in_order(log: PartitionLog) -> None:
+def test_offsets_are_assigned_once_and_in_order(log: PartitionLog) -> None:
     first = log.append_as_leader(batch(b"a", b"b") + batch(b"c"), 4, NOW_MS)
     second = log.append_as_leader(batch(b"d"), 4, NOW_MS)
     assert (first.base_offset, first.end_offset) == (0, 3)
     assert (second.base_offset, second.end_offset) == (3, 4)
     assert values_of(log) == [b"a", b"b", b"c", b"d"]
-    assert {h.partition_leader_epoch for _, h in iter_headers(log.read(0, 9999, end_offset=4))} == {
-        4
-    }
+    assert {h.partition_leader_epoch for _, h in iter_headers(log.read(0, 9999, end_offset=4))} == {4}
 
 
-def test_a_read_ends_before_a_batch_that_reaches_the_end_offset(log: PartitionLog) -> None:
+def test_a_read_ends_before_a_batch_that_exceeds_the_end_offset(log: PartitionLog) -> None:
     log.append_as_leader(batch(b"a", b"b") + batch(b"c", b"d"), 0, NOW_MS)
     data = log.read(0, 10_000, end_offset=3)
     assert [h.base_offset for _, h in iter_headers(data)] == [0]
@@ -90,23 +90,21 @@ def test_a_read_ends_before_a_batch_that_reaches_the_end_offset(log: PartitionLo
     assert len(log.read(2, 10_000, end_offset=2)) == 0
 
 
-def test_a_read_may_begin_before_the_offset_but_not_a_batch_too_early(log: PartitionLog) -> None:
+def test_a_read_begins_with_the_batch_that_contains_the_offset(log: PartitionLog) -> None:
     fill(log, 20)
     for offset in range(40):
         header = parse_header(log.read(offset, 1, end_offset=40))
         assert header.base_offset == offset // 2 * 2
 
 
-def test_the_first_batch_is_returned_even_above_max_bytes_unless_told_otherwise(
-    log: PartitionLog,
-) -> None:
+def test_the_first_batch_may_exceed_max_bytes_unless_that_is_disabled(log: PartitionLog) -> None:
     log.append_as_leader(batch(b"x" * 300), 0, NOW_MS)
     assert len(log.read(0, 1, end_offset=1)) > 300
     assert len(log.read(0, 1, end_offset=1, min_one_batch=False)) == 0
     assert len(log.read(0, 10_000, end_offset=1, min_one_batch=False)) > 300
 
 
-def test_offsets_outside_the_log_are_refused(log: PartitionLog) -> None:
+def test_offsets_outside_the_log_are_rejected(log: PartitionLog) -> None:
     fill(log, 2)
     log.advance_log_start(1)
     for offset in (-1, 0, 5):
@@ -117,12 +115,12 @@ def test_offsets_outside_the_log_are_refused(log: PartitionLog) -> None:
 
 
 def damaged(data: bytes) -> bytes:
-    """With the last byte changed."""
+    """Return the data with its last byte changed."""
     return data[:-1] + bytes([data[-1] ^ 1])
 
 
 def wrong_batches() -> Iterator[tuple[type[Exception], bytes]]:
-    """What a leader refuses."""
+    """Yield batches that a leader rejects, with the errors."""
     yield CorruptBatchError, damaged(batch(b"v"))
     yield CorruptBatchError, batch(b"v")[:-1]
     yield CorruptBatchError, batch(b"v") + b"x"
@@ -136,8 +134,8 @@ def wrong_batches() -> Iterator[tuple[type[Exception], bytes]]:
 
 
 @pytest.mark.parametrize(("error", "data"), list(wrong_batches()))
-def test_a_bad_buffer_is_refused_whole(error: type[Exception], data: bytes) -> None:
-    """S3: damaged bytes get in neither from a producer; and the good batches beside them don't either."""
+def test_a_request_with_an_invalid_batch_is_rejected_as_a_whole(error: type[Exception], data: bytes) -> None:
+    """S3: neither the damaged batch nor the valid ones next to it are appended."""
     disk = SimDisk(random.Random(0))
     log = PartitionLog.create(disk, "t-0", LogConfig(max_message_bytes=1000))
     for buffer in (data, batch(b"good") + data if data else data):
@@ -146,8 +144,8 @@ def test_a_bad_buffer_is_refused_whole(error: type[Exception], data: bytes) -> N
     assert (log.log_end_offset, log.size_bytes, len(state_of(log).producers)) == (0, 0, 0)
 
 
-def test_a_follower_refuses_damaged_batches_and_offsets_that_go_back(log: PartitionLog) -> None:
-    """S3: corruption does not spread by replication."""
+def test_a_follower_rejects_damaged_batches_and_decreasing_offsets(log: PartitionLog) -> None:
+    """S3: damage is not replicated."""
     good = batch(b"a", b"b", base_offset=0, leader_epoch=1)
     with pytest.raises(CorruptBatchError):
         log.append_as_follower(damaged(good))
@@ -159,7 +157,7 @@ def test_a_follower_refuses_damaged_batches_and_offsets_that_go_back(log: Partit
     assert log.log_end_offset == 2
 
 
-def test_a_follower_has_the_leaders_bytes(disk: SimDisk, log: PartitionLog) -> None:
+def test_a_follower_has_the_same_bytes_as_its_leader(disk: SimDisk, log: PartitionLog) -> None:
     fill(log, 10, epoch=1)
     fill(log, 10, epoch=3)
     follower = PartitionLog.create(disk, "t-1", LogConfig(segment_bytes=300))
@@ -167,9 +165,7 @@ def test_a_follower_has_the_leaders_bytes(disk: SimDisk, log: PartitionLog) -> N
         data = log.read(follower.log_end_offset, 250, end_offset=log.log_end_offset)
         follower.append_as_follower(data)
     assert batches_of(follower) == batches_of(log)
-    assert (
-        state_of(follower).epochs.entries() == state_of(log).epochs.entries() == [(1, 0), (3, 20)]
-    )
+    assert state_of(follower).epochs.entries() == state_of(log).epochs.entries() == [(1, 0), (3, 20)]
 
 
 def test_a_follower_of_a_compacted_log_keeps_the_gaps(disk: SimDisk, log: PartitionLog) -> None:
@@ -183,8 +179,8 @@ def test_a_follower_of_a_compacted_log_keeps_the_gaps(disk: SimDisk, log: Partit
     assert [base for base, _, _ in batches_of(again)] == [3, 10]
 
 
-def test_an_epoch_that_wrote_nothing_gives_way_to_older_records(log: PartitionLog) -> None:
-    """A leader of epoch 5 that appended nothing follows one that never heard of epoch 5's start."""
+def test_an_epoch_without_records_is_replaced_by_an_older_one(log: PartitionLog) -> None:
+    """A leader of epoch 5 that has appended nothing follows a leader that does not know epoch 5."""
     fill(log, 1, epoch=3)
     log.assign_leader_epoch(5)
     assert log.end_offset_for_epoch(3) == EpochEnd(3, 2)
@@ -194,7 +190,7 @@ def test_an_epoch_that_wrote_nothing_gives_way_to_older_records(log: PartitionLo
     assert len(values_of(log)) == 3
 
 
-def test_a_metadata_log_begins_anywhere_and_its_epochs_are_terms(disk: SimDisk) -> None:
+def test_a_metadata_log_may_start_at_any_offset_and_has_terms_as_epochs(disk: SimDisk) -> None:
     log = PartitionLog.create(disk, "metadata", LogConfig(), start_offset=1001)
     log.append_as_follower(batch(b"entry", base_offset=1001, leader_epoch=7))
     assert (log.log_start_offset, log.log_end_offset, log.epoch_at(1001)) == (1001, 1002, 7)
@@ -206,7 +202,7 @@ def test_a_metadata_log_begins_anywhere_and_its_epochs_are_terms(disk: SimDisk) 
     assert (again.log_start_offset, again.log_end_offset, again.latest_epoch) == (5000, 5000, -1)
 
 
-def test_records_are_found_by_time(log: PartitionLog) -> None:
+def test_lookups_by_time_find_the_first_record(log: PartitionLog) -> None:
     fill(log, 30, epoch=2)
     for number in range(30):
         for delta in (0, 1):
@@ -218,7 +214,7 @@ def test_records_are_found_by_time(log: PartitionLog) -> None:
     assert run(log.offset_for_timestamp(0, end_offset=60)) == (11, NOW_MS + 51, 2)
 
 
-def test_times_out_of_order_are_found_all_the_same(log: PartitionLog) -> None:
+def test_lookups_by_time_work_with_timestamps_out_of_order(log: PartitionLog) -> None:
     stamps = [random.Random(3).randrange(1000) for _ in range(60)]
     for stamp in stamps:
         log.append_as_leader(batch(b"v", timestamp_ms=stamp), 0, NOW_MS)
@@ -234,7 +230,7 @@ def test_times_out_of_order_are_found_all_the_same(log: PartitionLog) -> None:
     assert run(log.max_timestamp(end_offset=0)) is None
 
 
-def test_log_append_time_stamps_and_says_so(disk: SimDisk) -> None:
+def test_log_append_time_sets_the_timestamp_and_returns_it(disk: SimDisk) -> None:
     config = LogConfig(message_timestamp_type="LogAppendTime")
     log = PartitionLog.create(disk, "t-0", config)
     info = log.append_as_leader(batch(b"v", timestamp_ms=5), 0, NOW_MS)
@@ -244,7 +240,7 @@ def test_log_append_time_stamps_and_says_so(disk: SimDisk) -> None:
 
 
 @pytest.mark.parametrize("kind", list(Compression))
-def test_a_compacted_log_takes_only_records_with_a_key(disk: SimDisk, kind: Compression) -> None:
+def test_a_compacted_log_accepts_only_records_with_a_key(disk: SimDisk, kind: Compression) -> None:
     log = PartitionLog.create(disk, "t-0", LogConfig(cleanup_policy="compact"))
     log.append_as_leader(batch(b"v", key=b"k", compression=kind), 0, NOW_MS)
     builder = BatchBuilder()
@@ -256,17 +252,13 @@ def test_a_compacted_log_takes_only_records_with_a_key(disk: SimDisk, kind: Comp
     assert log.log_end_offset == 1
 
 
-def test_a_retry_of_several_batches_is_one_duplicate(log: PartitionLog) -> None:
-    data = batch(b"a", producer_id=1, base_sequence=0) + batch(
-        b"b", b"c", producer_id=1, base_sequence=1
-    )
+def test_a_retry_of_several_batches_is_recognized_as_a_whole(log: PartitionLog) -> None:
+    data = batch(b"a", producer_id=1, base_sequence=0) + batch(b"b", b"c", producer_id=1, base_sequence=1)
     first = log.append_as_leader(data, 0, NOW_MS)
     again = log.append_as_leader(data, 0, NOW_MS)
     assert again.duplicate
     assert again[:2] == first[:2] == (0, 3)
-    mixed = batch(b"b", b"c", producer_id=1, base_sequence=1) + batch(
-        b"d", producer_id=1, base_sequence=3
-    )
+    mixed = batch(b"b", b"c", producer_id=1, base_sequence=1) + batch(b"d", producer_id=1, base_sequence=3)
     with pytest.raises(InvalidRecordError, match="1 of 2"):
         log.append_as_leader(mixed, 0, NOW_MS)
 
@@ -283,8 +275,10 @@ def test_segments_roll_by_size_and_by_age(disk: SimDisk) -> None:
     assert len(state_of(log).segments) == 4
 
 
-def test_a_log_that_takes_no_more_gives_its_room_back(disk: SimDisk) -> None:
-    """Only old segments are deleted, and the next append is what ends the active one: a full disk waits for ever."""
+def test_a_log_without_appends_frees_the_space_of_deleted_records(disk: SimDisk) -> None:
+    """Only closed segments are deleted, and usually an append closes the active one. On a full disk there are no
+    appends, so the space would never be freed.
+    """
     log = PartitionLog.create(disk, "t-0", LogConfig())
     fill(log, 3, step_ms=0)
     log.roll_if_due(NOW_MS)
@@ -294,7 +288,7 @@ def test_a_log_that_takes_no_more_gives_its_room_back(disk: SimDisk) -> None:
     assert expired_segments(state_of(log), NOW_MS, log.log_end_offset) == state_of(log).segments[:1]
 
 
-def test_indexes_let_go_come_back(log: PartitionLog) -> None:
+def test_unloaded_indexes_are_loaded_again_when_needed(log: PartitionLog) -> None:
     fill(log, 40)
     run(log.checkpoint())
     run(log.checkpoint())
@@ -303,7 +297,7 @@ def test_indexes_let_go_come_back(log: PartitionLog) -> None:
     assert run(log.offset_for_timestamp(NOW_MS + 100, end_offset=80)) is not None
 
 
-def test_flush_os_acknowledges_at_once_and_still_knows_what_is_synced(disk: SimDisk) -> None:
+def test_flush_policy_os_acknowledges_at_once_but_tracks_syncs(disk: SimDisk) -> None:
     log = PartitionLog.create(disk, "t-0", LogConfig(flush="os"))
     fill(log, 2)
     assert (log.flushed_offset, log.synced_offset, log.needs_flush) == (4, 0, False)
@@ -311,8 +305,8 @@ def test_flush_os_acknowledges_at_once_and_still_knows_what_is_synced(disk: SimD
     assert log.synced_offset == 4
 
 
-def test_an_unclean_start_counts_nothing_as_flushed_that_was_not(disk: SimDisk) -> None:
-    """Bytes that a killed process left in the page cache are there, but not yet durable."""
+def test_after_a_crash_unsynced_records_do_not_count_as_flushed(disk: SimDisk) -> None:
+    """Bytes that a killed process has left in the page cache are readable but not durable."""
     log = PartitionLog.create(disk, "t-0", LogConfig())
     fill(log, 2)
     disk.kill()
@@ -320,7 +314,7 @@ def test_an_unclean_start_counts_nothing_as_flushed_that_was_not(disk: SimDisk) 
     assert (again.log_end_offset, again.flushed_offset, again.needs_flush) == (4, 0, True)
 
 
-def test_nonsense_in_the_config_names_the_setting() -> None:
+def test_the_error_for_an_invalid_setting_names_it() -> None:
     with pytest.raises(ValueError, match="segment_bytes is 1"):
         LogConfig(segment_bytes=1)
     with pytest.raises(ValueError, match="min_cleanable_dirty_ratio"):
@@ -328,7 +322,7 @@ def test_nonsense_in_the_config_names_the_setting() -> None:
     assert LogConfig().max_message_bytes > HEADER_BYTES
 
 
-def test_how_far_in_the_past_a_timestamp_may_lie_holds_for_every_record(log: PartitionLog) -> None:
+def test_the_limit_for_old_timestamps_applies_to_every_record(log: PartitionLog) -> None:
     log.reconfigure(LogConfig(message_timestamp_before_max_ms=1000))
     log.append_as_leader(batch(b"a", b"b", timestamp_ms=NOW_MS - 1000), 0, NOW_MS)
     newest_first = BatchBuilder()
@@ -336,13 +330,11 @@ def test_how_far_in_the_past_a_timestamp_may_lie_holds_for_every_record(log: Par
     newest_first.append(NOW_MS - 1001, None, b"old")
     with pytest.raises(InvalidTimestampError, match=r"1001 ms in the past.*before\.max\.ms=1000"):
         log.append_as_leader(newest_first.build(compression=Compression.LZ4), 0, NOW_MS)
-    log.reconfigure(
-        LogConfig(message_timestamp_before_max_ms=1000, message_timestamp_type="LogAppendTime")
-    )
+    log.reconfigure(LogConfig(message_timestamp_before_max_ms=1000, message_timestamp_type="LogAppendTime"))
     log.append_as_leader(batch(b"c", timestamp_ms=0), 0, NOW_MS)
 
 
-def test_a_full_index_begins_a_new_segment(disk: SimDisk) -> None:
+def test_a_full_index_starts_a_new_segment(disk: SimDisk) -> None:
     config = LogConfig(index_interval_bytes=0, segment_index_bytes=32)
     log = PartitionLog.create(disk, "t-0", config)
     fill(log, 20)
@@ -350,8 +342,8 @@ def test_a_full_index_begins_a_new_segment(disk: SimDisk) -> None:
     assert len(values_of(log)) == 40
 
 
-def test_a_log_begun_inside_a_batch_is_the_same_after_a_crash() -> None:
-    """A replica of a log whose first records were deleted; housekeeping has looked at it."""
+def test_a_log_that_starts_within_a_batch_is_the_same_after_a_crash() -> None:
+    """This is a new replica of a log whose first records were deleted, after its first checkpoint."""
     leader = PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig())
     for sequence in (0, 3):
         data = batch(b"a", b"b", b"c", producer_id=sequence, base_sequence=0)
@@ -371,7 +363,7 @@ def test_a_log_begun_inside_a_batch_is_the_same_after_a_crash() -> None:
     assert values_of(again) == [b"b", b"c"]
 
 
-def test_a_log_that_could_not_begin_inside_a_batch_is_empty_and_whole() -> None:
+def test_a_failed_start_within_a_batch_leaves_an_empty_log() -> None:
     disk = SimDisk(random.Random(1))
     log = PartitionLog.create(disk, "t-0", LogConfig())
     log.truncate_fully_and_start_at(4)
@@ -389,11 +381,9 @@ def test_a_log_that_could_not_begin_inside_a_batch_is_empty_and_whole() -> None:
     assert (log.log_start_offset, log.log_end_offset) == (4, 6)
 
 
-@pytest.mark.parametrize("shape", SEEN_BY_WHO_DECODES)
-def test_whoever_looks_for_a_time_goes_past_what_cannot_be_read(
-    log: PartitionLog, shape: str
-) -> None:
-    wrong = edited(SEEN_BY_WHO_DECODES[shape], 35, ">q", NOW_MS + 1000)
+@pytest.mark.parametrize("shape", UNDECODABLE)
+def test_lookups_by_time_skip_unreadable_batches(log: PartitionLog, shape: str) -> None:
+    wrong = edited(UNDECODABLE[shape], 35, ">q", NOW_MS + 1000)
     for data in (batch(b"a"), wrong, batch(b"b", timestamp_ms=NOW_MS + 500), wrong, wrong):
         log.append_as_leader(data, 0, NOW_MS)
     end = log.log_end_offset

@@ -1,19 +1,14 @@
-"""PartitionLog against a list, with power losses, kills, clean restarts and cuts between any two steps."""
+"""PartitionLog behaves like a list of records, with random power failures, kills, restarts and truncations."""
 
 import asyncio
 import random
 from collections.abc import Coroutine
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import (
-    RuleBasedStateMachine,
-    initialize,
-    invariant,
-    precondition,
-    rule,
-)
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from ottla.lab.disk import SimDisk
 from ottla.records.batch import parse_header
@@ -23,7 +18,7 @@ from ottla.storage.log_replay import replay
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.producers.request_ids import id_of
-from ottla.storage.steps import at_once
+from ottla.storage.work_steps import run_steps
 from tests.soak import histories
 from tests.storage.batches import NOW_MS, batch, batches_of, epochs_in, state_of
 
@@ -32,18 +27,21 @@ FOLDER = "t-0"
 
 
 class LogMachine(RuleBasedStateMachine):
-    """`states` are those the log went through since it was last durable, each with the least that must be left of
-    it: a power loss may bring back any of them, cut at a batch, and nothing else."""
+    """A log and its model.
+
+    states: the states since the log was last durable, each with the end offset that must survive a power failure. After
+    a power failure the log has one of these states, possibly without its last batches.
+    """
 
     @initialize(seed=st.integers(0, 2**32), segment_bytes=st.sampled_from([150, 400, 10_000]))
     def start(self, seed: int, segment_bytes: int) -> None:
-        """A fresh log on a fresh disk."""
+        """Create a log on an empty disk."""
         self.rng = random.Random(seed)
         self.disk = SimDisk(self.rng)
         self.config = LogConfig(segment_bytes=segment_bytes, index_interval_bytes=100)
         self.loop = asyncio.new_event_loop()
         self.log = PartitionLog.create(self.disk, FOLDER, self.config, now_ms=NOW_MS)
-        # As LogDirectory makes one: its name is durable before anything is in it.
+        # Like LogDirectory, make the directory's name durable before the log contains anything.
         self.run(self.disk.write_atomic(f"{FOLDER}/partition.meta", b"x"))
         self.log_start = 0
         self.durable_start = 0
@@ -55,21 +53,21 @@ class LogMachine(RuleBasedStateMachine):
         self.count = 0
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        """To its end, on this machine's loop."""
+        """Run a coroutine on this machine's event loop."""
         return self.loop.run_until_complete(coroutine)
 
     def changed(self, model: Batches, end: int) -> None:
-        """Remember a new state; a cut lowers the end of what a power loss must leave."""
+        """Record a new state. A truncation reduces the end offset that must survive a power failure."""
         self.model, self.end = model, end
         self.states.append((model, end, min(end, self.states[-1][2])))
 
     def all_durable(self) -> None:
-        """Only the present state can come back."""
+        """Forget the earlier states, because the log is durable."""
         self.states = [(self.model, self.end, self.end)]
 
     @rule(records=st.integers(1, 4), size=st.integers(0, 120), bump=st.booleans())
     def append(self, records: int, size: int, bump: bool) -> None:
-        """As a leader, sometimes of a new epoch."""
+        """Append a batch as the leader, sometimes in a new epoch."""
         self.epoch += bump
         self.count += 1
         data = batch(*[b"%d" % self.count + b"x" * size] * records)
@@ -79,7 +77,7 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule(producer=st.integers(1, 2), records=st.integers(1, 3), retry=st.booleans())
     def append_idempotent(self, producer: int, records: int, retry: bool) -> None:
-        """As a producer with a sequence; a retry must find what is there."""
+        """Append a batch of an idempotent producer. A retry must be recognized."""
         entry = state_of(self.log).producers.get(producer)
         sequence = 0 if entry is None else entry.last_sequence + 1
         self.count += 1
@@ -94,17 +92,14 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule(request=st.integers(0, 9))
     def append_request(self, request: int) -> None:
-        """By its id: what the log holds is found there, also after restarts and cuts, and all else is appended.
-
-        Of what was deleted the log need not know any more.
+        """Append a Publish request, unless the log already contains it, also after restarts and truncations. The log
+        may forget requests whose records were deleted.
         """
         producer = id_of(f"request {request}")
         data = batch(*[b"%d" % request] * (request % 3 + 1), producer_id=producer, base_sequence=0)
         headers = [(base, parse_header(kept)) for base, _, kept in self.model]
         there = [
-            base
-            for base, header in headers
-            if header.producer_id == producer and header.next_offset > self.log_start
+            base for base, header in headers if header.producer_id == producer and header.next_offset > self.log_start
         ]
         info = self.log.append_as_leader(data, self.epoch, NOW_MS)
         if there:
@@ -113,13 +108,13 @@ class LogMachine(RuleBasedStateMachine):
             self.note(info.base_offset)
 
     def note(self, base: int) -> None:
-        """Take the appended batch as the log gives it back."""
+        """Add the appended batch to the model, as the log returns it."""
         data = bytes(self.log.read(base, 1, end_offset=self.log.log_end_offset))
         self.changed((*self.model, (base, self.epoch, data)), parse_header(data).next_offset)
 
     @rule()
     def sync(self) -> None:
-        """One round of group commit; at a new segment it takes two to reach the end."""
+        """Run one round of group commit. After a new segment, two rounds are needed to sync the whole log."""
         if not self.log.needs_flush:
             return
         ticket = self.log.begin_flush()
@@ -134,7 +129,7 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def cut_during_sync(self, data: st.DataObject) -> None:
-        """What is in flight proves nothing about what is written behind a cut."""
+        """Truncate the log during a sync, which then does not cover later records."""
         if not self.log.needs_flush or self.end <= self.log_start:
             return
         ticket = self.log.begin_flush()
@@ -149,11 +144,11 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def truncate(self, data: st.DataObject) -> None:
-        """To anywhere in the log."""
+        """Truncate the log to any offset."""
         self.cut_at(data.draw(st.integers(self.log_start, self.end)))
 
     def cut_at(self, offset: int) -> None:
-        """Cut the log and the model."""
+        """Truncate the log and the model."""
         kept = tuple(b for b in self.model if parse_header(b[2]).next_offset <= offset)
         self.log.truncate_to(offset)
         if len(kept) < len(self.model):
@@ -162,7 +157,7 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule(ahead=st.integers(0, 50))
     def start_anew(self, ahead: int) -> None:
-        """A follower that fell behind its leader's log start; as a snapshot does to the metadata log."""
+        """Restart the log at a higher offset, like a follower behind its leader's log start, or a snapshot."""
         offset = self.end + ahead
         self.log.truncate_fully_and_start_at(offset)
         self.sync()
@@ -171,19 +166,19 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule()
     def roll(self) -> None:
-        """A new segment."""
+        """Start a new segment."""
         state_of(self.log).roll(NOW_MS)
 
     @rule()
     def checkpoint(self) -> None:
-        """Write down; everything is durable after it."""
+        """Write a checkpoint, after which everything is durable."""
         self.run(self.log.checkpoint())
         self.all_durable()
         self.durable_start = self.log_start
 
     @rule(data=st.data())
     def delete_records(self, data: st.DataObject) -> None:
-        """Move the log's start; segments below go."""
+        """Increase the log start offset, and delete the segments below it."""
         self.log_start = data.draw(st.integers(self.log_start, self.end))
         self.log.advance_log_start(self.log_start)
         if self.run(self.log.delete_expired(NOW_MS, self.log.flushed_offset)):
@@ -192,7 +187,7 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule()
     def copy(self) -> None:
-        """As a follower that begins where the log starts, also inside a batch."""
+        """Copy the log to a new follower, which starts at the log start offset, possibly within a batch."""
         start, times = self.log.log_start_offset, AppendTimes(NOW_MS, NOW_MS)
         copy = PartitionLog.create(SimDisk(self.rng), FOLDER, self.config)
         copy.truncate_fully_and_start_at(start, self.log.producers_before(start))
@@ -205,7 +200,7 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule()
     def power_loss(self) -> None:
-        """All but what was synced may be gone."""
+        """Lose any unsynced data, and restart."""
         self.disk.crash()
         self.reopen(clean=False)
         found = tuple(batches_of(self.log))
@@ -216,14 +211,14 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule()
     def kill(self) -> None:
-        """The process dies: nothing written is lost."""
+        """Kill the process, which loses no written data, and restart."""
         self.disk.kill()
         self.reopen(clean=False)
         self.after_restart()
 
     @rule()
     def clean_restart(self) -> None:
-        """Close, open."""
+        """Close the log and open it again."""
         self.run(self.log.close())
         self.durable_start = self.log_start
         self.disk.kill()
@@ -232,13 +227,13 @@ class LogMachine(RuleBasedStateMachine):
         self.after_restart()
 
     def reopen(self, *, clean: bool) -> None:
-        """Open what is on the disk."""
+        """Open the log from the disk."""
         self.log = PartitionLog.open(self.disk, FOLDER, self.config, clean=clean, now_ms=NOW_MS)
         assert self.durable_start <= self.log.log_start_offset <= self.log_start
         self.log_start = self.log.log_start_offset
 
     def after_restart(self) -> None:
-        """LogDirectory syncs what it loaded before anyone uses it."""
+        """Sync the log, as LogDirectory does after loading it."""
         while self.log.dirty:
             ticket = self.log.begin_flush()
             self.run(self.disk.sync(ticket.files))
@@ -246,11 +241,11 @@ class LogMachine(RuleBasedStateMachine):
         self.all_durable()
 
     def below(self, offset: int) -> Batches:
-        """What was deleted at the front."""
+        """Return the batches of the model that end at or before `offset`."""
         return tuple(b for b in self.model if parse_header(b[2]).next_offset <= offset)
 
     def possible(self, found: Batches) -> bool:
-        """Whether a power loss may have left this."""
+        """Return whether a power failure can result in these batches."""
         start = self.log.log_start_offset
         log_end = self.log.log_end_offset
         for state, end, least in self.states:
@@ -262,7 +257,7 @@ class LogMachine(RuleBasedStateMachine):
     @precondition(lambda self: hasattr(self, "log"))
     @invariant()
     def reads_are_the_model(self) -> None:
-        """Every batch, its bytes, the epochs."""
+        """Compare all batches and leader epochs with the model."""
         log = self.log
         assert log.log_end_offset == self.end
         assert log.log_start_offset == self.log_start
@@ -277,14 +272,14 @@ class LogMachine(RuleBasedStateMachine):
     @precondition(lambda self: hasattr(self, "log"))
     @invariant()
     def producers_are_a_function_of_the_log(self) -> None:
-        """G4: rebuild == live, as long as the whole log is there."""
+        """G4: the producer state can be computed from the log, as long as nothing was deleted."""
         if state_of(self.log).segments[0].base_offset == 0 and self.log_start == 0:
             rebuilt = ProducerStates()
-            at_once(replay(state_of(self.log).segments, 0, self.end, rebuilt, None, NOW_MS))
+            run_steps(replay(state_of(self.log).segments, 0, self.end, rebuilt, None, NOW_MS))
             assert rebuilt.view() == state_of(self.log).producers.view()
 
     def teardown(self) -> None:
-        """No loop left open."""
+        """Close the event loop."""
         if hasattr(self, "loop"):
             self.loop.close()
 
@@ -293,10 +288,7 @@ async def _wait(task: "asyncio.Task[None]") -> None:
     await task
 
 
-TestLogMachine = LogMachine.TestCase
+TestLogMachine = pytest.mark.sampled(LogMachine.TestCase)
 TestLogMachine.settings = settings(
-    max_examples=histories(200),
-    stateful_step_count=30,
-    deadline=None,
-    suppress_health_check=[HealthCheck.too_slow],
+    max_examples=histories(200), stateful_step_count=30, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )

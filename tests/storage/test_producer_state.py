@@ -1,4 +1,4 @@
-"""Idempotent producers: Kafka's rules (KIP-98), row G4 of bugs.md."""
+"""The state of idempotent producers follows Kafka's rules (KIP-98; G4)."""
 
 import random
 
@@ -10,37 +10,28 @@ from ottla.lab.disk import SimDisk
 from ottla.records.batch import BatchHeader
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.append_times import AppendTimes
-from ottla.storage.errors import (
-    InvalidProducerEpochError,
-    OutOfOrderSequenceError,
-    UnfamiliarProducerError,
-)
+from ottla.storage.errors import InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state
-from ottla.storage.producers.producer_state import (
-    SEQUENCE_MAX,
-    BatchMark,
-    ProducerStates,
-    advance_sequence,
-)
+from ottla.storage.producers.producer_state import SEQUENCE_MAX, BatchMark, ProducerStates, advance_sequence
 from tests.storage.batches import NOW_MS, batch, state_of
 
 
 def header(sequence: int, count: int = 1, *, producer: int = 7, epoch: int = 0) -> BatchHeader:
-    """Of a producer's batch."""
+    """Return the header of a producer's batch."""
     return BatchHeader(0, 100, 0, 2, 0, 0, count - 1, 0, 0, producer, epoch, sequence, count)
 
 
 class Partition:
-    """A log as the producers see it: check, then append and update."""
+    """A minimal log: it checks each batch, then appends it and updates the producer state."""
 
     def __init__(self) -> None:
         self.states = ProducerStates()
         self.end = 0
 
     def append(self, sent: BatchHeader, now_ms: int = 0) -> BatchMark | None:
-        """None when appended, the old mark for a duplicate."""
+        """Append a batch. Returns None, or the original batch's mark for a duplicate."""
         mark = self.states.check(sent)
         if mark is None:
             self.states.update(sent, self.end, now_ms)
@@ -48,8 +39,8 @@ class Partition:
         return mark
 
 
-def test_each_of_the_last_five_batches_is_recognised_with_its_own_offsets() -> None:
-    """G4, redpanda #3039 and #5356: the window is five, and the offset is the original one."""
+def test_each_of_the_last_five_batches_is_recognized_with_its_offsets() -> None:
+    """G4, redpanda #3039 and #5356: a retry of any of them returns the original offset."""
     log = Partition()
     for number in range(7):
         log.append(header(number * 10, 10))
@@ -61,7 +52,7 @@ def test_each_of_the_last_five_batches_is_recognised_with_its_own_offsets() -> N
         log.append(header(10, 10))
 
 
-def test_a_gap_and_an_overlap_are_out_of_order() -> None:
+def test_gaps_and_overlaps_are_out_of_order() -> None:
     log = Partition()
     log.append(header(0, 10))
     for wrong in (header(11), header(5, 10), header(0, 5)):
@@ -70,7 +61,7 @@ def test_a_gap_and_an_overlap_are_out_of_order() -> None:
     assert log.append(header(10)) is None
 
 
-def test_after_the_largest_sequence_comes_zero() -> None:
+def test_sequence_numbers_wrap_around_to_zero() -> None:
     """KAFKA-14920."""
     assert advance_sequence(SEQUENCE_MAX, 1) == 0
     log = Partition()
@@ -89,7 +80,7 @@ def test_an_old_epoch_is_fenced() -> None:
         log.append(header(1, epoch=1))
 
 
-def test_a_new_epoch_begins_at_zero() -> None:
+def test_a_new_epoch_starts_with_sequence_zero() -> None:
     log = Partition()
     log.append(header(0))
     with pytest.raises(OutOfOrderSequenceError, match="begins at 0"):
@@ -98,8 +89,8 @@ def test_a_new_epoch_begins_at_zero() -> None:
     assert log.append(header(0, epoch=1)) is not None
 
 
-def test_a_stranger_goes_on_when_it_sends_a_second_time() -> None:
-    """The topic was made anew, or the producer was silent for long: nothing comes that was sent before."""
+def test_a_batch_of_an_unknown_producer_is_accepted_when_it_is_retried() -> None:
+    """The topic was recreated, or the producer has expired. No earlier batches can arrive."""
     log = Partition()
     sent = [header(5), header(6), header(7)]
     for each in sent:
@@ -110,8 +101,10 @@ def test_a_stranger_goes_on_when_it_sends_a_second_time() -> None:
     assert log.end == 3
 
 
-def test_what_a_stranger_sent_before_comes_first() -> None:
-    """After a failover its first batch was refused a moment before this node led, and its second a moment after."""
+def test_earlier_batches_of_an_unknown_producer_are_appended_first() -> None:
+    """During a failover, the first batch was rejected because this node was not the leader yet, and the second one
+    because the producer is unknown.
+    """
     log = Partition()
     with pytest.raises(UnfamiliarProducerError):
         log.append(header(1))
@@ -120,8 +113,8 @@ def test_what_a_stranger_sent_before_comes_first() -> None:
     assert log.end == 2
 
 
-def test_a_rejected_batch_leaves_no_trace() -> None:
-    """KAFKA-9666: the epoch went up although the append failed."""
+def test_a_rejected_batch_does_not_change_the_state() -> None:
+    """KAFKA-9666: the epoch increased although the append failed."""
     log = Partition()
     log.append(header(0))
     before = log.states.view()
@@ -131,8 +124,8 @@ def test_a_rejected_batch_leaves_no_trace() -> None:
     assert log.states.view() == before
 
 
-def test_an_append_that_the_disk_refused_leaves_no_trace() -> None:
-    """KAFKA-9666 with the log around it."""
+def test_a_failed_append_does_not_change_the_state() -> None:
+    """KAFKA-9666, with a real log and a full disk."""
     import random
 
     disk = SimDisk(random.Random(0))
@@ -140,15 +133,15 @@ def test_an_append_that_the_disk_refused_leaves_no_trace() -> None:
     log.append_as_leader(batch(b"a", producer_id=7, base_sequence=0), 0, NOW_MS)
     disk.capacity = disk.used_bytes()
     sent = batch(b"b", producer_id=7, producer_epoch=1, base_sequence=0)
-    with pytest.raises(Exception, match="make room"):
+    with pytest.raises(Exception, match="free some space"):
         log.append_as_leader(sent, 0, NOW_MS)
     disk.capacity = None
     follow_up = batch(b"c", producer_id=7, producer_epoch=0, base_sequence=1)
     assert log.append_as_leader(follow_up, 0, NOW_MS).base_offset == 1
 
 
-def test_expiry_counts_from_the_append_whatever_the_records_say() -> None:
-    """KAFKA-9144: records stamped last year must not make their producer forgotten."""
+def test_producers_expire_by_append_time_and_not_by_record_timestamps() -> None:
+    """KAFKA-9144: a producer of records with old timestamps must not expire."""
     log = Partition()
     log.append(header(0), now_ms=1000)
     assert log.states.expire(now_ms=1999, expiration_ms=1000) == 0
@@ -157,15 +150,13 @@ def test_expiry_counts_from_the_append_whatever_the_records_say() -> None:
         log.append(header(1))
 
 
-@pytest.mark.parametrize(
-    "sent", [header(-1), header(0, epoch=-1), header(0)._replace(records_count=0)]
-)
+@pytest.mark.parametrize("sent", [header(-1), header(0, epoch=-1), header(0)._replace(records_count=0)])
 def test_a_producer_id_without_sequence_epoch_or_records_is_invalid(sent: BatchHeader) -> None:
     with pytest.raises(InvalidRecordError):
         Partition().append(sent)
 
 
-def test_batches_without_a_producer_are_not_looked_at() -> None:
+def test_batches_without_a_producer_id_are_ignored() -> None:
     log = Partition()
     assert log.append(header(-1, producer=-1)) is None
     assert len(log.states) == 0
@@ -180,17 +171,12 @@ def test_the_number_of_producers_is_bounded(monkeypatch: pytest.MonkeyPatch) -> 
     assert log.states.get(29) is not None
 
 
-STEPS = st.lists(
-    st.tuples(st.integers(1, 3), st.integers(0, 2), st.integers(0, 3), st.integers(1, 3)),
-    max_size=60,
-)
+STEPS = st.lists(st.tuples(st.integers(1, 3), st.integers(0, 2), st.integers(0, 3), st.integers(1, 3)), max_size=60)
 
 
 @given(STEPS)
-def test_the_state_is_a_function_of_what_was_appended(
-    steps: list[tuple[int, int, int, int]],
-) -> None:
-    """G4: rebuild == live, and a snapshot in the middle changes nothing."""
+def test_the_state_can_be_computed_from_the_log(steps: list[tuple[int, int, int, int]]) -> None:
+    """G4: also with a checkpoint in the middle."""
     log, appended = Partition(), list[tuple[BatchHeader, int]]()
     for producer, epoch, guess, count in steps:
         entry = log.states.get(producer)
@@ -212,8 +198,8 @@ def test_the_state_is_a_function_of_what_was_appended(
 
 
 @given(STEPS)
-def test_no_value_lies_at_two_offsets(steps: list[tuple[int, int, int, int]]) -> None:
-    """A client that loses every second acknowledgement and sends again."""
+def test_retried_batches_are_stored_once(steps: list[tuple[int, int, int, int]]) -> None:
+    """The client loses some acknowledgements and retries."""
     log = Partition()
     next_sequence: dict[int, int] = {}
     for producer, _, lost, count in steps:
@@ -228,27 +214,23 @@ def test_no_value_lies_at_two_offsets(steps: list[tuple[int, int, int, int]]) ->
         next_sequence[producer] = sequence + count
 
 
-def test_a_follower_knows_the_producers_as_its_leader_does() -> None:
-    """G4: else the retry of a batch would be new records to whoever leads next."""
+def test_a_follower_has_the_same_producer_state_as_its_leader() -> None:
+    """G4: otherwise the next leader would append retried batches again."""
     disk = SimDisk(random.Random(1))
     leader = PartitionLog.create(disk, "t-0", LogConfig())
     follower = PartitionLog.create(disk, "t-1", LogConfig())
     for sequence in range(7):
-        leader.append_as_leader(
-            batch(b"x", producer_id=9, producer_epoch=0, base_sequence=sequence), 1, NOW_MS
-        )
+        leader.append_as_leader(batch(b"x", producer_id=9, producer_epoch=0, base_sequence=sequence), 1, NOW_MS)
     follower.append_as_follower(leader.read(0, 1 << 20, end_offset=7), AppendTimes(NOW_MS, NOW_MS))
     assert state_of(follower).producers.view() == state_of(leader).producers.view()
     again = batch(b"x", producer_id=9, producer_epoch=0, base_sequence=5)
     assert follower.append_as_leader(again, 2, NOW_MS).duplicate
 
 
-def test_what_is_cut_away_was_never_sent() -> None:
-    """G4: its retry must be appended, by whoever leads next."""
+def test_retries_of_truncated_batches_are_appended() -> None:
+    """G4: a truncation also reverts the producer state."""
     log = PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig())
-    sent = [
-        batch(b"x", producer_id=9, producer_epoch=0, base_sequence=number) for number in range(3)
-    ]
+    sent = [batch(b"x", producer_id=9, producer_epoch=0, base_sequence=number) for number in range(3)]
     for each in sent:
         log.append_as_leader(each, 1, NOW_MS)
     log.truncate_to(1)
@@ -256,8 +238,8 @@ def test_what_is_cut_away_was_never_sent() -> None:
     assert log.append_as_leader(sent[0], 2, NOW_MS).duplicate
 
 
-def test_a_producer_that_goes_on_does_not_expire() -> None:
-    """KAFKA-9144: counted from its last batch, not from its first."""
+def test_an_active_producer_does_not_expire() -> None:
+    """KAFKA-9144: the time counts from its last batch."""
     log = Partition()
     log.append(header(0), 0)
     log.append(header(1), 900)

@@ -1,4 +1,4 @@
-"""RealDisk on the file system of this machine, and SimDisk beside it: the same calls, the same answers."""
+"""RealDisk and SimDisk behave in the same way."""
 
 import asyncio
 import errno
@@ -18,13 +18,13 @@ from ottla.storage import file_sync, real_disk
 from ottla.storage.disk import Disk
 from ottla.storage.errors import DataDirectoryError
 from ottla.storage.real_disk import RealDisk
-from ottla.storage.steps import Steps
+from ottla.storage.work_steps import Steps
 from tests.storage.batches import run
 
 
 @pytest.fixture(params=["real", "simulated"])
 def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Disk]:
-    """Either disk."""
+    """Provide a real and a simulated disk."""
     if request.param == "simulated":
         yield SimDisk(random.Random(0))
         return
@@ -33,7 +33,7 @@ def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Disk]:
     real.close()
 
 
-def test_files_grow_are_read_and_cut(disk: Disk) -> None:
+def test_files_can_be_appended_to_read_and_truncated(disk: Disk) -> None:
     disk.make_folder("a/b")
     file = disk.open("a/b/f", create=True)
     file.append(b"hello ")
@@ -52,7 +52,7 @@ def test_files_grow_are_read_and_cut(disk: Disk) -> None:
         file.append(b"x")
 
 
-def test_names_are_listed_renamed_and_removed(disk: Disk) -> None:
+def test_files_can_be_listed_renamed_and_removed(disk: Disk) -> None:
     assert list(disk.list("nowhere")) == []
     disk.make_folder("a")
     disk.make_folder("a")
@@ -77,7 +77,7 @@ def test_names_are_listed_renamed_and_removed(disk: Disk) -> None:
         disk.rename("nothing", "something")
 
 
-def test_small_files_are_replaced_whole(disk: Disk) -> None:
+def test_write_atomic_replaces_a_file(disk: Disk) -> None:
     run(disk.write_atomic("f", b"one"))
     run(disk.write_atomic("f", b"two"))
     assert disk.read_file("f") == b"two"
@@ -85,7 +85,7 @@ def test_small_files_are_replaced_whole(disk: Disk) -> None:
     assert disk.free_bytes() > 0
 
 
-def test_background_work_goes_on_while_it_makes_sense(disk: Disk) -> None:
+def test_background_work_stops_when_it_is_no_longer_needed(disk: Disk) -> None:
     def count_to(end: int) -> Steps[int]:
         for number in range(end):
             counted.append(number)
@@ -99,7 +99,7 @@ def test_background_work_goes_on_while_it_makes_sense(disk: Disk) -> None:
     assert len(counted) >= 1000
 
 
-def test_background_work_is_not_done_on_the_loop(tmp_path: Path) -> None:
+def test_background_work_runs_in_a_thread(tmp_path: Path) -> None:
     def where() -> Steps[int]:
         yield
         return threading.get_ident()
@@ -109,7 +109,7 @@ def test_background_work_is_not_done_on_the_loop(tmp_path: Path) -> None:
     real.close()
 
 
-def test_background_work_that_was_cancelled_is_over(disk: Disk) -> None:
+def test_cancelled_background_work_has_stopped(disk: Disk) -> None:
     async def story() -> None:
         loop, begun = asyncio.get_running_loop(), asyncio.Event()
 
@@ -132,10 +132,8 @@ def test_background_work_that_was_cancelled_is_over(disk: Disk) -> None:
 
 
 @pytest.mark.parametrize("kind", ["work", "in_background"])
-def test_work_that_fails_when_nobody_waits_any_more_is_no_complaint(
-    tmp_path: Path, kind: str
-) -> None:
-    """A client may leave while its request is decided."""
+def test_cancelled_work_that_fails_logs_no_error(tmp_path: Path, kind: str) -> None:
+    """A client may disconnect while its request is processed."""
     complaints: list[object] = []
     may_fail = threading.Event()
 
@@ -159,7 +157,7 @@ def test_work_that_fails_when_nobody_waits_any_more_is_no_complaint(
             for _ in range(3):
                 task.cancel()
                 await asyncio.sleep(0)
-            assert not task.done(), "what it touches is still being worked on"
+            assert not task.done(), "the thread still uses the files"
         finally:
             may_fail.set()
         await asyncio.wait([task])
@@ -172,7 +170,7 @@ def test_work_that_fails_when_nobody_waits_any_more_is_no_complaint(
     assert complaints == []
 
 
-def test_a_lock_is_held_once(disk: Disk) -> None:
+def test_a_lock_has_one_owner(disk: Disk) -> None:
     lock = disk.lock(".lock")
     with pytest.raises(DataDirectoryError, match="in use"):
         disk.lock(".lock")
@@ -200,9 +198,7 @@ def test_a_lock_names_the_process_that_holds_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("syncfs", [True, False])
-def test_many_files_are_synced_in_one_go(
-    tmp_path: Path, syncfs: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_many_files_are_synced_with_one_call(tmp_path: Path, syncfs: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     calls: list[str] = []
     for name in ("sync_file_system", "sync_data", "sync_path"):
         real = getattr(file_sync, name)
@@ -228,7 +224,7 @@ def test_many_files_are_synced_in_one_go(
     disk.close()
 
 
-def test_what_cannot_be_written_out_is_said(tmp_path: Path) -> None:
+def test_write_out_reports_errors(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
     file = disk.open("f", create=True)
     file.append(b"x")
@@ -243,7 +239,7 @@ def test_what_cannot_be_written_out_is_said(tmp_path: Path) -> None:
     os.close(writes)
 
 
-def test_a_new_files_folder_is_synced_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_directory_of_a_new_file_is_synced_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     folders: list[str] = []
     monkeypatch.setattr(real_disk, "sync_path", lambda path: folders.append(Path(path).name))
     disk = RealDisk(tmp_path)
@@ -259,9 +255,7 @@ def test_a_new_files_folder_is_synced_once(tmp_path: Path, monkeypatch: pytest.M
     disk.close()
 
 
-def test_a_failed_folder_sync_is_done_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_failed_sync_of_a_directory_is_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = RealDisk(tmp_path)
     file = disk.open("f", create=True)
 
@@ -275,7 +269,7 @@ def test_a_failed_folder_sync_is_done_again(
     disk.close()
 
 
-def test_a_partial_write_is_taken_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_partial_write_is_reverted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """S7: the disk fills up in the middle of a batch."""
     disk = RealDisk(tmp_path)
     file = disk.open("f", create=True)
@@ -298,7 +292,7 @@ def test_a_partial_write_is_taken_back(tmp_path: Path, monkeypatch: pytest.Monke
     disk.close()
 
 
-def test_a_file_closed_during_its_sync_keeps_its_descriptor_until_the_end(tmp_path: Path) -> None:
+def test_a_file_that_is_closed_during_a_sync_keeps_its_descriptor_until_the_end(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
     file = disk.open("f", create=True)
 
@@ -330,7 +324,7 @@ def test_a_cancelled_sync_waits_for_its_threads(tmp_path: Path) -> None:
     disk.close()
 
 
-def test_a_data_folder_that_cannot_be_says_so(tmp_path: Path) -> None:
+def test_the_error_for_an_impossible_data_directory_says_so(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(DataDirectoryError, match="can't be used"):
         RealDisk(tmp_path / "file" / "data")

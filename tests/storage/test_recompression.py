@@ -1,4 +1,4 @@
-"""Topics that want a codec of their own."""
+"""Recompression for topics with their own `compression.type`."""
 
 import pytest
 
@@ -6,8 +6,8 @@ from ottla.records.batch import parse_header, validate_batch
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError
 from ottla.records.record import BatchBuilder, decode_batch
-from ottla.storage.judged_batches import recompressed
 from ottla.storage.log_config import CompressionType
+from ottla.storage.validated_batches import recompressed
 
 
 def batch(kind: Compression, *values: bytes) -> bytes:
@@ -19,9 +19,7 @@ def batch(kind: Compression, *values: bytes) -> bytes:
 
 @pytest.mark.parametrize("came", list(Compression))
 @pytest.mark.parametrize("wanted", ["uncompressed", "gzip", "snappy", "lz4", "zstd"])
-def test_records_and_identity_stay_and_the_codec_is_the_topics(
-    came: Compression, wanted: CompressionType
-) -> None:
+def test_recompression_keeps_the_records_and_the_producer(came: Compression, wanted: CompressionType) -> None:
     data = bytearray(batch(came, b"a" * 500, b"b") + batch(came, b"c"))
     found = recompressed(data, wanted)
     kind = Compression.NONE if wanted == "uncompressed" else Compression[wanted.upper()]
@@ -36,13 +34,13 @@ def test_records_and_identity_stay_and_the_codec_is_the_topics(
     assert values == [b"a" * 500, b"b", b"c"]
 
 
-def test_what_is_right_already_is_not_touched() -> None:
+def test_batches_with_the_right_codec_are_not_copied() -> None:
     data = bytearray(batch(Compression.ZSTD, b"a"))
     assert recompressed(data, "zstd") is data
     assert recompressed(data, "producer") is data
 
 
-def test_damage_is_found_before_anything_is_unpacked() -> None:
+def test_damage_is_detected_before_decompression() -> None:
     data = bytearray(batch(Compression.GZIP, b"a" * 100))
     data[-1] ^= 1
     assert parse_header(data).compression == Compression.GZIP

@@ -1,4 +1,4 @@
-"""Requests that are sent again: found in the log that has them, and in no other (row G4 of bugs.md)."""
+"""Repeated Publish requests are recognized by the log that contains them (G4)."""
 
 import random
 import tracemalloc
@@ -15,31 +15,24 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state, request_ids
 from ottla.storage.producers.producer_state import BatchMark, ProducerStates
-from ottla.storage.producers.request_ids import (
-    FIRST_ID,
-    KEPT_MAX,
-    KEPT_MS,
-    KeptRequest,
-    RequestTable,
-    id_of,
-)
+from ottla.storage.producers.request_ids import FIRST_ID, KEPT_MAX, KEPT_MS, KeptRequest, RequestTable, id_of
 from tests.storage.batches import NOW_MS, batch, run, state_of
 
 
 def request(name: str, count: int = 1, *, epoch: int = 0, sequence: int = 0) -> BatchHeader:
-    """The batch of a request."""
+    """Return the header of a request's batch."""
     return BatchHeader(
         0, 100, 0, 2, 0, 0, count - 1, 0, 0, id_of(name), epoch, sequence, count
     )  # fmt: skip
 
 
-def test_ids_are_beyond_all_that_the_controller_gives() -> None:
+def test_request_ids_are_above_all_allocated_producer_ids() -> None:
     ids = {id_of(f"request {number}") for number in range(1000)}
     assert len(ids) == 1000
     assert all(FIRST_ID <= each < 2**63 for each in ids)
 
 
-def test_a_request_is_known_with_its_own_offsets() -> None:
+def test_a_repeated_request_is_found_with_its_offsets() -> None:
     states = ProducerStates()
     assert states.check(request("one", 3)) is None
     states.update(request("one", 3), 7, NOW_MS)
@@ -47,17 +40,15 @@ def test_a_request_is_known_with_its_own_offsets() -> None:
     assert states.check(request("two", 3)) is None
 
 
-@pytest.mark.parametrize(
-    "wrong", [request("one", 2), request("one", epoch=1), request("one", sequence=1)]
-)
-def test_an_id_that_comes_with_something_else_is_refused(wrong: BatchHeader) -> None:
+@pytest.mark.parametrize("wrong", [request("one", 2), request("one", epoch=1), request("one", sequence=1)])
+def test_a_used_id_with_another_batch_is_rejected(wrong: BatchHeader) -> None:
     states = ProducerStates()
     states.update(request("one"), 0, NOW_MS)
     with pytest.raises(InvalidRecordError):
         states.check(wrong)
 
 
-def test_requests_push_no_producer_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_requests_do_not_evict_producers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(producer_state, "PRODUCERS_MAX", 10)
     states = ProducerStates()
     real = request("one")._replace(producer_id=7)
@@ -68,7 +59,7 @@ def test_requests_push_no_producer_out(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [producer for producer, _ in states] == [7]
 
 
-def test_a_request_is_known_for_five_minutes() -> None:
+def test_requests_are_kept_for_five_minutes() -> None:
     table = RequestTable()
     for minute in range(20):
         table.add(FIRST_ID + minute, KeptRequest(minute, minute, minute * 60_000))
@@ -80,7 +71,7 @@ def test_a_request_is_known_for_five_minutes() -> None:
     assert len(table) == 0
 
 
-def test_the_last_hundred_thousand_are_known_and_are_small() -> None:
+def test_the_last_hundred_thousand_requests_are_kept_in_little_memory() -> None:
     table = RequestTable()
     tracemalloc.start()
     try:
@@ -96,7 +87,7 @@ def test_the_last_hundred_thousand_are_known_and_are_small() -> None:
     assert table.get(id_of("0")) is None
 
 
-def test_times_that_a_wrong_clock_gave_are_corrected() -> None:
+def test_times_from_a_wrong_clock_are_corrected() -> None:
     table = RequestTable()
     for number in range(request_ids.CHAPTER_MAX + 1):
         table.add(FIRST_ID + number, KeptRequest(number, number, 1000 + number))
@@ -105,15 +96,9 @@ def test_times_that_a_wrong_clock_gave_are_corrected() -> None:
     assert table.get(FIRST_ID + 1001) == KeptRequest(1001, 1001, 2001)
 
 
-@given(
-    st.lists(st.tuples(st.integers(0, 40), st.integers(1, 3)), max_size=80),
-    st.integers(0, 80),
-    st.integers(2, 10),
-)
-def test_the_table_is_a_function_of_the_log(
-    sent: list[tuple[int, int]], cut: int, chapter: int
-) -> None:
-    """Also by way of a snapshot, and in a log that is cut."""
+@given(st.lists(st.tuples(st.integers(0, 40), st.integers(1, 3)), max_size=80), st.integers(0, 80), st.integers(2, 10))
+def test_the_table_can_be_computed_from_the_log(sent: list[tuple[int, int]], cut: int, chapter: int) -> None:
+    """Also with a checkpoint in between, and after a truncation."""
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(request_ids, "CHAPTER_MAX", chapter)
         live, rebuilt, end = ProducerStates(), ProducerStates(), 0
@@ -134,11 +119,9 @@ def test_the_table_is_a_function_of_the_log(
         assert live.before(cut).view().keys() == kept
 
 
-def test_the_next_leader_knows_requests_and_another_topic_does_not() -> None:
+def test_the_next_leader_recognizes_requests_but_another_topic_does_not() -> None:
     disk = SimDisk(random.Random(1))
-    leader, follower, other = (
-        PartitionLog.create(disk, f"t-{number}", LogConfig()) for number in range(3)
-    )
+    leader, follower, other = (PartitionLog.create(disk, f"t-{number}", LogConfig()) for number in range(3))
     sent = batch(b"x", producer_id=id_of("one"), base_sequence=0)
     leader.append_as_leader(batch(b"before"), 1, NOW_MS)
     leader.append_as_leader(sent, 1, NOW_MS)
@@ -148,7 +131,7 @@ def test_the_next_leader_knows_requests_and_another_topic_does_not() -> None:
     assert not other.append_as_leader(sent, 1, NOW_MS).duplicate
 
 
-def test_a_request_that_was_cut_away_is_taken_when_it_comes_again() -> None:
+def test_a_request_that_was_truncated_is_appended_when_it_is_repeated() -> None:
     log = PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig())
     sent = [batch(b"x", producer_id=id_of(f"{number}"), base_sequence=0) for number in range(3)]
     for each in sent:
@@ -158,8 +141,8 @@ def test_a_request_that_was_cut_away_is_taken_when_it_comes_again() -> None:
     assert not log.append_as_leader(sent[1], 2, NOW_MS).duplicate
 
 
-def test_a_log_that_is_opened_again_knows_its_requests() -> None:
-    """From its checkpoint, and from the batches behind it."""
+def test_a_reopened_log_recognizes_its_requests() -> None:
+    """The table is read from the checkpoint and the batches after it."""
     disk = SimDisk(random.Random(1))
     log = PartitionLog.create(disk, "t-0", LogConfig())
     sent = [batch(b"x", producer_id=id_of(f"{number}"), base_sequence=0) for number in range(2)]
@@ -173,8 +156,8 @@ def test_a_log_that_is_opened_again_knows_its_requests() -> None:
     assert all(opened.append_as_leader(each, 2, NOW_MS).duplicate for each in sent)
 
 
-def test_a_replica_that_begins_anew_takes_over_a_hundred_thousand_at_once() -> None:
-    """Two of them are of other producers, whose rows come first."""
+def test_a_new_replica_receives_the_whole_table() -> None:
+    """The state also contains two idempotent producers, whose rows come first."""
     states = ProducerStates()
     for number in (7, 2**40):
         states.update(request("one")._replace(producer_id=number), 0, NOW_MS)

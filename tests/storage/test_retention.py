@@ -1,4 +1,4 @@
-"""Which segments may go."""
+"""Retention: which segments are deleted, and when."""
 
 import contextlib
 import random
@@ -19,41 +19,37 @@ SEGMENTS = [SegmentFacts(n * 10, n * 10 + 10, 100, n * 1000) for n in range(5)]
 
 
 def count(config: LogConfig, now_ms: int = 0, high_watermark: int = 50, start: int = 0) -> int:
-    """How many go."""
-    return expired(
-        SEGMENTS, config, now_ms=now_ms, high_watermark=high_watermark, log_start_offset=start
-    )
+    """Return the number of segments that are deleted."""
+    return expired(SEGMENTS, config, now_ms=now_ms, high_watermark=high_watermark, log_start_offset=start)
 
 
-@pytest.mark.parametrize(
-    ("now_ms", "gone"), [(1000, 0), (1001, 1), (3001, 3), (4001, 4), (10**9, 4)]
-)
-def test_segments_go_by_age_but_never_the_active_one(now_ms: int, gone: int) -> None:
+@pytest.mark.parametrize(("now_ms", "gone"), [(1000, 0), (1001, 1), (3001, 3), (4001, 4), (10**9, 4)])
+def test_old_segments_are_deleted_except_the_active_one(now_ms: int, gone: int) -> None:
     assert count(LogConfig(retention_ms=1000), now_ms) == gone
 
 
 @pytest.mark.parametrize(("limit", "gone"), [(500, 0), (401, 0), (400, 1), (250, 2), (0, 4)])
-def test_segments_go_by_size_but_the_log_never_shrinks_below_it(limit: int, gone: int) -> None:
+def test_segments_above_the_size_limit_are_deleted(limit: int, gone: int) -> None:
     assert count(LogConfig(retention_ms=-1, retention_bytes=limit)) == gone
 
 
-def test_nothing_beyond_the_high_watermark_goes() -> None:
+def test_segments_above_the_high_watermark_are_kept() -> None:
     assert count(LogConfig(retention_ms=0), 10**9, high_watermark=29) == 2
 
 
-def test_segments_below_the_log_start_go_also_in_a_compacted_log() -> None:
+def test_segments_below_the_log_start_are_deleted_also_in_a_compacted_log() -> None:
     config = LogConfig(cleanup_policy="compact", retention_ms=0, retention_bytes=0)
     assert count(config, 10**9) == 0
     assert count(config, 10**9, start=25) == 2
 
 
-def test_no_limit_keeps_everything() -> None:
+def test_without_limits_everything_is_kept() -> None:
     assert count(LogConfig(retention_ms=-1, retention_bytes=-1), 10**15) == 0
 
 
 @pytest.mark.parametrize("stamp", [0, NOW_MS + 3_000_000, 10**15])
-def test_t1_what_producers_stamp_neither_keeps_nor_deletes(stamp: int) -> None:
-    """KAFKA-6482, KAFKA-20609, openmeter #5005: only the time of the append counts, also after a restart."""
+def test_t1_record_timestamps_do_not_affect_retention(stamp: int) -> None:
+    """KAFKA-6482, KAFKA-20609, openmeter #5005: only the append time counts, also after a restart."""
     disk = SimDisk(random.Random(0))
     config = LogConfig(retention_ms=1000, segment_bytes=64, message_timestamp_after_max_ms=-1)
     log = PartitionLog.create(disk, "t-0", config, now_ms=NOW_MS)
@@ -67,8 +63,8 @@ def test_t1_what_producers_stamp_neither_keeps_nor_deletes(stamp: int) -> None:
         assert len(expired_segments(state_of(log), NOW_MS + 1001, 3)) == 2
 
 
-def test_deleted_segments_leave_no_file_and_the_new_start_is_durable_first() -> None:
-    """Whatever the moment of a power loss, the log opens, with the old start or the new one."""
+def test_segments_are_deleted_after_the_new_log_start_is_durable() -> None:
+    """After a power failure at any moment, the log opens with the old start or the new one."""
     for crash_at in range(30):
         disk = SimDisk(random.Random(crash_at))
         config = LogConfig(retention_ms=0, segment_bytes=64)
@@ -95,8 +91,8 @@ def test_deleted_segments_leave_no_file_and_the_new_start_is_durable_first() -> 
         assert values_of(again) == [b"%d" % n for n in range(again.log_start_offset, 6)]
 
 
-def test_a_record_written_after_a_long_silence_is_not_as_old_as_the_checkpoint_before_it() -> None:
-    """The process dies right after it: the next one knows only when the checkpoint was written."""
+def test_a_record_after_a_long_pause_is_newer_than_the_last_checkpoint() -> None:
+    """The process dies right after the append, and the next one only knows the time of the checkpoint."""
     disk = SimDisk(random.Random(1))
     config = LogConfig(retention_ms=1000)
     log = PartitionLog.create(disk, "t-0", config, now_ms=NOW_MS)
@@ -111,21 +107,18 @@ def test_a_record_written_after_a_long_silence_is_not_as_old_as_the_checkpoint_b
     assert expired_segments(state_of(again), later_ms, again.log_end_offset) == []
 
 
-def test_a_log_begun_anew_before_its_first_record_is_not_as_old_as_the_epoch() -> None:
+def test_an_empty_log_that_is_restarted_at_another_offset_keeps_its_creation_time() -> None:
     disk = SimDisk(random.Random(1))
     log = PartitionLog.create(disk, "t-0", LogConfig(), now_ms=NOW_MS)
     log.truncate_fully_and_start_at(7)
-    assert (state_of(log).active.created_ms, state_of(log).active.last_append_ms) == (
-        NOW_MS,
-        NOW_MS,
-    )
+    assert (state_of(log).active.created_ms, state_of(log).active.last_append_ms) == (NOW_MS, NOW_MS)
 
 
 DAYS_30_MS = 30 * 86_400_000
 
 
 def mirrored(disk: SimDisk, config: LogConfig) -> PartitionLog:
-    """Three segments of records that are a month old, appended now."""
+    """Return a log with three segments whose records have timestamps of a month ago, but were appended now."""
     log = PartitionLog.create(disk, "t-0", config, now_ms=NOW_MS)
     for _ in range(3):
         log.append_as_leader(batch(b"v", timestamp_ms=NOW_MS - DAYS_30_MS), 0, NOW_MS)
@@ -134,14 +127,10 @@ def mirrored(disk: SimDisk, config: LogConfig) -> PartitionLog:
 
 @pytest.mark.parametrize("settled", [False, True])
 @pytest.mark.parametrize(
-    "without",
-    [(), ("index", "timeindex"), ("checkpoint",)],
-    ids=["nothing", "indexes", "checkpoint"],
+    "without", [(), ("index", "timeindex"), ("checkpoint",)], ids=["nothing", "indexes", "checkpoint"]
 )
-def test_old_timestamps_delete_nothing_after_a_kill(
-    settled: bool, without: tuple[str, ...]
-) -> None:
-    """A back-fill, a mirror: what is not known of the time of an append counts as now."""
+def test_records_with_old_timestamps_are_kept_after_a_crash(settled: bool, without: tuple[str, ...]) -> None:
+    """Such records come from backfills and mirrors. Unknown append times count as now."""
     disk = SimDisk(random.Random(0))
     config = LogConfig(retention_ms=1000, segment_bytes=64)
     log = mirrored(disk, config)
@@ -159,7 +148,7 @@ def test_old_timestamps_delete_nothing_after_a_kill(
         disk.kill()
 
 
-def test_a_kill_does_not_make_what_was_written_down_younger() -> None:
+def test_a_crash_does_not_change_saved_append_times() -> None:
     disk = SimDisk(random.Random(0))
     config = LogConfig(retention_ms=1000, segment_bytes=64)
     run(mirrored(disk, config).checkpoint())
@@ -169,7 +158,7 @@ def test_a_kill_does_not_make_what_was_written_down_younger() -> None:
     assert state_of(again).active.last_append_ms == NOW_MS
 
 
-def test_min_compaction_lag_and_segment_ms_count_from_the_append_after_a_kill() -> None:
+def test_min_compaction_lag_and_segment_ms_use_the_append_time_after_a_crash() -> None:
     disk = SimDisk(random.Random(0))
     config = LogConfig(
         cleanup_policy="compact",
@@ -196,8 +185,8 @@ def test_min_compaction_lag_and_segment_ms_count_from_the_append_after_a_kill() 
     assert len(state_of(again).segments) == count + 1
 
 
-def test_what_an_earlier_release_took_for_the_time_of_an_append_is_not_believed() -> None:
-    """After a crash it wrote down the newest timestamp of the records."""
+def test_append_times_from_an_earlier_release_are_ignored() -> None:
+    """After a crash, that release saved the newest record timestamp instead."""
     disk = SimDisk(random.Random(0))
     config = LogConfig(retention_ms=1000, segment_bytes=64)
     log = mirrored(disk, config)
@@ -213,7 +202,7 @@ def test_what_an_earlier_release_took_for_the_time_of_an_append_is_not_believed(
         run(log.checkpoint())
 
 
-def test_a_clock_set_right_counts_also_for_segments_whose_indexes_are_on_the_disk() -> None:
+def test_corrected_append_times_are_saved_for_all_segments() -> None:
     disk = SimDisk(random.Random(0))
     config = LogConfig(retention_ms=1000, segment_bytes=64)
     log = mirrored(disk, config)
@@ -228,11 +217,11 @@ def test_a_clock_set_right_counts_also_for_segments_whose_indexes_are_on_the_dis
     assert [each.last_append_ms for each in state_of(log).segments] == [NOW_MS + 5000] * 3
 
 
-def test_a_log_gone_quiet_has_the_time_of_its_last_append_written_down_once() -> None:
+def test_the_last_append_time_of_an_idle_log_is_saved_once() -> None:
     hour_ms = 3_600_000
     disk = SimDisk(random.Random(0))
     log = PartitionLog.create(disk, "t-0", LogConfig(), now_ms=NOW_MS)
-    assert not log.checkpoint_is_due(NOW_MS + 2 * hour_ms), "nothing is in it"
+    assert not log.checkpoint_is_due(NOW_MS + 2 * hour_ms), "the log is empty"
     for began_ms in (NOW_MS, NOW_MS + 5 * hour_ms):
         log.append_as_leader(batch(), 0, began_ms)
         assert not log.checkpoint_is_due(began_ms + hour_ms)

@@ -1,4 +1,4 @@
-"""Row 31: "too many open files" is no failed disk and nobody's death. Real files, and none more may be opened."""
+"""Row 31: "too many open files" does not count as a disk failure or as the death of a peer. Uses real files."""
 
 import asyncio
 import resource
@@ -26,7 +26,7 @@ SMALL = LogConfig(segment_bytes=64)
 
 @contextmanager
 def no_descriptors() -> Iterator[None]:
-    """This process may open nothing more."""
+    """Prevent this process from opening files."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, hard))
     try:
@@ -35,7 +35,7 @@ def no_descriptors() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_a_log_that_cannot_open_its_next_segment_is_whole_and_goes_on(tmp_path: Path) -> None:
+def test_a_log_that_cannot_open_a_new_segment_continues_later(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
     log = PartitionLog.create(disk, "t-0", SMALL)
     log.append_as_leader(batch(b"a"), 0, NOW_MS)
@@ -47,9 +47,7 @@ def test_a_log_that_cannot_open_its_next_segment_is_whole_and_goes_on(tmp_path: 
     disk.close()
 
 
-def test_what_is_written_becomes_durable_without_a_descriptor_for_its_folder(
-    tmp_path: Path,
-) -> None:
+def test_records_are_synced_without_a_new_file_descriptor(tmp_path: Path) -> None:
     async def run() -> None:
         disk = RealDisk(tmp_path)
         log = PartitionLog.create(disk, "t-0", SMALL)
@@ -65,7 +63,7 @@ def test_what_is_written_becomes_durable_without_a_descriptor_for_its_folder(
     asyncio.run(run())
 
 
-def test_the_metadata_log_waits_and_can_be_given_the_same_again(tmp_path: Path) -> None:
+def test_a_write_to_the_metadata_log_can_be_repeated(tmp_path: Path) -> None:
     async def run() -> None:
         disk = RealDisk(tmp_path)
         store = await RaftStore.open(disk, wall_ms=NOW_MS)
@@ -79,7 +77,7 @@ def test_the_metadata_log_waits_and_can_be_given_the_same_again(tmp_path: Path) 
     asyncio.run(run())
 
 
-def test_a_peer_that_cannot_be_looked_at_is_not_dead() -> None:
+def test_a_peer_that_cannot_be_probed_is_not_dead() -> None:
     async def run() -> None:
         network = GrpcPeerNetwork(1, "127.0.0.1:0", lambda: "")
         with socket.create_server(("127.0.0.1", 0)) as alive:

@@ -1,4 +1,4 @@
-"""Rows S1 to S7 of the list of bugs that others shipped, each as a test that would have found it here."""
+"""The storage bugs S1 to S7 of other systems (docs/bugs.md), each with a test that would find it in Ottla."""
 
 import contextlib
 import errno
@@ -10,12 +10,7 @@ import pytest
 from ottla.errors import OttlaError
 from ottla.lab.disk import SimDisk
 from ottla.records.batch import HEADER_BYTES
-from ottla.storage.errors import (
-    DiskFullError,
-    LogDamagedError,
-    LogOfflineError,
-    UnreadableFileError,
-)
+from ottla.storage.errors import DiskFullError, LogDamagedError, LogOfflineError, UnreadableFileError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import CLEAN_FILE, LogDirectory, LogIdentity
 from ottla.storage.partition_log import PartitionLog
@@ -26,14 +21,14 @@ IDENTITY = LogIdentity("orders", "6f1e3f9e-0000-4000-8000-000000000001", 0)
 
 
 async def opened(disk: SimDisk) -> LogDirectory:
-    """A loaded data folder."""
+    """Open and load a data directory."""
     directory = await LogDirectory.open(disk, node_id=1, cluster_id="c")
     await directory.load(lambda _: CONFIG, now_ms=NOW_MS)
     return directory
 
 
 async def with_log(disk: SimDisk, batches: int) -> PartitionLog:
-    """A data folder with one log, flushed."""
+    """Return a synced log in a new data directory."""
     directory = await opened(disk)
     log = await directory.create_log(IDENTITY, CONFIG)
     for number in range(batches):
@@ -43,12 +38,12 @@ async def with_log(disk: SimDisk, batches: int) -> PartitionLog:
 
 
 def reopen(disk: SimDisk, folder: str = "orders-0") -> PartitionLog:
-    """After a crash."""
+    """Open a log after a crash."""
     return PartitionLog.open(disk, folder, CONFIG, clean=False, now_ms=NOW_MS)
 
 
-def test_s1_after_any_failed_sync_nothing_is_acknowledged_or_appended() -> None:
-    """ATC'20, KAFKA-10778: for every k, the k-th sync fails; what was acknowledged before is there after a crash."""
+def test_s1_after_a_failed_sync_nothing_is_acknowledged_or_appended() -> None:
+    """ATC'20, KAFKA-10778: the k-th sync fails, for each k. Records that were acknowledged before survive a crash."""
     for k in range(1, 12):
         disk = SimDisk(random.Random(k))
         log = run(with_log(disk, 0))
@@ -72,7 +67,7 @@ def test_s1_after_any_failed_sync_nothing_is_acknowledged_or_appended() -> None:
             lambda log: log.begin_flush(),
         ]
         for attempt in attempts:
-            with pytest.raises(LogOfflineError, match="opened anew"):
+            with pytest.raises(LogOfflineError, match="opened again"):
                 attempt(log)
         disk.fail_sync_in = 0
         with pytest.raises(LogOfflineError):
@@ -82,7 +77,7 @@ def test_s1_after_any_failed_sync_nothing_is_acknowledged_or_appended() -> None:
 
 
 @pytest.mark.parametrize("error", [errno.EIO, errno.EROFS])
-def test_s1_a_failed_write_fences_the_log(error: int) -> None:
+def test_s1_a_failed_write_takes_the_log_offline(error: int) -> None:
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 2))
     disk.fail_writes = error
@@ -94,7 +89,7 @@ def test_s1_a_failed_write_fences_the_log(error: int) -> None:
     assert values_of(log) == [b"0", b"1"]
 
 
-def test_s2_a_torn_tail_is_cut_and_said() -> None:
+def test_s2_an_incomplete_end_is_truncated_and_reported() -> None:
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 2))
     path = state_of(log).active.path
@@ -103,12 +98,12 @@ def test_s2_a_torn_tail_is_cut_and_said() -> None:
         disk.overwrite(path, whole + tail)
         again = reopen(disk)
         assert values_of(again) == [b"0", b"1"]
-        assert "cut off" in again.notes[0]
+        assert "torn write" in again.notes[0]
         assert disk.files()[path] == whole
 
 
-def test_s2_one_byte_changed_anywhere_is_never_a_silent_loss() -> None:
-    """FAST'18, NATS #7549: every byte of every file of a log whose recovery point covers it."""
+def test_s2_a_changed_byte_never_loses_records_silently() -> None:
+    """FAST'18, NATS #7549: changes bytes in each file of a log that is completely synced."""
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 12))
     run(log.checkpoint())
@@ -125,7 +120,7 @@ def test_s2_one_byte_changed_anywhere_is_never_a_silent_loss() -> None:
 
 
 def verify_nothing_lost(disk: SimDisk, expected: list[bytes | None], where: str) -> None:
-    """The log is refused, or every read gives the truth or an error; no file got shorter."""
+    """Check that the log either raises an error or returns all records, and that no file was truncated."""
     before = {path: len(data) for path, data in disk.files().items()}
     with contextlib.suppress(LogDamagedError, UnreadableFileError):
         assert values_of(reopen(disk)) == expected, where
@@ -134,8 +129,8 @@ def verify_nothing_lost(disk: SimDisk, expected: list[bytes | None], where: str)
 
 
 @pytest.mark.parametrize("damage", ["flip", "zero", "truncate"])
-def test_s2_damage_in_the_middle_beyond_the_recovery_point_is_never_cut(damage: str) -> None:
-    """A valid batch follows, so it is no torn tail though no checkpoint covers it."""
+def test_s2_damage_in_the_middle_of_unsynced_records_is_never_truncated(damage: str) -> None:
+    """A valid batch follows, so this is not an incomplete write, although no checkpoint covers it."""
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 12))
     path, good = state_of(log).segments[0].path, disk.files()[state_of(log).segments[0].path]
@@ -154,22 +149,24 @@ def test_s2_damage_in_the_middle_beyond_the_recovery_point_is_never_cut(damage: 
 
 
 @pytest.mark.parametrize("batches", [0, 1])
-def test_s2_a_batch_that_a_torn_record_carries_is_no_batch_of_the_log(batches: int) -> None:
-    """Delayed records wait in a log as batches within records: its torn end was taken for damage in the middle."""
+def test_s2_a_batch_within_an_incomplete_record_is_not_a_batch_of_the_log(batches: int) -> None:
+    """Delayed records are stored as batches within records. An incomplete end of such a log looked like damage in the
+    middle.
+    """
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, batches))
     path, before = state_of(log).active.path, disk.files()[state_of(log).active.path]
     log.append_as_leader(batch(batch(b"later")), 0, NOW_MS)
     whole = disk.files()[path]
-    # A byte that was not written: the first behind the header.
+    # The first byte after the header was not written.
     torn_at = len(before) + HEADER_BYTES
     disk.overwrite(path, whole[:torn_at] + b"\0" + whole[torn_at + 1 :])
     assert values_of(reopen(disk)) == [b"%d" % number for number in range(batches)]
     assert disk.files()[path] == before
 
 
-def test_s2_a_bad_byte_with_a_valid_batch_behind_it_in_the_newest_segment_is_never_cut() -> None:
-    """Every byte but those of the last batch, where nothing tells damage from a torn write."""
+def test_s2_damage_before_a_valid_batch_in_the_newest_segment_is_never_truncated() -> None:
+    """Changes every byte except in the last batch, where damage cannot be distinguished from an incomplete write."""
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 4))
     path, good = state_of(log).active.path, disk.files()[state_of(log).active.path]
@@ -182,7 +179,7 @@ def test_s2_a_bad_byte_with_a_valid_batch_behind_it_in_the_newest_segment_is_nev
         assert disk.files()[path] == bad
 
 
-def test_s2_a_missing_segment_refuses_the_log() -> None:
+def test_s2_a_log_with_a_missing_segment_is_rejected() -> None:
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 12))
     assert len(state_of(log).segments) > 2
@@ -191,8 +188,8 @@ def test_s2_a_missing_segment_refuses_the_log() -> None:
         reopen(disk)
 
 
-def test_s2_a_log_shorter_than_its_recovery_point_is_refused() -> None:
-    """Not cut, not taken for empty: CTRL, FAST'18."""
+def test_s2_a_log_that_lacks_synced_records_is_rejected() -> None:
+    """CTRL, FAST'18: it is neither truncated nor treated as empty."""
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 12))
     run(log.checkpoint())
@@ -207,8 +204,8 @@ def test_s2_a_log_shorter_than_its_recovery_point_is_refused() -> None:
         reopen(disk)
 
 
-def test_s2_segments_after_a_lost_tail_were_never_acknowledged_and_do_not_come_back() -> None:
-    """Two unsynced segments, of which a power loss takes the first one's tail; later appends fill the gap."""
+def test_s2_segments_after_lost_records_do_not_reappear() -> None:
+    """A power failure loses the end of the first of two unsynced segments, and later appends fill the gap."""
     for seed in range(60):
         disk = SimDisk(random.Random(seed))
         log = run(with_log(disk, 1))
@@ -229,7 +226,7 @@ def test_s2_segments_after_a_lost_tail_were_never_acknowledged_and_do_not_come_b
 
 
 def test_s3_damaged_bytes_are_not_served() -> None:
-    """FAST'17: every byte of a segment, read for the first time since the log was opened."""
+    """FAST'17: changes every byte of a segment before its first read."""
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 4))
     truth = batches_of(log)
@@ -250,8 +247,8 @@ def test_s3_damaged_bytes_are_not_served() -> None:
         assert batches_of(log) == truth
 
 
-def test_s4_a_crash_while_loading_is_no_clean_shutdown() -> None:
-    """KAFKA-10471: the marker is gone, durably, before the first log is opened."""
+def test_s4_a_crash_during_startup_is_not_a_clean_shutdown() -> None:
+    """KAFKA-10471: the marker is deleted, durably, before the first log is opened."""
     disk = SimDisk(random.Random(0))
 
     async def story() -> None:
@@ -268,8 +265,8 @@ def test_s4_a_crash_while_loading_is_no_clean_shutdown() -> None:
     run(story())
 
 
-def test_s4_a_crash_between_any_two_steps_of_a_checkpoint_loses_nothing() -> None:
-    """KAFKA-16541: epochs, producers and the recovery point are one file, old or new."""
+def test_s4_a_crash_during_a_checkpoint_loses_nothing() -> None:
+    """KAFKA-16541: epochs, producers and the recovery point are in one file, which is replaced atomically."""
     steps = 0
     for crash_at in range(40):
         disk = SimDisk(random.Random(crash_at))
@@ -297,8 +294,8 @@ def test_s4_a_crash_between_any_two_steps_of_a_checkpoint_loses_nothing() -> Non
     assert steps == 3
 
 
-def test_s5_the_flushed_offset_never_runs_ahead_of_the_sync() -> None:
-    """NATS #7564: whatever is below it survives every power loss."""
+def test_s5_the_flushed_offset_never_exceeds_the_synced_records() -> None:
+    """NATS #7564: all records below it survive a power failure."""
     for seed in range(100):
         disk = SimDisk(random.Random(seed))
         log = run(with_log(disk, 0))
@@ -316,8 +313,8 @@ def test_s5_the_flushed_offset_never_runs_ahead_of_the_sync() -> None:
         assert after == before[: len(after)]
 
 
-def test_s6_an_unreadable_log_is_left_alone() -> None:
-    """NATS #7556, #4410: no orphan is cleaned up because a file about it was damaged."""
+def test_s6_an_unreadable_log_is_left_unchanged() -> None:
+    """NATS #7556, #4410: a log is not deleted because its metadata file is damaged."""
     for name in ("log.checkpoint", "partition.meta"):
         disk = SimDisk(random.Random(0))
         log = run(with_log(disk, 5))
@@ -328,14 +325,14 @@ def test_s6_an_unreadable_log_is_left_alone() -> None:
         directory = run(opened(disk))
         assert list(directory.failed) == ["orders-0"]
         assert name in str(directory.failed["orders-0"])
-        with pytest.raises(OttlaError, match="holds another log"):
+        with pytest.raises(OttlaError, match="has another log"):
             run(directory.create_log(IDENTITY, CONFIG))
         run(directory.close())
         after = disk.files()
         assert {p: d for p, d in after.items() if p in before} == before
 
 
-def test_s6_an_unreadable_owner_stops_the_node_and_touches_nothing() -> None:
+def test_s6_an_unreadable_node_file_stops_the_node_and_changes_nothing() -> None:
     disk = SimDisk(random.Random(0))
     run(with_log(disk, 5))
     disk.kill()
@@ -346,8 +343,8 @@ def test_s6_an_unreadable_owner_stops_the_node_and_touches_nothing() -> None:
     assert disk.files() == before
 
 
-def test_s7_a_full_disk_refuses_writes_serves_reads_and_recovers() -> None:
-    """NATS #8386: a hundred times full and free again, without a restart."""
+def test_s7_a_full_disk_rejects_writes_and_serves_reads() -> None:
+    """NATS #8386: the disk becomes full and free again a hundred times, without a restart."""
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 3))
     expected = values_of(log)
@@ -366,7 +363,7 @@ def test_s7_a_full_disk_refuses_writes_serves_reads_and_recovers() -> None:
     assert values_of(reopen(disk)) == expected
 
 
-def test_s7_a_checkpoint_on_a_full_disk_is_put_off() -> None:
+def test_s7_a_checkpoint_on_a_full_disk_is_postponed() -> None:
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 3))
     disk.capacity = disk.used_bytes()

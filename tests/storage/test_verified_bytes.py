@@ -1,4 +1,4 @@
-"""Ranges against a set of numbers."""
+"""VerifiedBytes, compared with a set of positions."""
 
 import pytest
 from hypothesis import example, given
@@ -13,7 +13,7 @@ RANGES = st.lists(st.tuples(st.integers(0, 70), st.integers(1, 20)), max_size=30
 
 @given(RANGES)
 @example([(0, 20), (20, 20), (40, 20)])
-def test_what_was_added_is_known_and_nothing_else(added: list[tuple[int, int]]) -> None:
+def test_only_added_ranges_count_as_verified(added: list[tuple[int, int]]) -> None:
     verified, model = VerifiedBytes(START), set(range(START, 200))
     for begin, size in added:
         verified.add(begin, begin + size)
@@ -24,7 +24,7 @@ def test_what_was_added_is_known_and_nothing_else(added: list[tuple[int, int]]) 
 
 
 @given(RANGES)
-def test_too_many_ranges_are_forgotten_and_never_made_up(added: list[tuple[int, int]]) -> None:
+def test_excess_ranges_are_forgotten(added: list[tuple[int, int]]) -> None:
     model = set(range(START, 200))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(verified_bytes, "RANGES_MAX", 2)
@@ -32,7 +32,5 @@ def test_too_many_ranges_are_forgotten_and_never_made_up(added: list[tuple[int, 
         for begin, size in added:
             verified.add(begin, begin + size)
             model |= set(range(begin, begin + size))
-        assert all(
-            n in model for at in range(90) for n in range(at, at + min(9, verified.after(at)))
-        )
+        assert all(n in model for at in range(90) for n in range(at, at + min(9, verified.after(at))))
         assert verified.after(START) > 2**40

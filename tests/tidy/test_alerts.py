@@ -1,4 +1,4 @@
-"""Whoever is woken by an alert finds what to do about it."""
+"""Every alert is explained in the operations manual and tested."""
 
 import re
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A code of a bug that stands in a docstring or with a mutant is explained in docs/bugs.md."""
+"""Every bug code in a docstring or a mutant is explained in docs/bugs.md."""
 
 import ast
 import re
@@ -13,19 +13,19 @@ ROW = re.compile(r"\b[Rr]ows? (\d+)(?:(?:,| and| to) (\d+))?\b")
 
 
 def explained() -> list[str]:
-    """The first column of the tables."""
+    """Return the codes in the first column of the tables."""
     text = (ROOT / "docs/bugs.md").read_text(encoding="utf-8")
     return re.findall(r"^\| ([A-Z]?\d+) \|", text, re.MULTILINE)
 
 
 def codes_in(text: str) -> set[str]:
-    """What a text refers to."""
+    """Return the bug codes that a text mentions."""
     rows = {number for found in ROW.findall(text) for number in found if number}
     return rows | set(CODE.findall(text))
 
 
 def docstrings(path: Path) -> Iterator[str]:
-    """All of a module."""
+    """Return all docstrings of a module."""
     for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
         if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
             yield ast.get_docstring(node) or ""
@@ -39,9 +39,7 @@ def test_a_code_is_explained_once() -> None:
 
 def test_every_code_that_somebody_refers_to_is_explained() -> None:
     known = set(explained())
-    unknown = {
-        mutant.name: left for mutant in load() if (left := codes_in(str(mutant.row)) - known)
-    }
+    unknown = {mutant.name: left for mutant in load() if (left := codes_in(str(mutant.row)) - known)}
     for room in ROOMS:
         for path in (ROOT / room).rglob("*.py"):
             for text in docstrings(path):

@@ -1,4 +1,4 @@
-"""What a machine can say of how classes are made and described."""
+"""Checks the constructors and docstrings of classes."""
 
 import ast
 import re
@@ -8,8 +8,8 @@ from tests.tracked import ROOT, written_python
 
 ROOMS = ("cluster", "kraft", "ottla", "records", "storage", "wire")
 CALLABLES_MAX = 13
-"""Constructors' parameters that are callables. One is a user's handler; each other stands for an object without a name
-yet: this only goes down.
+"""The number of constructor parameters that are callables. One is a user's handler. The others should become objects,
+so this number may only go down.
 """
 
 
@@ -31,14 +31,12 @@ def _parameters(made: ast.ClassDef) -> Iterator[ast.arg]:
 
 def _fields(made: ast.ClassDef) -> set[str]:
     return {
-        each.target.id
-        for each in made.body
-        if isinstance(each, ast.AnnAssign) and isinstance(each.target, ast.Name)
+        each.target.id for each in made.body if isinstance(each, ast.AnnAssign) and isinstance(each.target, ast.Name)
     }
 
 
 def test_a_class_says_first_what_it_is_for() -> None:
-    """Then what its parameters are."""
+    """A class docstring begins with the purpose, not with a parameter."""
     wrong = []
     for name, made in _classes():
         first = re.match(r"`?([a-z_]\w*)`?(?= |:|,)", ast.get_docstring(made) or "")
@@ -55,6 +53,4 @@ def test_objects_stand_in_place_of_callables() -> None:
         for each in _parameters(made)
         if each.annotation is not None and "Callable" in ast.unparse(each.annotation)
     ]
-    assert len(found) == CALLABLES_MAX, (
-        f"{len(found)}: write a lower number down, or find the object"
-    )
+    assert len(found) == CALLABLES_MAX, f"{len(found)}: lower CALLABLES_MAX, or pass an object instead of a callable"

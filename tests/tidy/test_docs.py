@@ -1,4 +1,4 @@
-"""What the documents say is there: links, commands with their options, configuration keys."""
+"""Links, commands, options and versions in the documents are valid."""
 
 import json
 import re
@@ -17,12 +17,11 @@ from tests.compat.clients.programs import QUIX
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = sorted(
-    each
-    for where in ("", "docs/**/", "examples/**/", "ottla/cli/**/")
-    for each in ROOT.glob(f"{where}*.md")
+    each for where in ("", "docs/**/", "examples/**/", "ottla/cli/**/") for each in ROOT.glob(f"{where}*.md")
 )
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 BLOCK = re.compile(r"```.*?\n(.*?)```", re.DOTALL)
+TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+)`")
 CODE = re.compile(r"`([^`\n]+)`")
 COMMAND = re.compile(r"(?:^|[\s$|;(])ottla ((?:[a-z]|--?[a-z]).*)")
 
@@ -31,6 +30,13 @@ def test_the_generated_pages_are_up_to_date() -> None:
     assert TARGET.read_text(encoding="utf-8") == document(), "run `make docs`"
     assert KAFKA.read_text(encoding="utf-8") == kafka_page(), "run `make docs`"
     assert messages.TARGET.read_text("utf-8") == messaging_page(), "run `make docs`"
+
+
+def test_tests_that_documents_name_exist() -> None:
+    named = {each for path in DOCUMENTS for each in TEST.findall(path.read_text(encoding="utf-8"))}
+    assert named
+    missing = [f"{path}::{name}" for path, name in named if f"def {name}(" not in (ROOT / path).read_text("utf-8")]
+    assert not missing
 
 
 @pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: path.relative_to(ROOT).as_posix())
@@ -85,13 +91,13 @@ def test_the_check_of_commands_finds_what_is_wrong() -> None:
 
 
 def _anchors(path: Path) -> set[str]:
-    """The ids that GitHub gives to headings."""
+    """Return the ids that GitHub generates for headings."""
     headings = re.findall(r"^#+ (.+)$", path.read_text(encoding="utf-8"), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", each.lower()).replace(" ", "-") for each in headings}
 
 
 def _commands(text: str) -> Iterator[str]:
-    """What follows on `ottla` in code, blocks and spans."""
+    """Return the arguments of all `ottla` commands in code blocks and spans."""
     for block in BLOCK.findall(text):
         for line in block.replace("\\\n", " ").splitlines():
             if found := COMMAND.search(line):
@@ -110,7 +116,7 @@ def _exists(line: str) -> bool:
         return False
     known = {option for parameter in command.params for option in parameter.opts}
     if command.name.startswith("kafka-"):
-        # These read their words themselves.
+        # These commands parse their arguments themselves.
         told = CliRunner().invoke(app, [command.name, "--help"]).stdout
         known |= set(re.findall(r"--[a-z-]+", told))
     options = {word.partition("=")[0] for word in words if re.match(r"--?[a-z]", word)}

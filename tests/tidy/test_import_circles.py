@@ -1,4 +1,4 @@
-"""One can read what a module stands on first: no module imports itself by way of others."""
+"""There are no circular imports."""
 
 import ast
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ ROOMS = ("cluster", "kraft", "ottla", "records", "storage", "wire")
 
 
 def _modules() -> dict[str, ast.Module]:
-    """By the names that they are imported by."""
+    """Return all modules by their import names."""
     found = {}
     for path in written_python():
         name = path.relative_to(ROOT).with_suffix("")
@@ -20,7 +20,7 @@ def _modules() -> dict[str, ast.Module]:
 
 
 def _imported(module: ast.Module) -> Iterator[str]:
-    """Also what only type checkers and single functions import: a reader must know it."""
+    """Return all imports, including those for type checkers and inside functions."""
     for node in ast.walk(module):
         if isinstance(node, ast.Import):
             yield from (each.name for each in node.names)
@@ -30,7 +30,7 @@ def _imported(module: ast.Module) -> Iterator[str]:
 
 
 def _reached(start: str, imports: dict[str, set[str]]) -> set[str]:
-    """All that a module stands on."""
+    """Return all modules that a module imports directly or indirectly."""
     found: set[str] = set()
     waiting = [start]
     while waiting:
@@ -43,13 +43,11 @@ def _reached(start: str, imports: dict[str, set[str]]) -> set[str]:
 def test_no_module_imports_itself_by_way_of_others() -> None:
     modules = _modules()
     packages = {name.rpartition(".")[0] for name in modules}
-    imports = {
-        name: modules.keys() & set(_imported(module)) - packages for name, module in modules.items()
-    }
+    imports = {name: modules.keys() & set(_imported(module)) - packages for name, module in modules.items()}
     reached = {name: _reached(name, imports) for name in modules}
     circles = {
         tuple(sorted(each for each in reached[name] if name in reached[each]))
         for name in modules
         if name in reached[name]
     }
-    assert circles == set(), "turn an import round"
+    assert circles == set(), "circular imports: reverse one of them"

@@ -1,4 +1,4 @@
-"""The table of mutants fits to the source: each old text is there once, each named test exists (`make mutants`)."""
+"""The mutants match the source: each old text occurs exactly once, and each named test exists (`make mutants`)."""
 
 import re
 import subprocess
@@ -30,9 +30,7 @@ def test_the_tests_that_must_notice_a_mutant_exist(mutant: Mutant) -> None:
     for test in mutant.tests:
         path, _, name = test.partition("::")
         function = re.escape(name.partition("[")[0])
-        assert re.search(
-            rf"^def {function}\(", (ROOT / path).read_text(encoding="utf-8"), re.MULTILINE
-        ), test
+        assert re.search(rf"^def {function}\(", (ROOT / path).read_text(encoding="utf-8"), re.MULTILINE), test
 
 
 def test_the_parameters_of_the_tests_that_must_notice_exist() -> None:

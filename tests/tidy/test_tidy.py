@@ -1,4 +1,4 @@
-"""The house rules that a machine can hold: sizes, leftovers, names."""
+"""Checks rules for sizes, names and leftovers."""
 
 import ast
 import re
@@ -22,9 +22,7 @@ def _functions(path: Path) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
 
 
 def test_no_file_is_too_long() -> None:
-    lengths = {
-        path: len(path.read_text(encoding="utf-8").splitlines()) for path in written_python()
-    }
+    lengths = {path: len(path.read_text(encoding="utf-8").splitlines()) for path in written_python()}
     assert {path: size for path, size in lengths.items() if size > FILE_LINES_MAX} == {}
 
 
@@ -66,8 +64,7 @@ def test_every_public_module_says_what_it_is() -> None:
     silent = [
         path.relative_to(ROOT)
         for path in written_python()
-        if path.name != "__init__.py"
-        and not ast.get_docstring(ast.parse(path.read_text(encoding="utf-8")))
+        if path.name != "__init__.py" and not ast.get_docstring(ast.parse(path.read_text(encoding="utf-8")))
     ]
     assert silent == []
 
@@ -83,7 +80,7 @@ def test_no_path_of_a_machine_is_committed(forbidden: str) -> None:
 
 
 def test_every_room_is_imported_by_its_one_name() -> None:
-    """`import storage` works in a checkout, makes every class twice, and fails where the wheel is installed."""
+    """`import storage` works in a checkout, but creates every class twice, and fails with the installed wheel."""
     rooms = {each.name for each in (ROOT / "ottla").iterdir() if each.is_symlink()}
     found = [
         f"{path.relative_to(ROOT)}:{node.lineno}"

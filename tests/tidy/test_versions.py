@@ -1,4 +1,4 @@
-"""constraints.txt holds a version of everything that is installed, and the ranges of pyproject.toml allow it."""
+"""constraints.txt pins every installed package to a version within its range in pyproject.toml."""
 
 import tomllib
 
@@ -19,9 +19,7 @@ def test_what_is_installed_is_locked_within_its_range() -> None:
     wanted = [*settings["project"]["dependencies"], *(each for group in groups for each in group)]
     locked = _locked()
     wrong = [
-        each
-        for each in map(Requirement, wanted)
-        if not each.specifier.contains(locked.get(normal(each.name), "0"))
+        each for each in map(Requirement, wanted) if not each.specifier.contains(locked.get(normal(each.name), "0"))
     ]
     assert wrong == [], "run `make lock`"
 

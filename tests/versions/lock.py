@@ -23,8 +23,7 @@ def main() -> None:
     asked += ["--dry-run", "--ignore-installed", "--report", "-", str(ROOT), *groups, *TOOLS]
     done = subprocess.run(asked, cwd=ROOT, stdout=subprocess.PIPE, check=True)
     found = {
-        normal(each["metadata"]["name"]): each["metadata"]["version"]
-        for each in json.loads(done.stdout)["install"]
+        normal(each["metadata"]["name"]): each["metadata"]["version"] for each in json.loads(done.stdout)["install"]
     }
     del found["ottla"]
     lines = [f"{name}=={version}\n" for name, version in sorted(found.items())]

@@ -1,4 +1,4 @@
-"""Random messages: every field that a version has, filled with something."""
+"""Random messages in which every field of a version has a value."""
 
 import random
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ ERROR_CODES = [int(each) for each in KioErrorCode]
 
 
 def messages() -> Iterator[tuple[type[Request] | type[Response], int]]:
-    """(class, version) of every request and response."""
+    """Yield the class and version of every request and response."""
     for key in MESSAGES:
         module = import_module(f"ottla.wire.messages.{api_key_map[key]}")
         for found in vars(module).values():
@@ -31,10 +31,8 @@ def messages() -> Iterator[tuple[type[Request] | type[Response], int]]:
 
 @cache
 def kio_entity(message: type[Request] | type[Response], version: int) -> Any:
-    """The oracle's class for a message in a version."""
-    kind: PayloadEntityType = (
-        EntityType.request if issubclass(message, Request) else EntityType.response
-    )
+    """Return kio's class for a version of a message."""
+    kind: PayloadEntityType = EntityType.request if issubclass(message, Request) else EntityType.response
     module = load_payload_module(message.API_KEY, version, kind)
     return next(
         each
@@ -44,13 +42,9 @@ def kio_entity(message: type[Request] | type[Response], version: int) -> Any:
 
 
 def sample(message: type[Message], version: int, rng: random.Random) -> Message:
-    """One message with what `version` has of it."""
+    """Return a random message with the fields of `version`."""
     return message(
-        **{
-            field.name: _value(field, version, rng)
-            for field in message.FIELDS
-            if field.since <= version <= field.until
-        }
+        **{field.name: _value(field, version, rng) for field in message.FIELDS if field.since <= version <= field.until}
     )
 
 

@@ -1,4 +1,4 @@
-"""kio, which was made from Kafka's own schemas, reads what we write and writes the same bytes again."""
+"""kio, which is generated from Kafka's schemas, decodes our messages and encodes them to the same bytes."""
 
 import io
 import random
@@ -14,11 +14,9 @@ SAMPLES = 12
 
 
 @pytest.mark.parametrize(
-    ("message", "version"),
-    list(messages()),
-    ids=lambda value: getattr(value, "__name__", f"v{value}"),
+    ("message", "version"), list(messages()), ids=lambda value: getattr(value, "__name__", f"v{value}")
 )
-def test_every_version_of_every_message_is_what_kio_reads_and_writes(
+def test_every_version_of_every_message_has_the_same_bytes_as_in_kio(
     message: type[Request] | type[Response], version: int
 ) -> None:
     entity = kio_entity(message, version)

@@ -1,4 +1,4 @@
-"""Frames out of bytes that come in any portions."""
+"""Frames are assembled from received bytes, however they are divided."""
 
 import pytest
 from hypothesis import given
@@ -23,12 +23,8 @@ def packed(*frames: bytes) -> bytes:
     return b"".join(len(each).to_bytes(4, "big") + each for each in frames)
 
 
-@given(
-    st.lists(st.binary(min_size=1, max_size=300), max_size=8),
-    st.integers(1, 700),
-    st.integers(1, 9),
-)
-def test_frames_come_out_as_they_went_in(frames: list[bytes], portion: int, factor: int) -> None:
+@given(st.lists(st.binary(min_size=1, max_size=300), max_size=8), st.integers(1, 700), st.integers(1, 9))
+def test_frames_are_restored_from_portions_of_any_size(frames: list[bytes], portion: int, factor: int) -> None:
     frames = [each * factor for each in frames]
     assembler = FrameAssembler(bytearray(512), 1 << 20)
     assert feed(assembler, packed(*frames), portion) == frames
@@ -41,7 +37,7 @@ def test_a_large_frame_is_received_in_place() -> None:
     assert feed(assembler, packed(frame, b"next"), 50_000) == [frame, b"next"]
 
 
-def test_memory_follows_what_has_arrived_and_not_what_is_claimed() -> None:
+def test_memory_depends_on_the_received_bytes_and_not_on_the_announced_length() -> None:
     assembler = FrameAssembler(bytearray(SCRATCH_BYTES), 1 << 30)
     feed(assembler, (1 << 29).to_bytes(4, "big") + b"x", 5)
     assert assembler.held_bytes <= FIRST_BYTES
@@ -60,6 +56,6 @@ def test_memory_follows_what_has_arrived_and_not_what_is_claimed() -> None:
         (b"PRI ", "looks like gRPC"),
     ],
 )
-def test_what_is_no_frame_is_named(first: bytes, says: str) -> None:
+def test_the_error_for_an_invalid_frame_names_the_cause(first: bytes, says: str) -> None:
     with pytest.raises(WireError, match=says):
         feed(FrameAssembler(bytearray(64), 1000), first, 4)

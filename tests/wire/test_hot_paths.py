@@ -1,4 +1,4 @@
-"""What is written by hand is what the general codec reads, and the other way round."""
+"""The codecs that are written by hand for speed are compatible with the general one."""
 
 import contextlib
 import random
@@ -11,6 +11,7 @@ from ottla.wire.errors import WireError
 from ottla.wire.fetch import PartitionFetched, TopicFetched, encode_fetched
 from ottla.wire.messages import fetch, metadata, produce
 from ottla.wire.produce import NodeEndpoint, PartitionProduced, decode_produce, encode_produced
+from tests.soak import histories
 
 PRODUCE_VERSIONS = range(3, 12)
 FETCH_VERSIONS = range(4, 18)
@@ -18,7 +19,7 @@ HINTS = [NodeEndpoint(2, "b", 9092, "r"), NodeEndpoint(3, "c", 9093)]
 
 
 @pytest.mark.parametrize("version", PRODUCE_VERSIONS)
-def test_a_produce_request_is_read_as_it_was_written(version: int) -> None:
+def test_a_produce_request_is_decoded_correctly(version: int) -> None:
     request = produce.ProduceRequest(
         acks=-1,
         timeout_ms=1500,
@@ -47,7 +48,7 @@ def test_a_produce_request_is_read_as_it_was_written(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", PRODUCE_VERSIONS)
-def test_a_produce_answer_is_what_clients_expect(version: int) -> None:
+def test_clients_can_decode_a_produce_response(version: int) -> None:
     results = [
         PartitionProduced("a", 0, 0, 10, -1, 3),
         PartitionProduced("b", 1, 6, -1, -1, -1, "moved", 2, 5),
@@ -68,7 +69,7 @@ def test_a_produce_answer_is_what_clients_expect(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", FETCH_VERSIONS)
-def test_a_fetch_answer_is_what_clients_expect(version: int) -> None:
+def test_clients_can_decode_a_fetch_response(version: int) -> None:
     topic_id = UUID(int=5)
     records = memoryview(b"r" * 200)
     topics = [
@@ -97,28 +98,28 @@ def test_a_fetch_answer_is_what_clients_expect(version: int) -> None:
 
 
 def test_an_unknown_tagged_field_is_skipped() -> None:
-    """KIP-482; kio itself stumbles over it."""
+    """KIP-482; kio fails on such fields."""
     plain = encode(fetch.FetchRequest(max_wait_ms=3), 12, True)
     assert plain[-1] == 0
     odd = bytes(plain[:-1]) + bytes((1, 99, 3)) + b"abc"
     assert decode(fetch.FetchRequest, 12, True, memoryview(odd)).max_wait_ms == 3
 
 
-def test_a_request_for_all_topics_as_librdkafka_sends_it() -> None:
-    """Version 2.16 reserves four bytes for a count of which it needs one. Captured."""
+def test_the_metadata_request_of_librdkafka_for_all_topics_is_decoded() -> None:
+    """Captured from version 2.16, which sends a count in four bytes instead of one."""
     data = memoryview(bytes.fromhex("00000000010000"))
     assert decode(metadata.MetadataRequest, 13, True, data).topics is None
 
 
-def test_a_count_beyond_what_has_arrived_is_refused_before_anything_is_allocated() -> None:
+def test_a_count_beyond_the_received_bytes_is_rejected_before_anything_is_allocated() -> None:
     data = bytearray(encode(fetch.FetchRequest(), 4, False))
     data[-4:] = (2**31 - 1).to_bytes(4, "big")
     with pytest.raises(WireError, match="claims 2147483647 items"):
         decode(fetch.FetchRequest, 4, False, memoryview(data))
 
 
-@pytest.mark.parametrize("seed", range(40))
-def test_garbage_is_a_wire_error_and_nothing_else(seed: int) -> None:
+@pytest.mark.parametrize("seed", range(histories(40)))
+def test_random_bytes_raise_only_wire_errors(seed: int) -> None:
     rng = random.Random(seed)
     for _ in range(60):
         data = memoryview(rng.randbytes(rng.randrange(120)))

@@ -42,9 +42,7 @@ class Assignment(Message):
 
     topic_partitions: tuple[TopicPartitions, ...] = ()
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("topic_partitions", "struct", 0, 1, array=True, item=TopicPartitions),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("topic_partitions", "struct", 0, 1, array=True, item=TopicPartitions),)
 
 
 class Member(Message):

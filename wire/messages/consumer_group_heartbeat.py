@@ -45,9 +45,7 @@ class ConsumerGroupHeartbeatRequest(Request):
         Field("subscribed_topic_names", "string", 0, 1, nullable_since=0, array=True),
         Field("subscribed_topic_regex", "string", 1, 1, nullable_since=1),
         Field("server_assignor", "string", 0, 1, nullable_since=0),
-        Field(
-            "topic_partitions", "struct", 0, 1, nullable_since=0, array=True, item=TopicPartitions
-        ),
+        Field("topic_partitions", "struct", 0, 1, nullable_since=0, array=True, item=TopicPartitions),
     )
 
 

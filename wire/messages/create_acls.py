@@ -35,9 +35,7 @@ class CreateAclsRequest(Request):
     API_KEY: ClassVar[int] = 30
     VERSIONS: ClassVar[tuple[int, int]] = (1, 3)
     FLEXIBLE: ClassVar[int] = 2
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("creations", "struct", 1, 3, array=True, item=AclCreation),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("creations", "struct", 1, 3, array=True, item=AclCreation),)
 
 
 class AclCreationResult(Message):

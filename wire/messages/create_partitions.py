@@ -23,15 +23,7 @@ class CreatePartitionsTopic(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("name", "string", 0, 3),
         Field("count", "int32", 0, 3),
-        Field(
-            "assignments",
-            "struct",
-            0,
-            3,
-            nullable_since=0,
-            array=True,
-            item=CreatePartitionsAssignment,
-        ),
+        Field("assignments", "struct", 0, 3, nullable_since=0, array=True, item=CreatePartitionsAssignment),
     )
 
 

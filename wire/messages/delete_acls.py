@@ -35,9 +35,7 @@ class DeleteAclsRequest(Request):
     API_KEY: ClassVar[int] = 31
     VERSIONS: ClassVar[tuple[int, int]] = (1, 3)
     FLEXIBLE: ClassVar[int] = 2
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("filters", "struct", 1, 3, array=True, item=DeleteAclsFilter),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("filters", "struct", 1, 3, array=True, item=DeleteAclsFilter),)
 
 
 class DeleteAclsMatchingAcl(Message):

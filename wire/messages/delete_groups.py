@@ -22,10 +22,7 @@ class DeletableGroupResult(Message):
     group_id: str = ""
     error_code: int = 0
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("group_id", "string", 0, 2),
-        Field("error_code", "int16", 0, 2),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("group_id", "string", 0, 2), Field("error_code", "int16", 0, 2))
 
 
 class DeleteGroupsResponse(Response):

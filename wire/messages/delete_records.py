@@ -11,10 +11,7 @@ class DeleteRecordsPartition(Message):
     partition_index: int = 0
     offset: int = 0
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("partition_index", "int32", 0, 2),
-        Field("offset", "int64", 0, 2),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("partition_index", "int32", 0, 2), Field("offset", "int64", 0, 2))
 
 
 class DeleteRecordsTopic(Message):

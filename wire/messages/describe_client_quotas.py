@@ -52,10 +52,7 @@ class ValueData(Message):
     key: str = ""
     value: float = 0.0
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("key", "string", 0, 1),
-        Field("value", "float64", 0, 1),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("key", "string", 0, 1), Field("value", "float64", 0, 1))
 
 
 class EntryData(Message):

@@ -25,9 +25,7 @@ class DescribeProducersRequest(Request):
     API_KEY: ClassVar[int] = 61
     VERSIONS: ClassVar[tuple[int, int]] = (0, 0)
     FLEXIBLE: ClassVar[int] = 0
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("topics", "struct", 0, 0, array=True, item=TopicRequest),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("topics", "struct", 0, 0, array=True, item=TopicRequest),)
 
 
 class ProducerState(Message):

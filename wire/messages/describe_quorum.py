@@ -34,9 +34,7 @@ class DescribeQuorumRequest(Request):
     API_KEY: ClassVar[int] = 55
     VERSIONS: ClassVar[tuple[int, int]] = (0, 2)
     FLEXIBLE: ClassVar[int] = 0
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("topics", "struct", 0, 2, array=True, item=TopicData),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("topics", "struct", 0, 2, array=True, item=TopicData),)
 
 
 class ReplicaState(Message):

@@ -20,10 +20,7 @@ class Cursor(Message):
     topic_name: str = ""
     partition_index: int = 0
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("topic_name", "string", 0, 0),
-        Field("partition_index", "int32", 0, 0),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("topic_name", "string", 0, 0), Field("partition_index", "int32", 0, 0))
 
 
 class DescribeTopicPartitionsRequest(Request):
@@ -84,9 +81,7 @@ class DescribeTopicPartitionsResponseTopic(Message):
         Field("name", "string", 0, 0, nullable_since=0),
         Field("topic_id", "uuid", 0, 0, nullable_since=0),
         Field("is_internal", "bool", 0, 0),
-        Field(
-            "partitions", "struct", 0, 0, array=True, item=DescribeTopicPartitionsResponsePartition
-        ),
+        Field("partitions", "struct", 0, 0, array=True, item=DescribeTopicPartitionsResponsePartition),
         Field("topic_authorized_operations", "int32", 0, 0),
     )
 
@@ -97,10 +92,7 @@ class ResponseCursor(Message):
     topic_name: str = ""
     partition_index: int = 0
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("topic_name", "string", 0, 0),
-        Field("partition_index", "int32", 0, 0),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("topic_name", "string", 0, 0), Field("partition_index", "int32", 0, 0))
 
 
 class DescribeTopicPartitionsResponse(Response):

@@ -21,9 +21,7 @@ class DescribeUserScramCredentialsRequest(Request):
     API_KEY: ClassVar[int] = 50
     VERSIONS: ClassVar[tuple[int, int]] = (0, 0)
     FLEXIBLE: ClassVar[int] = 0
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("users", "struct", 0, 0, nullable_since=0, array=True, item=UserName),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("users", "struct", 0, 0, nullable_since=0, array=True, item=UserName),)
 
 
 class CredentialInfo(Message):
@@ -32,10 +30,7 @@ class CredentialInfo(Message):
     mechanism: int = 0
     iterations: int = 0
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("mechanism", "int8", 0, 0),
-        Field("iterations", "int32", 0, 0),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("mechanism", "int8", 0, 0), Field("iterations", "int32", 0, 0))
 
 
 class DescribeUserScramCredentialsResult(Message):

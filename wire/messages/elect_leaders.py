@@ -29,9 +29,7 @@ class ElectLeadersRequest(Request):
     FLEXIBLE: ClassVar[int] = 2
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("election_type", "int8", 1, 2),
-        Field(
-            "topic_partitions", "struct", 0, 2, nullable_since=0, array=True, item=TopicPartitions
-        ),
+        Field("topic_partitions", "struct", 0, 2, nullable_since=0, array=True, item=TopicPartitions),
         Field("timeout_ms", "int32", 0, 2),
     )
 

@@ -113,10 +113,7 @@ class EpochEndOffset(Message):
     epoch: int = -1
     end_offset: int = -1
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("epoch", "int32", 12, 18),
-        Field("end_offset", "int64", 12, 18),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("epoch", "int32", 12, 18), Field("end_offset", "int64", 12, 18))
 
 
 class LeaderIdAndEpoch(Message):
@@ -125,10 +122,7 @@ class LeaderIdAndEpoch(Message):
     leader_id: int = -1
     leader_epoch: int = -1
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("leader_id", "int32", 12, 18),
-        Field("leader_epoch", "int32", 12, 18),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("leader_id", "int32", 12, 18), Field("leader_epoch", "int32", 12, 18))
 
 
 class SnapshotId(Message):
@@ -137,10 +131,7 @@ class SnapshotId(Message):
     end_offset: int = -1
     epoch: int = -1
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("end_offset", "int64", 12, 18),
-        Field("epoch", "int32", 12, 18),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("end_offset", "int64", 12, 18), Field("epoch", "int32", 12, 18))
 
 
 class AbortedTransaction(Message):
@@ -149,10 +140,7 @@ class AbortedTransaction(Message):
     producer_id: int = 0
     first_offset: int = 0
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("producer_id", "int64", 4, 18),
-        Field("first_offset", "int64", 4, 18),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("producer_id", "int64", 4, 18), Field("first_offset", "int64", 4, 18))
 
 
 class PartitionData(Message):
@@ -179,15 +167,7 @@ class PartitionData(Message):
         Field("diverging_epoch", "struct", 12, 18, tag=0, item=EpochEndOffset),
         Field("current_leader", "struct", 12, 18, tag=1, item=LeaderIdAndEpoch),
         Field("snapshot_id", "struct", 12, 18, tag=2, item=SnapshotId),
-        Field(
-            "aborted_transactions",
-            "struct",
-            4,
-            18,
-            nullable_since=4,
-            array=True,
-            item=AbortedTransaction,
-        ),
+        Field("aborted_transactions", "struct", 4, 18, nullable_since=4, array=True, item=AbortedTransaction),
         Field("preferred_read_replica", "int32", 11, 18),
         Field("records", "records", 4, 18, nullable_since=4),
     )

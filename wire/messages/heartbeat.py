@@ -33,7 +33,4 @@ class HeartbeatResponse(Response):
     API_KEY: ClassVar[int] = 12
     VERSIONS: ClassVar[tuple[int, int]] = (0, 4)
     FLEXIBLE: ClassVar[int] = 4
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("throttle_time_ms", "int32", 1, 4),
-        Field("error_code", "int16", 0, 4),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("throttle_time_ms", "int32", 1, 4), Field("error_code", "int16", 0, 4))

@@ -11,10 +11,7 @@ class JoinGroupRequestProtocol(Message):
     name: str = ""
     metadata: bytes = b""
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("name", "string", 0, 9),
-        Field("metadata", "bytes", 0, 9),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("name", "string", 0, 9), Field("metadata", "bytes", 0, 9))
 
 
 class JoinGroupRequest(Request):

@@ -22,10 +22,7 @@ class ConfigResource(Message):
     resource_name: str = ""
     resource_type: int = 16
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("resource_name", "string", 0, 1),
-        Field("resource_type", "int8", 1, 1),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("resource_name", "string", 0, 1), Field("resource_type", "int8", 1, 1))
 
 
 class ListConfigResourcesResponse(Response):

@@ -28,15 +28,7 @@ class ListPartitionReassignmentsRequest(Request):
     FLEXIBLE: ClassVar[int] = 0
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("timeout_ms", "int32", 0, 0),
-        Field(
-            "topics",
-            "struct",
-            0,
-            0,
-            nullable_since=0,
-            array=True,
-            item=ListPartitionReassignmentsTopics,
-        ),
+        Field("topics", "struct", 0, 0, nullable_since=0, array=True, item=ListPartitionReassignmentsTopics),
     )
 
 

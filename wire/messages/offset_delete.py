@@ -46,10 +46,7 @@ class OffsetDeleteResponsePartition(Message):
     partition_index: int = 0
     error_code: int = 0
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("partition_index", "int32", 0, 0),
-        Field("error_code", "int16", 0, 0),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("partition_index", "int32", 0, 0), Field("error_code", "int16", 0, 0))
 
 
 class OffsetDeleteResponseTopic(Message):

@@ -32,9 +32,7 @@ class OffsetFetchRequestGroup(Message):
         Field("group_id", "string", 8, 10),
         Field("member_id", "string", 9, 10, nullable_since=9),
         Field("member_epoch", "int32", 9, 10),
-        Field(
-            "topics", "struct", 8, 10, nullable_since=8, array=True, item=OffsetFetchRequestTopics
-        ),
+        Field("topics", "struct", 8, 10, nullable_since=8, array=True, item=OffsetFetchRequestTopics),
     )
 
 

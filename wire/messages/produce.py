@@ -68,10 +68,7 @@ class LeaderIdAndEpoch(Message):
     leader_id: int = -1
     leader_epoch: int = -1
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("leader_id", "int32", 10, 11),
-        Field("leader_epoch", "int32", 10, 11),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("leader_id", "int32", 10, 11), Field("leader_epoch", "int32", 10, 11))
 
 
 class PartitionProduceResponse(Message):

@@ -11,10 +11,7 @@ class SyncGroupRequestAssignment(Message):
     member_id: str = ""
     assignment: bytes = b""
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("member_id", "string", 0, 5),
-        Field("assignment", "bytes", 0, 5),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("member_id", "string", 0, 5), Field("assignment", "bytes", 0, 5))
 
 
 class SyncGroupRequest(Request):

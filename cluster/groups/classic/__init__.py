@@ -1,1 +1,1 @@
-"""Groups of the classic protocol: all members stop, join again and are told anew by one of them. Pure."""
+"""Groups with the classic protocol: all members stop, rejoin, and one of them assigns the partitions. Pure."""

@@ -1,35 +1,27 @@
-"""A classic group: its generation, and the states it goes through. Pure; model: Kafka's ClassicGroup.
+"""A classic group: its generations and states. Pure; model: Kafka's ClassicGroup.
 
         EMPTY ──join──► PREPARING_REBALANCE ──all joined──► COMPLETING_REBALANCE ──assigned──► STABLE
           ▲                    ▲    │                              │                            │
           └──── all left ──────┼────┘◄──── join, leave, expiry ────┴────────────────────────────┘
 
-All who are members must join; those who do not in time are left out. Then one of them, the leader, is told of all and
-says who gets what; that is kept in the log before anybody hears of it.
+All members must join; those that do not in time are removed. Then one of them, the leader, receives the list of all
+members and assigns the partitions. The assignment is stored in the log before any member receives it.
 """
 
 from collections.abc import Iterable, Mapping
 from enum import Enum
 
-from ottla.cluster.coordination.errors import (
-    CoordinatorNotAvailableError,
-    NotCoordinatorError,
-    StateTooLargeError,
-)
-from ottla.cluster.coordination.moment import Moment
-from ottla.cluster.groups.attendance import RECONNECT_MS, Absence
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError, StateTooLargeError
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.member import ClassicMember
-from ottla.cluster.groups.classic.records import (
-    GroupMetadataKey,
-    GroupMetadataValue,
-    MemberMetadata,
-)
+from ottla.cluster.groups.classic.records import GroupMetadataKey, GroupMetadataValue, MemberMetadata
 from ottla.cluster.groups.classic.roster import Roster
 from ottla.cluster.groups.classic.subscriptions import subscribed_topics
 from ottla.cluster.groups.errors import RebalanceInProgressError, UnknownMemberIdError
+from ottla.cluster.groups.member_connections import RECONNECT_MS, Disconnection
 from ottla.cluster.groups.records import GroupRecord
 from ottla.cluster.groups.settings import GroupSettings
-from ottla.cluster.groups.step import Step
+from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError
 from ottla.wire.messages.join_group import JoinGroupResponse
 from ottla.wire.messages.sync_group import SyncGroupResponse
@@ -38,7 +30,7 @@ NO_PROTOCOL = ""
 
 
 class ClassicGroupState(Enum):
-    """Kafka's names, as tools show them."""
+    """The states, with the names that Kafka's tools show."""
 
     EMPTY = "Empty"
     PREPARING_REBALANCE = "PreparingRebalance"
@@ -47,7 +39,7 @@ class ClassicGroupState(Enum):
     DEAD = "Dead"
 
 
-# state -> the states it may be left for; anything else is our bug.
+# state -> the possible next states; any other transition is a bug.
 TRANSITIONS = {
     ClassicGroupState.EMPTY: (ClassicGroupState.PREPARING_REBALANCE, ClassicGroupState.DEAD),
     ClassicGroupState.PREPARING_REBALANCE: (
@@ -66,10 +58,12 @@ TRANSITIONS = {
 
 
 class ClassicGroup(Roster):
-    """A group of the classic protocol, which gets from one generation to the next.
+    """A group with the classic protocol, which moves from one generation to the next.
 
-    `state_since_wall_ms`: for the expiry of offsets. subscribed: the topics of all members; None: that cannot be told.
-    Deadlines are monotonic milliseconds, and None while nothing is waited for.
+    state_since_wall_ms: for the expiry of offsets.
+    subscribed: the topics of all members, None if unknown.
+
+    Deadlines are monotonic milliseconds, or None if there is none.
     """
 
     state: ClassicGroupState = ClassicGroupState.EMPTY
@@ -84,7 +78,7 @@ class ClassicGroup(Roster):
 
     @classmethod
     def restored(cls, group_id: str, value: GroupMetadataValue, now_ms: int) -> "ClassicGroup":
-        """A generation as it was kept: its members get a fresh session to speak up in."""
+        """Restore a stored generation. Its members get a full session timeout to send a heartbeat."""
         members = {
             each.member_id: ClassicMember(
                 each.member_id,
@@ -108,14 +102,12 @@ class ClassicGroup(Roster):
             state=ClassicGroupState.STABLE if value.members else ClassicGroupState.EMPTY,
             generation=value.generation,
             protocol=value.protocol,
-            subscribed=subscribed_topics(
-                protocol_type, (each.subscription for each in value.members)
-            ),
+            subscribed=subscribed_topics(protocol_type, (each.subscription for each in value.members)),
             state_since_wall_ms=value.current_state_timestamp,
         )
 
     def record(self, assignments: Mapping[str, bytes], wall_ms: int) -> GroupRecord:
-        """The generation as the log keeps it."""
+        """Return the generation as a record for the log."""
         protocol = self.protocol or NO_PROTOCOL
         return GroupRecord(
             GroupMetadataKey(group=self.group_id),
@@ -146,15 +138,15 @@ class ClassicGroup(Roster):
         self.state = state
         self.state_since_wall_ms = wall_ms
 
-    def rebalance(self, settings: GroupSettings, now: Moment) -> Step:
-        """A member has joined, or joined again: the others have to, too."""
+    def rebalance(self, settings: GroupSettings, now: Timestamps) -> GroupStep:
+        """Start or continue a rebalance because a member has joined or rejoined."""
         if self.state is ClassicGroupState.PREPARING_REBALANCE:
             return self._one_more_joined(settings, now)
         return self.prepare(settings, now)
 
-    def prepare(self, settings: GroupSettings, now: Moment) -> Step:
-        """Everybody has to join again."""
-        step = Step()
+    def prepare(self, settings: GroupSettings, now: Timestamps) -> GroupStep:
+        """Start a rebalance: all members must rejoin."""
+        step = GroupStep()
         if self.state is ClassicGroupState.COMPLETING_REBALANCE:
             step = self._fail_syncs(RebalanceInProgressError("the group is rebalancing again"))
             self.give(dict.fromkeys(self.members, b""))
@@ -175,54 +167,52 @@ class ClassicGroup(Roster):
             return self._complete_if_all_joined(now).after(step)
         return step
 
-    def _one_more_joined(self, settings: GroupSettings, now: Moment) -> Step:
-        """A group that is filling up waits a little longer for others."""
+    def _one_more_joined(self, settings: GroupSettings, now: Timestamps) -> GroupStep:
+        """Extend the initial delay of a new group, so that more members can join."""
         if self.initial_until_ms is not None:
-            delay = min(
-                settings.initial_rebalance_delay_ms, max(self.initial_until_ms - now.now_ms, 0)
-            )
+            delay = min(settings.initial_rebalance_delay_ms, max(self.initial_until_ms - now.now_ms, 0))
             self.join_deadline_ms = now.now_ms + delay
             if delay:
-                return Step()
+                return GroupStep()
         return self._complete_if_all_joined(now)
 
-    def _complete_if_all_joined(self, now: Moment) -> Step:
+    def _complete_if_all_joined(self, now: Timestamps) -> GroupStep:
         waits = self.initial_until_ms is not None and (self.join_deadline_ms or 0) > now.now_ms
         if self.state is ClassicGroupState.PREPARING_REBALANCE and self.all_joined and not waits:
             return self._complete(now)
-        return Step()
+        return GroupStep()
 
-    def _complete(self, now: Moment) -> Step:
-        """The time to join is over: a new generation of those who have."""
+    def _complete(self, now: Timestamps) -> GroupStep:
+        """End the join phase and start a new generation with the members that have joined."""
         self.initial_until_ms = None
         absent = [each for each in self.members.values() if each.joining is None]
         for member in absent:
-            # A static member's place is kept until its session is over.
+            # A static member is kept until its session expires.
             if member.instance_id is None:
                 self.remove(member.member_id)
         self.elect_joined()
         if self.members and all(each.joining is None for each in self.members.values()):
             self.join_deadline_ms = now.now_ms + self.rebalance_timeout_ms
-            return Step()
+            return GroupStep()
         self.join_deadline_ms = None
         self.generation += 1
         self.assignment_is_being_kept = False
         if not self.members:
             self.protocol, self.subscribed = None, frozenset()
             self._become(ClassicGroupState.EMPTY, now.wall_ms)
-            return Step(records=[self.record({}, now.wall_ms)])
+            return GroupStep(records=[self.record({}, now.wall_ms)])
         self.agree()
         self._become(ClassicGroupState.COMPLETING_REBALANCE, now.wall_ms)
         self.sync_deadline_ms = now.now_ms + self.rebalance_timeout_ms
-        step = Step()
+        step = GroupStep()
         for member in self.members.values():
-            ticket = member.begin_generation(now.now_ms)
-            if ticket is not None:
-                step.answer(ticket, self.joined(member))
+            pending_reply = member.begin_generation(now.now_ms)
+            if pending_reply is not None:
+                step.answer(pending_reply, self.joined(member))
         return step
 
     def agree(self) -> str:
-        """The members go by one protocol from now on. Returns it."""
+        """Select the protocol that all members support, and return it."""
         self.protocol = protocol = self.select_protocol()
         self.subscribed = subscribed_topics(
             self.protocol_type, (each.metadata(protocol) for each in self.members.values())
@@ -230,7 +220,7 @@ class ClassicGroup(Roster):
         return protocol
 
     def joined(self, member: ClassicMember, *, skip_assignment: bool = False) -> JoinGroupResponse:
-        """What a member of the current generation is told."""
+        """Return the JoinGroup response for a member of the current generation."""
         protocol = self.protocol or NO_PROTOCOL
         leads = self.leader_id == member.member_id
         return JoinGroupResponse(
@@ -244,75 +234,70 @@ class ClassicGroup(Roster):
         )
 
     def synced(self, member: ClassicMember) -> SyncGroupResponse:
-        """What a member has to read."""
+        """Return the SyncGroup response with a member's assignment."""
         return SyncGroupResponse(
-            protocol_type=self.protocol_type,
-            protocol_name=self.protocol,
-            assignment=member.assignment,
+            protocol_type=self.protocol_type, protocol_name=self.protocol, assignment=member.assignment
         )
 
-    def assign(self, wanted: Mapping[str, bytes], now: Moment) -> Step:
-        """The leader has said who gets what: keep it, then tell them."""
+    def assign(self, wanted: Mapping[str, bytes], now: Timestamps) -> GroupStep:
+        """Store the leader's assignment, then send it to the members."""
         generation = self.generation
         assignments = {member_id: wanted.get(member_id, b"") for member_id in self.members}
         self.assignment_is_being_kept = True
 
         def current() -> bool:
-            return (
-                self.state is ClassicGroupState.COMPLETING_REBALANCE
-                and self.generation == generation
-            )
+            return self.state is ClassicGroupState.COMPLETING_REBALANCE and self.generation == generation
 
-        def kept() -> Step:
+        def kept() -> GroupStep:
             if not current():
-                return Step()
+                return GroupStep()
             self.assignment_is_being_kept = False
             self.give(assignments)
             self._become(ClassicGroupState.STABLE, now.wall_ms)
             return self._answer_syncs()
 
-        def lost(error: OttlaError) -> Step:
+        def lost(error: OttlaError) -> GroupStep:
             if not current():
-                return Step()
+                return GroupStep()
             self.assignment_is_being_kept = False
             return self._fail_syncs(_of_the_log(error))
 
         record = self.record(assignments, now.wall_ms)
-        return Step(records=[record], kept=kept, lost=lost)
+        return GroupStep(records=[record], kept=kept, lost=lost)
 
     def give(self, assignments: Mapping[str, bytes]) -> None:
-        """What members have to read from now on."""
+        """Set the members' assignments."""
         for member_id, assignment in assignments.items():
             if member_id in self.members:
                 self.members[member_id].assignment = assignment
 
-    def _answer_syncs(self) -> Step:
-        step = Step()
+    def _answer_syncs(self) -> GroupStep:
+        step = GroupStep()
         for member in self.members.values():
-            ticket = member.take_sync()
-            if ticket is not None:
-                step.answer(ticket, self.synced(member))
+            pending_reply = member.take_sync()
+            if pending_reply is not None:
+                step.answer(pending_reply, self.synced(member))
         return step
 
-    def _fail_syncs(self, error: OttlaError) -> Step:
-        """Tell everyone who waits for an assignment that there will be none."""
-        step = Step()
+    def _fail_syncs(self, error: OttlaError) -> GroupStep:
+        """Fail the SyncGroup requests that wait for an assignment."""
+        step = GroupStep()
         for member in self.members.values():
-            ticket = member.take_sync()
-            if ticket is not None:
-                step.answer(ticket, error)
+            pending_reply = member.take_sync()
+            if pending_reply is not None:
+                step.answer(pending_reply, error)
         return step
 
-    def refuse_all(self, error: OttlaError) -> Step:
-        """Tell everyone who waits that there is nothing to wait for."""
-        step = Step()
+    def refuse_all(self, error: OttlaError) -> GroupStep:
+        """Fail all waiting requests of the members."""
+        step = GroupStep()
         for member in self.members.values():
             step.extend(member.refuse(error))
         return step
 
-    def leave(self, member_ids: Iterable[str], settings: GroupSettings, now: Moment) -> Step:
-        """Members are gone: the others rebalance."""
-        step = Step()
+    def leave(self, member_ids: Iterable[str], settings: GroupSettings, now: Timestamps) -> GroupStep:
+        """Remove members and rebalance the others."""
+        step = GroupStep()
         for member_id in member_ids:
             member = self.remove(member_id)
             if member is not None:
@@ -324,17 +309,17 @@ class ClassicGroup(Roster):
             return self._complete_if_all_joined(now).after(step)
         return step
 
-    def absent(self, who: Absence, now_ms: int) -> Step:
-        """A member's connection broke. Static members are expected back (KIP-345)."""
+    def absent(self, who: Disconnection, now_ms: int) -> GroupStep:
+        """Shorten a member's session because its connection broke. Static members are expected back (KIP-345)."""
         if who.member_id in self.pending:
             self.expect(who.member_id, now_ms + RECONNECT_MS)
         member = self.members.get(who.member_id)
         if member is None or member.instance_id is not None:
-            return Step()
+            return GroupStep()
         return member.absent(who, now_ms)
 
-    def expire(self, settings: GroupSettings, now: Moment) -> Step:
-        """What time has brought: members that are silent, rebalances that took too long."""
+    def expire(self, settings: GroupSettings, now: Timestamps) -> GroupStep:
+        """Remove members whose session has expired, and end join and sync phases that took too long."""
         now_ms = now.now_ms
         for member_id in [each for each, until in self.pending.items() if until <= now_ms]:
             self.forget(member_id)
@@ -344,7 +329,7 @@ class ClassicGroup(Roster):
             if each.session_deadline_ms <= now_ms and not each.is_excused
         ]
         if self.sync_deadline_ms is not None and self.sync_deadline_ms <= now_ms:
-            # A member that gives signs of life and never asks what it has to read leaves its share without a reader.
+            # A member that sends heartbeats but never fetches its assignment leaves its partitions without a reader.
             self.sync_deadline_ms = None
             idle = (each.member_id for each in self.members.values() if each.must_sync)
             silent += [each for each in idle if each not in silent]
@@ -354,21 +339,19 @@ class ClassicGroup(Roster):
             if self.join_deadline_ms is not None and self.join_deadline_ms <= now_ms:
                 return self._complete(now)
             return self._complete_if_all_joined(now)
-        return Step()
+        return GroupStep()
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """When `expire` must be called next; None for not before something happens."""
+        """Return when `expire` must be called next, or None if no timeout is pending."""
         times = [each.session_deadline_ms for each in self.members.values() if not each.is_excused]
         times += self.pending.values()
-        times += [
-            each for each in (self.join_deadline_ms, self.sync_deadline_ms) if each is not None
-        ]
+        times += [each for each in (self.join_deadline_ms, self.sync_deadline_ms) if each is not None]
         return min(times, default=None)
 
 
 def _of_the_log(error: OttlaError) -> OttlaError:
-    """What a failed append means to a member: find the coordinator again, try again, or give up."""
+    """Convert an append error to one that makes members find the coordinator again, retry, or give up."""
     if isinstance(error, NotCoordinatorError | StateTooLargeError):
         return error
     return CoordinatorNotAvailableError(str(error))

@@ -4,21 +4,21 @@ from typing import Any
 
 import msgspec
 
-from ottla.cluster.coordination.step import Ticket
-from ottla.cluster.groups.attendance import Absence
+from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.groups.errors import RebalanceInProgressError
+from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.groups.step import Step
+from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from ottla.wire.messages.sync_group import SyncGroupResponse
 
 
 class ClassicMember(msgspec.Struct):
-    """Knows what a member said of itself, and what it waits for.
+    """A member with the values from its requests.
 
-    session_deadline_ms: until when it must be heard of. joining, syncing: its request that waits. must_sync: whether it
-    has yet to ask what it has to read.
+    session_deadline_ms: when its session expires. joining, syncing: its unanswered requests. must_sync: whether it has
+    yet to fetch its assignment.
     """
 
     member_id: str
@@ -30,98 +30,98 @@ class ClassicMember(msgspec.Struct):
     protocols: tuple[tuple[str, bytes], ...]
     assignment: bytes = b""
     session_deadline_ms: int = 0
-    joining: Ticket[JoinGroupResponse] | None = None
-    syncing: Ticket[SyncGroupResponse] | None = None
+    joining: PendingReply[JoinGroupResponse] | None = None
+    syncing: PendingReply[SyncGroupResponse] | None = None
     is_new: bool = False
     must_sync: bool = False
 
     def metadata(self, protocol: str) -> bytes:
-        """What it said for a protocol."""
+        """Return the member's metadata for a protocol."""
         return next((data for name, data in self.protocols if name == protocol), b"")
 
     @property
     def is_excused(self) -> bool:
-        """Whether it gives no signs of life because it waits for others to join; a new one may wait so long only."""
+        """Return whether its session cannot expire because it waits for others to join. A new member's session can."""
         return self.joining is not None and not self.is_new
 
     def heard(self, now_ms: int) -> None:
-        """It lives."""
+        """Renew the session."""
         self.session_deadline_ms = now_ms + self.session_timeout_ms
 
     def renew(self, request: JoinGroupRequest, now_ms: int) -> None:
-        """It says anew what it can."""
+        """Update the member from a new JoinGroup request."""
         self.protocols = tuple((each.name, each.metadata) for each in request.protocols)
         self.session_timeout_ms = request.session_timeout_ms
         self.rebalance_timeout_ms = rebalance_timeout_ms(request)
         self.heard(now_ms)
 
     def restart(self, member_id: str, caller: MemberClient) -> None:
-        """It is another process from now on."""
+        """Give the member the id and the client of its new process."""
         self.member_id = member_id
         self.client_id, self.client_host = caller.client_id, caller.host
 
-    def join(self, ticket: Ticket[JoinGroupResponse]) -> Step:
-        """It waits for the next generation. A request of its own that waits already is refused."""
-        step = Step()
+    def join(self, pending_reply: PendingReply[JoinGroupResponse]) -> GroupStep:
+        """Wait for the next generation. An earlier waiting request of the same member is refused."""
+        step = GroupStep()
         if self.joining is not None:
-            again = RebalanceInProgressError(f"member {self.member_id} has joined anew")
+            again = RebalanceInProgressError(f"member {self.member_id} has joined again")
             step.answer(self.joining, again)
-        self.joining = ticket
+        self.joining = pending_reply
         return step
 
-    def begin_generation(self, now_ms: int) -> Ticket[JoinGroupResponse] | None:
-        """A generation begins with it. Returns the request that has waited for that."""
-        ticket, self.joining = self.joining, None
+    def begin_generation(self, now_ms: int) -> PendingReply[JoinGroupResponse] | None:
+        """Start a generation with this member. Returns its waiting request."""
+        pending_reply, self.joining = self.joining, None
         self.is_new, self.must_sync = False, True
         self.heard(now_ms)
-        return ticket
+        return pending_reply
 
     def end_generation(self) -> None:
-        """It has to join again."""
+        """Require the member to rejoin."""
         self.must_sync = False
 
     def sync(self, now_ms: int) -> None:
-        """It asks what it has to read."""
+        """Note that the member fetches its assignment."""
         self.must_sync = False
         self.heard(now_ms)
 
-    def await_assignment(self, ticket: Ticket[SyncGroupResponse]) -> Step:
-        """It waits for what it has to read. A request of its own that waits already is refused."""
-        step = Step()
+    def await_assignment(self, pending_reply: PendingReply[SyncGroupResponse]) -> GroupStep:
+        """Wait for the assignment. An earlier waiting request of the same member is refused."""
+        step = GroupStep()
         if self.syncing is not None:
-            again = RebalanceInProgressError(f"member {self.member_id} has asked anew")
+            again = RebalanceInProgressError(f"member {self.member_id} has asked again")
             step.answer(self.syncing, again)
-        self.syncing = ticket
+        self.syncing = pending_reply
         return step
 
-    def take_sync(self) -> Ticket[SyncGroupResponse] | None:
-        """The request that waits for what the member has to read. It does not wait any more."""
-        ticket, self.syncing = self.syncing, None
-        return ticket
+    def take_sync(self) -> PendingReply[SyncGroupResponse] | None:
+        """Remove and return the request that waits for the assignment."""
+        pending_reply, self.syncing = self.syncing, None
+        return pending_reply
 
-    def refuse(self, error: OttlaError) -> Step:
-        """Tell whoever waits in its name that there is nothing to wait for."""
-        step = Step()
-        waiting: tuple[Ticket[Any] | None, ...] = (self.joining, self.syncing)
-        for ticket in waiting:
-            if ticket is not None:
-                step.answer(ticket, error)
+    def refuse(self, error: OttlaError) -> GroupStep:
+        """Fail the member's waiting requests."""
+        step = GroupStep()
+        waiting: tuple[PendingReply[Any] | None, ...] = (self.joining, self.syncing)
+        for pending_reply in waiting:
+            if pending_reply is not None:
+                step.answer(pending_reply, error)
         self.joining = self.syncing = None
         return step
 
-    def absent(self, who: Absence, now_ms: int) -> Step:
-        """Its connection broke: it is not waited for as long as for one that may be busy."""
-        until_ms = now_ms + who.patience_ms(self.session_timeout_ms)
+    def absent(self, who: Disconnection, now_ms: int) -> GroupStep:
+        """Shorten the session because the member's connection broke."""
+        until_ms = now_ms + who.max_wait_ms(self.session_timeout_ms)
         if self.joining is None:
             until_ms = min(until_ms, self.session_deadline_ms)
         self.session_deadline_ms = until_ms
         self.must_sync = self.must_sync or self.syncing is not None
-        # Nobody reads the answer: whoever waited has to ask again, if it comes back.
+        # The answers cannot be delivered: if the member returns, it must ask again.
         gone = RebalanceInProgressError(f"the connection of member {self.member_id} broke")
         return self.refuse(gone)
 
 
 def rebalance_timeout_ms(request: JoinGroupRequest) -> int:
-    """Version 0 has none: the session timeout stands for it."""
+    """Return the rebalance timeout; version 0 of the request has none and uses the session timeout."""
     asked = request.rebalance_timeout_ms
     return asked if asked >= 0 else request.session_timeout_ms

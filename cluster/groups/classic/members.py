@@ -3,12 +3,12 @@
 import random
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
-from ottla.cluster.coordination.moment import Moment
-from ottla.cluster.coordination.step import Ticket
+from ottla.cluster.coordination.step import PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.group import ClassicGroup, ClassicGroupState
 from ottla.cluster.groups.classic.member import ClassicMember, rebalance_timeout_ms
 from ottla.cluster.groups.classic.subscriptions import subscribed_topics
-from ottla.cluster.groups.conditions import Conditions
+from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import (
     FencedInstanceIdError,
     GroupMaxSizeReachedError,
@@ -19,26 +19,21 @@ from ottla.cluster.groups.errors import (
     UnknownMemberIdError,
 )
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.groups.step import Step
+from ottla.cluster.groups.step import GroupStep
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
-from ottla.wire.messages.leave_group import (
-    LeaveGroupRequest,
-    LeaveGroupResponse,
-    MemberIdentity,
-    MemberResponse,
-)
+from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse
 from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 NEW_MEMBER_JOIN_TIMEOUT_MS = 5 * 60 * 1000
-"""A new member's heartbeats begin when it has joined; so long its join may take."""
+"""A new member sends heartbeats only after it has joined; its join may take this long."""
 
 
 class ClassicMembers:
-    """Checks what members ask, and lets their group decide. Refusals are raised as CoordinatorError."""
+    """Checks the members' requests and passes them to their group. Refusals are raised as CoordinatorError."""
 
-    def __init__(self, conditions: Conditions, rng: random.Random) -> None:
+    def __init__(self, conditions: CoordinatorContext, rng: random.Random) -> None:
         self._conditions = conditions
         self._rng = rng
 
@@ -47,22 +42,22 @@ class ClassicMembers:
         group: ClassicGroup,
         request: JoinGroupRequest,
         caller: MemberClient,
-        ticket: Ticket[JoinGroupResponse],
-        now: Moment,
-    ) -> Step:
-        """A process wants to be a member, or to stay one in the next generation."""
+        pending_reply: PendingReply[JoinGroupResponse],
+        now: Timestamps,
+    ) -> GroupStep:
+        """Add a member, or let one rejoin for the next generation."""
         names = [each.name for each in request.protocols]
         if not group.supports(request.protocol_type, names):
             raise InconsistentGroupProtocolError(
-                f"group {group.group_id} does not speak {request.protocol_type!r} with any of {names}"
+                f"group {group.group_id} does not support {request.protocol_type!r} with any of {names}"
             )
         self._check_size(group, request)
         if not request.member_id:
-            return self._join_new(group, request, caller, ticket, now)
+            return self._join_new(group, request, caller, pending_reply, now)
         if request.member_id in group.pending:
-            return self._add(group, request.member_id, request, caller, ticket, now)
+            return self._add(group, request.member_id, request, caller, pending_reply, now)
         member = self._member(group, request.member_id, request.group_instance_id)
-        return self._join_known(group, member, request, ticket, now)
+        return self._join_known(group, member, request, pending_reply, now)
 
     def _check_size(self, group: ClassicGroup, request: JoinGroupRequest) -> None:
         known = request.member_id in group.members or request.group_instance_id in group.static
@@ -77,20 +72,18 @@ class ClassicMembers:
         group: ClassicGroup,
         request: JoinGroupRequest,
         caller: MemberClient,
-        ticket: Ticket[JoinGroupResponse],
-        now: Moment,
-    ) -> Step:
+        pending_reply: PendingReply[JoinGroupResponse],
+        now: Timestamps,
+    ) -> GroupStep:
         instance_id = request.group_instance_id
         member_id = caller.new_member_id(instance_id, self._rng)
         if instance_id is not None and instance_id in group.static:
-            return self._replace_static(group, instance_id, member_id, request, caller, ticket, now)
+            return self._replace_static(group, instance_id, member_id, request, caller, pending_reply, now)
         if instance_id is None and caller.knows_member_id_required:
             group.expect(member_id, now.now_ms + request.session_timeout_ms)
-            required = JoinGroupResponse(
-                error_code=MemberIdRequiredError.code, member_id=member_id, protocol_name=None
-            )
-            return Step().answer(ticket, required)
-        return self._add(group, member_id, request, caller, ticket, now)
+            required = JoinGroupResponse(error_code=MemberIdRequiredError.code, member_id=member_id, protocol_name=None)
+            return GroupStep().answer(pending_reply, required)
+        return self._add(group, member_id, request, caller, pending_reply, now)
 
     def _add(
         self,
@@ -98,9 +91,9 @@ class ClassicMembers:
         member_id: str,
         request: JoinGroupRequest,
         caller: MemberClient,
-        ticket: Ticket[JoinGroupResponse],
-        now: Moment,
-    ) -> Step:
+        pending_reply: PendingReply[JoinGroupResponse],
+        now: Timestamps,
+    ) -> GroupStep:
         member = ClassicMember(
             member_id,
             request.group_instance_id,
@@ -110,7 +103,7 @@ class ClassicMembers:
             rebalance_timeout_ms(request),
             tuple((each.name, each.metadata) for each in request.protocols),
             session_deadline_ms=now.now_ms + NEW_MEMBER_JOIN_TIMEOUT_MS,
-            joining=ticket,
+            joining=pending_reply,
             is_new=True,
         )
         group.add(member, request.protocol_type)
@@ -123,10 +116,10 @@ class ClassicMembers:
         member_id: str,
         request: JoinGroupRequest,
         caller: MemberClient,
-        ticket: Ticket[JoinGroupResponse],
-        now: Moment,
-    ) -> Step:
-        """KIP-345: the same member came back as another process, and the old one is fenced."""
+        pending_reply: PendingReply[JoinGroupResponse],
+        now: Timestamps,
+    ) -> GroupStep:
+        """Replace the process of a static member and fence the old one (KIP-345)."""
         old = group.members[group.static[instance_id]]
         fenced = FencedInstanceIdError(f"another process has joined as {instance_id}")
         before = old.refuse(fenced)
@@ -136,13 +129,13 @@ class ClassicMembers:
         member.renew(request, now.now_ms)
         same = group.state is ClassicGroupState.STABLE and group.select_protocol() == group.protocol
         if same and _wants(group, member) == wanted:
-            # Nothing changes for the others; a leader is told that it need not assign (KIP-814). It is told when the
-            # log has its new id: the next coordinator must not take the old process for the member.
-            shares = {each.member_id: each.assignment for each in group.members.values()}
-            step = Step(records=[group.record(shares, now.wall_ms)])
-            step.answer(ticket, group.joined(member, skip_assignment=led))
+            # Nothing changes for the other members, and a leader learns that it need not assign (KIP-814). The answer
+            # waits until the log has the new id: otherwise the next coordinator might fence the new process.
+            assignments = {each.member_id: each.assignment for each in group.members.values()}
+            step = GroupStep(records=[group.record(assignments, now.wall_ms)])
+            step.answer(pending_reply, group.joined(member, skip_assignment=led))
         else:
-            member.join(ticket)
+            member.join(pending_reply)
             step = group.rebalance(self._conditions.settings, now)
         return step.after(before)
 
@@ -151,32 +144,32 @@ class ClassicMembers:
         group: ClassicGroup,
         member: ClassicMember,
         request: JoinGroupRequest,
-        ticket: Ticket[JoinGroupResponse],
-        now: Moment,
-    ) -> Step:
+        pending_reply: PendingReply[JoinGroupResponse],
+        now: Timestamps,
+    ) -> GroupStep:
         same = member.protocols == tuple((each.name, each.metadata) for each in request.protocols)
         leads = group.leader_id == member.member_id
         settled = group.state is ClassicGroupState.COMPLETING_REBALANCE or (
             group.state is ClassicGroupState.STABLE and not leads
         )
         if same and settled:
-            # It has not heard what it was told before.
+            # The member did not receive the previous answer.
             member.heard(now.now_ms)
-            return Step().answer(ticket, group.joined(member))
+            return GroupStep().answer(pending_reply, group.joined(member))
         if group.state in (ClassicGroupState.EMPTY, ClassicGroupState.DEAD):
             raise _unknown(group, member.member_id)
         member.renew(request, now.now_ms)
-        twice = member.join(ticket)
+        twice = member.join(pending_reply)
         return group.rebalance(self._conditions.settings, now).after(twice)
 
     def sync(
         self,
         group: ClassicGroup,
         request: SyncGroupRequest,
-        ticket: Ticket[SyncGroupResponse],
-        now: Moment,
-    ) -> Step:
-        """A member of the new generation asks what it has to read; the leader says it for all."""
+        pending_reply: PendingReply[SyncGroupResponse],
+        now: Timestamps,
+    ) -> GroupStep:
+        """Return a member's assignment, or wait for it. The leader's request contains the assignment for all."""
         member = self._member(group, request.member_id, request.group_instance_id)
         _check_generation(group, request.generation_id)
         _check_protocol(group, request)
@@ -185,9 +178,9 @@ class ClassicMembers:
                 raise RebalanceInProgressError(f"group {group.group_id} is rebalancing")
             case ClassicGroupState.STABLE:
                 member.sync(now.now_ms)
-                return Step().answer(ticket, group.synced(member))
+                return GroupStep().answer(pending_reply, group.synced(member))
             case ClassicGroupState.COMPLETING_REBALANCE:
-                return self._sync(group, member, request, ticket, now)
+                return self._sync(group, member, request, pending_reply, now)
         raise _unknown(group, member.member_id)
 
     def _sync(
@@ -195,11 +188,11 @@ class ClassicMembers:
         group: ClassicGroup,
         member: ClassicMember,
         request: SyncGroupRequest,
-        ticket: Ticket[SyncGroupResponse],
-        now: Moment,
-    ) -> Step:
+        pending_reply: PendingReply[SyncGroupResponse],
+        now: Timestamps,
+    ) -> GroupStep:
         member.sync(now.now_ms)
-        twice = member.await_assignment(ticket)
+        twice = member.await_assignment(pending_reply)
         if member.member_id != group.leader_id or group.assignment_is_being_kept:
             return twice
         wanted = {each.member_id: each.assignment for each in request.assignments}
@@ -211,10 +204,10 @@ class ClassicMembers:
         self,
         group: ClassicGroup,
         request: HeartbeatRequest,
-        ticket: Ticket[HeartbeatResponse],
-        now: Moment,
-    ) -> Step:
-        """A member lives, and hears whether it has to join again."""
+        pending_reply: PendingReply[HeartbeatResponse],
+        now: Timestamps,
+    ) -> GroupStep:
+        """Renew a member's session, and tell it if it must rejoin."""
         member = self._member(group, request.member_id, request.group_instance_id)
         _check_generation(group, request.generation_id)
         if group.state in (ClassicGroupState.EMPTY, ClassicGroupState.DEAD):
@@ -222,16 +215,16 @@ class ClassicMembers:
         member.heard(now.now_ms)
         if group.state is ClassicGroupState.PREPARING_REBALANCE:
             raise RebalanceInProgressError(f"group {group.group_id} is rebalancing")
-        return Step().answer(ticket, HeartbeatResponse())
+        return GroupStep().answer(pending_reply, HeartbeatResponse())
 
     def leave(
         self,
         group: ClassicGroup,
         request: LeaveGroupRequest,
-        ticket: Ticket[LeaveGroupResponse],
-        now: Moment,
-    ) -> Step:
-        """Members go, by themselves or because an administrator says so."""
+        pending_reply: PendingReply[LeaveGroupResponse],
+        now: Timestamps,
+    ) -> GroupStep:
+        """Remove members, at their own or an administrator's request."""
         many = bool(request.members) or not request.member_id
         wanted = request.members if many else (MemberIdentity(member_id=request.member_id),)
         results: list[MemberResponse] = []
@@ -248,40 +241,31 @@ class ClassicMembers:
                 except OttlaError as error:
                     code = error.code
             results.append(
-                MemberResponse(
-                    member_id=each.member_id,
-                    group_instance_id=each.group_instance_id,
-                    error_code=code,
-                )
+                MemberResponse(member_id=each.member_id, group_instance_id=each.group_instance_id, error_code=code)
             )
-        step = Step()
+        step = GroupStep()
         if leaving or pending:
             step = group.leave(leaving, self._conditions.settings, now)
         if many:
-            return step.answer(ticket, LeaveGroupResponse(members=tuple(results)))
-        return step.answer(ticket, LeaveGroupResponse(error_code=results[0].error_code))
+            return step.answer(pending_reply, LeaveGroupResponse(members=tuple(results)))
+        return step.answer(pending_reply, LeaveGroupResponse(error_code=results[0].error_code))
 
     def _leaving(self, group: ClassicGroup, identity: MemberIdentity) -> str:
         instance_id = identity.group_instance_id
         if instance_id is not None and not identity.member_id:
             if instance_id not in group.static:
-                raise UnknownMemberIdError(
-                    f"group {group.group_id} has no static member {instance_id}"
-                )
+                raise UnknownMemberIdError(f"group {group.group_id} has no static member {instance_id}")
             return group.static[instance_id]
         return self._member(group, identity.member_id, instance_id).member_id
 
     def check_commit(
-        self,
-        group: ClassicGroup,
-        generation: int,
-        member_id: str,
-        instance_id: str | None,
-        now: Moment,
+        self, group: ClassicGroup, generation: int, member_id: str, instance_id: str | None, now: Timestamps
     ) -> None:
-        """Whether offsets may be committed so. It also counts as a sign of life (G3: strangers may not)."""
+        """Check that a member may commit offsets, and renew its session. Other clients may only commit while the group
+        is empty (bugs.md G3).
+        """
         if generation < 0 and group.state is ClassicGroupState.EMPTY:
-            # Somebody who uses the group for its offsets only.
+            # A client that uses the group only for its offsets.
             return
         member = self._member(group, member_id, instance_id)
         _check_generation(group, generation)
@@ -290,17 +274,13 @@ class ClassicMembers:
             raise RebalanceInProgressError(f"group {group.group_id} is rebalancing")
         member.heard(now.now_ms)
 
-    def _member(
-        self, group: ClassicGroup, member_id: str, instance_id: str | None
-    ) -> ClassicMember:
+    def _member(self, group: ClassicGroup, member_id: str, instance_id: str | None) -> ClassicMember:
         if group.state is ClassicGroupState.DEAD:
-            raise CoordinatorNotAvailableError(f"group {group.group_id} is going away")
+            raise CoordinatorNotAvailableError(f"group {group.group_id} is being deleted")
         if instance_id is not None:
             current = group.static.get(instance_id)
             if current is None:
-                raise UnknownMemberIdError(
-                    f"group {group.group_id} has no static member {instance_id}"
-                )
+                raise UnknownMemberIdError(f"group {group.group_id} has no static member {instance_id}")
             if current != member_id:
                 raise FencedInstanceIdError(f"another process has joined as {instance_id}")
         member = group.members.get(member_id)
@@ -310,8 +290,9 @@ class ClassicMembers:
 
 
 def _wants(group: ClassicGroup, member: ClassicMember) -> object:
-    """What the others have to be assigned anew for. A new process of a consumer says, too, that it has nothing yet,
-    which is no such reason.
+    """Return the part of the member's metadata whose change requires a new assignment.
+
+    For consumers, this is the list of topics. Owned partitions do not count, because a restarted consumer has none.
     """
     said = member.metadata(group.protocol or "")
     topics = subscribed_topics(group.protocol_type, (said,))
@@ -330,7 +311,7 @@ def _check_protocol(group: ClassicGroup, request: SyncGroupRequest) -> None:
     wrong_name = request.protocol_name is not None and request.protocol_name != group.protocol
     if wrong_type or wrong_name:
         raise InconsistentGroupProtocolError(
-            f"group {group.group_id} speaks {group.protocol_type}/{group.protocol}, the request "
+            f"group {group.group_id} uses {group.protocol_type}/{group.protocol}, the request "
             f"{request.protocol_type}/{request.protocol_name}"
         )
 

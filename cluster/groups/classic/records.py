@@ -1,4 +1,4 @@
-"""What `__consumer_offsets` has of classic groups: one record each, with the whole generation. Kafka's own schema."""
+"""Records of classic groups in `__consumer_offsets`: one for each group, with the whole generation. Kafka's schema."""
 
 from typing import ClassVar
 
@@ -6,7 +6,7 @@ from ottla.wire.schema import Field, Message
 
 
 class GroupMetadataKey(Message):
-    """A classic group."""
+    """The key of a classic group."""
 
     group: str = ""
 
@@ -15,7 +15,7 @@ class GroupMetadataKey(Message):
 
 
 class MemberMetadata(Message):
-    """A member as the generation has it. Timeouts in milliseconds."""
+    """A member of the generation. Timeouts are in milliseconds."""
 
     member_id: str = ""
     group_instance_id: str | None = None

@@ -1,4 +1,4 @@
-"""Who is in a classic group. Pure. Times are monotonic milliseconds."""
+"""The members of a classic group. Pure. Times are monotonic milliseconds."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -11,9 +11,10 @@ from ottla.wire.messages.join_group import JoinGroupResponseMember
 
 
 class Roster(msgspec.Struct):
-    """Has the members of a group, who leads them, and what they have in common.
+    """Holds the members of a group, their leader and their common protocol.
 
-    static: instance id -> member id. pending: who was told its id and has not joined with it yet -> until when it may.
+    static: instance id -> member id.
+    pending: member ids that were assigned but have not joined yet -> when they expire.
     """
 
     group_id: str
@@ -29,15 +30,15 @@ class Roster(msgspec.Struct):
                 self.static[each.instance_id] = member_id
 
     def expect(self, member_id: str, until_ms: int) -> None:
-        """Somebody was told its id, and is waited for until then at the longest."""
+        """Reserve a member id until a deadline."""
         self.pending[member_id] = min(until_ms, self.pending.get(member_id, until_ms))
 
     def forget(self, member_id: str) -> None:
-        """Somebody who was expected does not come."""
+        """Drop a reserved member id."""
         del self.pending[member_id]
 
     def add(self, member: ClassicMember, protocol_type: str) -> None:
-        """A member comes; the first one leads, and says what kind of group this is."""
+        """Add a member. The first one becomes the leader and determines the protocol type."""
         if self.protocol_type is None or not self.members:
             self.protocol_type = protocol_type
         self.members[member.member_id] = member
@@ -48,7 +49,7 @@ class Roster(msgspec.Struct):
         self.pending.pop(member.member_id, None)
 
     def remove(self, member_id: str) -> ClassicMember | None:
-        """A member goes; another one leads if it did."""
+        """Remove a member. If it was the leader, another one takes over."""
         member = self.members.pop(member_id, None)
         if member is None:
             return None
@@ -59,7 +60,7 @@ class Roster(msgspec.Struct):
         return member
 
     def replace_static(self, instance_id: str, new_id: str, caller: MemberClient) -> ClassicMember:
-        """A static member's process was restarted: the same member under a new id."""
+        """Give a static member a new id because its process was restarted."""
         old_id = self.static[instance_id]
         member = self.members.pop(old_id)
         member.restart(new_id, caller)
@@ -70,7 +71,7 @@ class Roster(msgspec.Struct):
         return member
 
     def elect_joined(self) -> None:
-        """Somebody leads who has joined, if anybody has."""
+        """If the leader has not joined, elect a member that has."""
         leader = self.members.get(self.leader_id or "")
         if leader is not None and leader.joining is not None:
             return
@@ -78,7 +79,7 @@ class Roster(msgspec.Struct):
         self.leader_id = next(joined, self.leader_id if leader is not None else None)
 
     def supports(self, protocol_type: str, protocols: Iterable[str]) -> bool:
-        """Whether somebody with these protocols could be a member."""
+        """Return whether a member with these protocols can join."""
         names = list(protocols)
         if not self.members:
             return bool(protocol_type) and bool(names)
@@ -91,34 +92,29 @@ class Roster(msgspec.Struct):
         return set.intersection(*found) if found else set()
 
     def select_protocol(self) -> str:
-        """Every member votes for the first of its protocols that all know; the most votes win."""
+        """Return the protocol with the most votes: each member votes for its first one that all members support."""
         shared = self._shared()
         assert shared, f"members of {self.group_id} share no protocol"
         votes = Counter(
-            next(name for name, _ in member.protocols if name in shared)
-            for member in self.members.values()
+            next(name for name, _ in member.protocols if name in shared) for member in self.members.values()
         )
         return votes.most_common(1)[0][0]
 
     @property
     def all_joined(self) -> bool:
-        """Whether nobody is waited for any more."""
-        return not self.pending and all(
-            member.joining is not None for member in self.members.values()
-        )
+        """Return whether all expected members have joined."""
+        return not self.pending and all(member.joining is not None for member in self.members.values())
 
     @property
     def rebalance_timeout_ms(self) -> int:
-        """The longest that any member asked for."""
+        """Return the longest rebalance timeout of all members."""
         return max((each.rebalance_timeout_ms for each in self.members.values()), default=0)
 
     def described(self, protocol: str) -> tuple[JoinGroupResponseMember, ...]:
-        """What the leader is told of all members."""
+        """Return the members' metadata for the leader."""
         return tuple(
             JoinGroupResponseMember(
-                member_id=each.member_id,
-                group_instance_id=each.instance_id,
-                metadata=each.metadata(protocol),
+                member_id=each.member_id, group_instance_id=each.instance_id, metadata=each.metadata(protocol)
             )
             for each in self.members.values()
         )

@@ -1,4 +1,4 @@
-"""Which topics the members of a classic group subscribed to, as far as their bytes can be read."""
+"""Reads the topics to which the members of a classic group have subscribed, if their metadata can be decoded."""
 
 from collections.abc import Iterable
 
@@ -6,10 +6,8 @@ from ottla.wire.consumer_protocol import PROTOCOL_TYPE, ConsumerProtocolSubscrip
 from ottla.wire.errors import WireError
 
 
-def subscribed_topics(
-    protocol_type: str | None, subscriptions: Iterable[bytes]
-) -> frozenset[str] | None:
-    """All topics of all members; None when that cannot be told, as with protocols that are not consumers'."""
+def subscribed_topics(protocol_type: str | None, subscriptions: Iterable[bytes]) -> frozenset[str] | None:
+    """Return the topics of all members, or None if they are unknown: only the consumer protocol's can be decoded."""
     if protocol_type != PROTOCOL_TYPE:
         return None
     topics: set[str] = set()

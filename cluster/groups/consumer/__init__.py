@@ -1,1 +1,1 @@
-"""Groups of KIP-848: the coordinator moves one member at a time, each in its own heartbeat. Pure."""
+"""KIP-848 groups: the coordinator reconciles one member at a time, each in its own heartbeat. Pure."""

@@ -1,8 +1,7 @@
-"""Who shall read what in a KIP-848 group: the assignors that a broker has. Pure, and the same for the same input.
+"""The assignors of a broker for KIP-848 groups. Pure and deterministic.
 
-`uniform` gives everybody as many partitions as possible the same number, and leaves as much as possible where it is.
-`range` cuts each topic into ranges in the order of the members, so that topics with equally many partitions are cut
-alike and a join of two topics finds both sides in one member.
+`uniform` balances the number of partitions and moves as few as possible. `range` assigns a range of each topic to each
+member. If topics have equal numbers of partitions, a member gets the same partitions of each, as joins of topics need.
 """
 
 from collections import deque
@@ -14,7 +13,10 @@ from ottla.cluster.groups.consumer.reconciliation import NOTHING, AssignedPartit
 
 
 class MemberSubscription(NamedTuple):
-    """What an assignor knows of a member. topics: ids of topics that exist; assigned: its target until now."""
+    """An assignor's input for one member.
+
+    topics: ids of existing topics. assigned: its previous target.
+    """
 
     topics: frozenset[UUID]
     assigned: Assignment = NOTHING
@@ -23,12 +25,12 @@ class MemberSubscription(NamedTuple):
 
 Subscriptions = Mapping[str, MemberSubscription]
 Partitions = Mapping[UUID, int]
-"""topic -> how many partitions it has."""
+"""topic -> number of partitions."""
 Assignor = Callable[[Subscriptions, Partitions], dict[str, Assignment]]
 
 
 def uniform(members: Subscriptions, partitions: Partitions) -> dict[str, Assignment]:
-    """Balanced and sticky."""
+    """Return a balanced and sticky assignment."""
     order = sorted(members)
     if not order:
         return {}
@@ -47,31 +49,24 @@ def _still_valid(member: MemberSubscription, partitions: Partitions) -> list[Ass
 
 
 def _all(topics: Iterable[UUID], partitions: Partitions) -> list[AssignedPartition]:
-    return [
-        AssignedPartition(topic, number)
-        for topic in sorted(topics)
-        for number in range(partitions.get(topic, 0))
-    ]
+    return [AssignedPartition(topic, number) for topic in sorted(topics) for number in range(partitions.get(topic, 0))]
 
 
 def _equal(
-    order: list[str],
-    topics: frozenset[UUID],
-    partitions: Partitions,
-    kept: dict[str, list[AssignedPartition]],
+    order: list[str], topics: frozenset[UUID], partitions: Partitions, kept: dict[str, list[AssignedPartition]]
 ) -> dict[str, Assignment]:
-    """All want the same: each keeps up to its share, the rest fills the others up."""
+    """Assign when all members want the same topics: each keeps up to its share, and free partitions fill the gaps."""
     everything = _all(topics, partitions)
     share, more = divmod(len(everything), len(order))
-    # Those who have most already get the odd ones: nothing has to move for it.
+    # Members with the most partitions get the remainder, so that nothing moves because of it.
     by_load = sorted(order, key=lambda each: (-len(kept[each]), each))
     quota = {each: share + (index < more) for index, each in enumerate(by_load)}
     taken: set[AssignedPartition] = set()
     result: dict[str, list[AssignedPartition]] = {}
     for each in order:
-        mine = [one for one in kept[each] if one not in taken][: quota[each]]
-        taken.update(mine)
-        result[each] = mine
+        stays = [one for one in kept[each] if one not in taken][: quota[each]]
+        taken.update(stays)
+        result[each] = stays
     free = iter([each for each in everything if each not in taken])
     for each in order:
         missing = quota[each] - len(result[each])
@@ -80,21 +75,18 @@ def _equal(
 
 
 class _Unequal:
-    """Members want different topics: fill the emptiest first, then move along paths from the fullest to the emptiest.
+    """Assigns when members want different topics.
 
-    As long as there is a path (a gives one to b, b one to c) that ends at somebody with at least two fewer than where
-    it begins, the assignment is not balanced; when there is none, it is as balanced as these subscriptions allow.
+    It first fills the members with the fewest partitions, then moves partitions along paths from the fullest to the
+    emptiest. As long as there is a path (a gives one to b, b one to c) whose end has at least two fewer than its
+    start, the assignment is not balanced. Without such a path, it is as balanced as these subscriptions allow.
     """
 
     def __init__(
-        self,
-        order: list[str],
-        members: Subscriptions,
-        partitions: Partitions,
-        kept: dict[str, list[AssignedPartition]],
+        self, order: list[str], members: Subscriptions, partitions: Partitions, kept: dict[str, list[AssignedPartition]]
     ) -> None:
         self._order = order
-        # Topics are numbers in here: ids are slow to compare.
+        # Topics are numbers here because ids are slow to compare.
         self._topics = sorted({topic for each in order for topic in members[each].topics})
         self._counts = [partitions.get(topic, 0) for topic in self._topics]
         number_of = {topic: number for number, topic in enumerate(self._topics)}
@@ -102,7 +94,7 @@ class _Unequal:
         for each in order:
             for topic in members[each].topics:
                 self._wanted_by[number_of[topic]].append(each)
-        # member -> topic -> partitions: what moves is any partition of a topic.
+        # member -> topic -> partitions. Partitions of the same topic are interchangeable.
         self._has: dict[str, dict[int, list[int]]] = {each: {} for each in order}
         self._load = dict.fromkeys(order, 0)
         self._taken: set[tuple[int, int]] = set()
@@ -117,7 +109,7 @@ class _Unequal:
         self._load[member] += 1
 
     def assign(self) -> dict[str, Assignment]:
-        """Everything."""
+        """Return the assignment of all members."""
         self._fill()
         self._level()
         return {
@@ -130,7 +122,7 @@ class _Unequal:
         }
 
     def _fill(self) -> None:
-        # Topics that few want come first: the others can still make up for it.
+        # Start with the topics that the fewest members want; the others can still balance the load.
         for topic in sorted(range(len(self._topics)), key=lambda each: len(self._wanted_by[each])):
             wanted_by = self._wanted_by[topic]
             for partition in range(self._counts[topic]):
@@ -149,16 +141,14 @@ class _Unequal:
                         moved = True
                         settled.clear()
                         continue
-                    # Members that are reached from here and have no more find no way either.
+                    # Reachable members that do not have more partitions than this one have no such path either.
                     settled.add(each)
-                    settled.update(
-                        other for other in reached if self._load[other] <= self._load[each]
-                    )
+                    settled.update(other for other in reached if self._load[other] <= self._load[each])
 
     def _relieve(self, start: str) -> Collection[str] | None:
-        """Move one partition along the shortest path from here to somebody with two fewer.
+        """Move one partition along the shortest path to a member with at least two fewer.
 
-        Without such a path: all who can be reached.
+        Returns None if it did, otherwise all reachable members.
         """
         limit = self._load[start] - 2
         came: dict[str, tuple[str, int]] = {}
@@ -192,14 +182,13 @@ class _Unequal:
 
 
 def ranges(members: Subscriptions, partitions: Partitions) -> dict[str, Assignment]:
-    """Contiguous pieces of each topic. Static members come first, by instance id: a restart changes nothing."""
+    """Assign contiguous ranges of each topic.
+
+    Static members come first, ordered by instance id, so that a restart changes nothing.
+    """
     order = sorted(
         members,
-        key=lambda each: (
-            (0, members[each].instance_id or "")
-            if members[each].instance_id is not None
-            else (1, each)
-        ),
+        key=lambda each: (0, members[each].instance_id or "") if members[each].instance_id is not None else (1, each),
     )
     result: dict[str, set[AssignedPartition]] = {each: set() for each in order}
     topics = {topic for each in members.values() for topic in each.topics}
@@ -215,4 +204,4 @@ def ranges(members: Subscriptions, partitions: Partitions) -> dict[str, Assignme
 
 
 ASSIGNORS: Mapping[str, Assignor] = {"uniform": uniform, "range": ranges}
-"""By the names that Kafka gives them."""
+"""The assignors by Kafka's names."""

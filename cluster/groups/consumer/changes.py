@@ -1,4 +1,4 @@
-"""The records that a change of a KIP-848 group is kept as. Pure."""
+"""The records for changes of a KIP-848 group. Pure."""
 
 from ottla.cluster.groups.consumer import records as r
 from ottla.cluster.groups.consumer.reconciliation import Assignment, ClassicTerms, ConsumerMember
@@ -7,7 +7,7 @@ from ottla.cluster.groups.records import GroupRecord
 
 
 def epoch(group_id: str, number: int, metadata_hash: int) -> GroupRecord:
-    """The group's epoch."""
+    """Return the record of the group epoch."""
     return GroupRecord(
         r.ConsumerGroupMetadataKey(group=group_id),
         r.ConsumerGroupMetadataValue(epoch=number, metadata_hash=metadata_hash),
@@ -15,7 +15,7 @@ def epoch(group_id: str, number: int, metadata_hash: int) -> GroupRecord:
 
 
 def assignment_epoch(group_id: str, number: int) -> GroupRecord:
-    """The epoch of the target assignment."""
+    """Return the record of the target assignment's epoch."""
     return GroupRecord(
         r.ConsumerGroupTargetAssignmentMetadataKey(group=group_id),
         r.ConsumerGroupTargetAssignmentMetadataValue(assignment_epoch=number),
@@ -23,7 +23,7 @@ def assignment_epoch(group_id: str, number: int) -> GroupRecord:
 
 
 def subscription(group_id: str, member: ConsumerMember) -> GroupRecord:
-    """Who a member is and what it wants."""
+    """Return the record of a member and its subscription."""
     return GroupRecord(
         r.ConsumerGroupMemberMetadataKey(group=group_id, member_id=member.member_id),
         r.ConsumerGroupMemberMetadataValue(
@@ -36,12 +36,13 @@ def subscription(group_id: str, member: ConsumerMember) -> GroupRecord:
             rebalance_timeout_ms=member.rebalance_timeout_ms,
             server_assignor=member.assignor,
             classic_member_metadata=_classic(member.classic),
+            own_times=None if member.own_times is None else r.OwnTimes(**member.own_times._asdict()),
         ),
     )
 
 
 def target(group_id: str, member_id: str, assignment: Assignment) -> GroupRecord:
-    """What a member shall have."""
+    """Return the record of a member's target assignment."""
     return GroupRecord(
         r.ConsumerGroupTargetAssignmentMemberKey(group=group_id, member_id=member_id),
         r.ConsumerGroupTargetAssignmentMemberValue(topic_partitions=_topics(assignment)),
@@ -49,7 +50,7 @@ def target(group_id: str, member_id: str, assignment: Assignment) -> GroupRecord
 
 
 def current(group_id: str, member: ConsumerMember) -> GroupRecord:
-    """What a member has."""
+    """Return the record of a member's current assignment."""
     return GroupRecord(
         r.ConsumerGroupCurrentMemberAssignmentKey(group=group_id, member_id=member.member_id),
         r.ConsumerGroupCurrentMemberAssignmentValue(
@@ -62,10 +63,8 @@ def current(group_id: str, member: ConsumerMember) -> GroupRecord:
     )
 
 
-def regex(
-    group_id: str, expression: str, topics: tuple[str, ...], offset: int, wall_ms: int
-) -> GroupRecord:
-    """What a regular expression has matched."""
+def regex(group_id: str, expression: str, topics: tuple[str, ...], offset: int, wall_ms: int) -> GroupRecord:
+    """Return the record of the topics that a regular expression has matched."""
     return GroupRecord(
         r.ConsumerGroupRegularExpressionKey(group=group_id, regular_expression=expression),
         r.ConsumerGroupRegularExpressionValue(topics=topics, version=offset, timestamp=wall_ms),
@@ -73,27 +72,21 @@ def regex(
 
 
 def no_regex(group_id: str, expression: str) -> GroupRecord:
-    """Nobody uses it any more."""
-    return GroupRecord(
-        r.ConsumerGroupRegularExpressionKey(group=group_id, regular_expression=expression), None
-    )
+    """Return the tombstone of an unused regular expression."""
+    return GroupRecord(r.ConsumerGroupRegularExpressionKey(group=group_id, regular_expression=expression), None)
 
 
 def no_member(group_id: str, member_id: str) -> list[GroupRecord]:
-    """A member is gone. What it had goes first, what it was last."""
+    """Return the tombstones of a member: first its assignments, then its subscription."""
     return [
-        GroupRecord(
-            r.ConsumerGroupCurrentMemberAssignmentKey(group=group_id, member_id=member_id), None
-        ),
-        GroupRecord(
-            r.ConsumerGroupTargetAssignmentMemberKey(group=group_id, member_id=member_id), None
-        ),
+        GroupRecord(r.ConsumerGroupCurrentMemberAssignmentKey(group=group_id, member_id=member_id), None),
+        GroupRecord(r.ConsumerGroupTargetAssignmentMemberKey(group=group_id, member_id=member_id), None),
         GroupRecord(r.ConsumerGroupMemberMetadataKey(group=group_id, member_id=member_id), None),
     ]
 
 
 def no_group(group_id: str, state: ConsumerGroupState) -> list[GroupRecord]:
-    """The whole group is gone."""
+    """Return the tombstones of a whole group."""
     members = dict.fromkeys([*state.members, *state.targets])
     records = [record for each in members for record in no_member(group_id, each)]
     records += [no_regex(group_id, each) for each in state.regexes]
@@ -115,6 +108,5 @@ def _classic(classic: ClassicTerms | None) -> r.ClassicMemberMetadata | None:
 
 def _topics(assignment: Assignment) -> tuple[r.TopicPartitions, ...]:
     return tuple(
-        r.TopicPartitions(topic_id=topic_id, partitions=numbers)
-        for topic_id, numbers in by_topic(assignment).items()
+        r.TopicPartitions(topic_id=topic_id, partitions=numbers) for topic_id, numbers in by_topic(assignment).items()
     )

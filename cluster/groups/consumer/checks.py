@@ -1,4 +1,4 @@
-"""What is refused in a KIP-848 group before anything is decided. Pure."""
+"""Validates requests to a KIP-848 group before anything is decided. Pure."""
 
 from ottla.cluster.groups.consumer.assignors import ASSIGNORS
 from ottla.cluster.groups.consumer.group import ConsumerGroup
@@ -17,6 +17,7 @@ from ottla.cluster.groups.errors import (
     FencedMemberEpochError,
     IllegalGenerationError,
     InvalidGroupRequestError,
+    InvalidSessionTimeoutError,
     StaleMemberEpochError,
     UnknownMemberIdError,
     UnreleasedInstanceIdError,
@@ -26,16 +27,16 @@ from ottla.cluster.groups.settings import GroupSettings, MemberClient
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 
 
-def check_request(
-    request: ConsumerGroupHeartbeatRequest, caller: MemberClient, settings: GroupSettings
-) -> None:
-    """Whether the fields fit together. Raises InvalidGroupRequestError, UnsupportedAssignorError."""
+def check_request(request: ConsumerGroupHeartbeatRequest, caller: MemberClient, settings: GroupSettings) -> None:
+    """Check that the fields are consistent. Raises InvalidGroupRequestError, UnsupportedAssignorError."""
     epoch = request.member_epoch
+    if caller.own_times is not None:
+        check_session_timeout(caller.own_times.session_timeout_ms, settings)
     for name in ("instance_id", "rack_id"):
         if getattr(request, name) == "":
             raise InvalidGroupRequestError(f"{name} is empty: leave it out instead")
     if epoch < LEAVING_FOR_A_WHILE:
-        raise InvalidGroupRequestError(f"a member epoch of {epoch}")
+        raise InvalidGroupRequestError(f"member epoch {epoch} is invalid")
     if not request.member_id and (epoch != JOINING or caller.makes_member_id):
         raise InvalidGroupRequestError("a member needs an id")
     if epoch == LEAVING_FOR_A_WHILE and request.instance_id is None:
@@ -50,17 +51,27 @@ def check_request(
             )
 
 
+def check_session_timeout(timeout_ms: int, settings: GroupSettings) -> None:
+    """Check that a member may use this session timeout. Raises InvalidSessionTimeoutError."""
+    low, high = settings.min_session_timeout_ms, settings.max_session_timeout_ms
+    if not low <= timeout_ms <= high:
+        raise InvalidSessionTimeoutError(
+            f"a session timeout of {timeout_ms} ms; the broker takes {low} to {high} "
+            f"(group.min.session.timeout.ms, group.max.session.timeout.ms)"
+        )
+
+
 def _check_first(request: ConsumerGroupHeartbeatRequest) -> None:
     if request.rebalance_timeout_ms < 0:
-        raise InvalidGroupRequestError("the first heartbeat says the rebalance timeout")
+        raise InvalidGroupRequestError("the first heartbeat must contain the rebalance timeout")
     if request.topic_partitions is None or request.topic_partitions:
-        raise InvalidGroupRequestError("who joins has no partitions, and says so by an empty list")
+        raise InvalidGroupRequestError("a joining member must send an empty list of partitions")
     if not request.subscribed_topic_names and not request.subscribed_topic_regex:
-        raise InvalidGroupRequestError("the first heartbeat says what to read")
+        raise InvalidGroupRequestError("the first heartbeat must contain a subscription")
 
 
 def checked_member(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest) -> ConsumerMember:
-    """The member that asks, if it may. Raises CoordinatorError."""
+    """Return the member that sent a request, if the request is valid. Raises CoordinatorError."""
     state, instance_id, epoch = group.current, request.instance_id, request.member_epoch
     if instance_id is None:
         member = state.members.get(request.member_id)
@@ -70,33 +81,27 @@ def checked_member(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest)
         member = _static(group, instance_id, request)
     takes_over = instance_id is not None and epoch == JOINING
     if member.classic is not None and not takes_over:
-        raise UnknownMemberIdError(
-            f"member {member.member_id} of group {group.group_id} has the classic protocol"
-        )
+        raise UnknownMemberIdError(f"member {member.member_id} of group {group.group_id} uses the classic protocol")
     if epoch > JOINING:
         _check_epoch(member, epoch, owned_partitions(request))
     return member
 
 
-def _static(
-    group: ConsumerGroup, instance_id: str, request: ConsumerGroupHeartbeatRequest
-) -> ConsumerMember:
+def _static(group: ConsumerGroup, instance_id: str, request: ConsumerGroupHeartbeatRequest) -> ConsumerMember:
     state = group.current
     current_id = state.static.get(instance_id)
     if current_id is None:
         raise UnknownMemberIdError(f"group {group.group_id} has no static member {instance_id}")
     member = state.members[current_id]
     if request.member_epoch == JOINING:
-        # The same process may join again: its first answer was lost.
+        # The same process may join again because its first answer was lost.
         may_go = member.epoch == LEAVING_FOR_A_WHILE or member.classic is not None
         if current_id != request.member_id and not may_go:
             raise UnreleasedInstanceIdError(
                 f"static member {instance_id} of group {group.group_id} is {current_id}, which has not left"
             )
         if current_id != request.member_id and request.member_id in state.members:
-            raise InvalidGroupRequestError(
-                f"{request.member_id} is another member of group {group.group_id} already"
-            )
+            raise InvalidGroupRequestError(f"{request.member_id} is another member of group {group.group_id} already")
     elif current_id != request.member_id:
         raise FencedInstanceIdError(f"another process has joined as {instance_id}")
     return member
@@ -109,12 +114,12 @@ def _check_epoch(member: ConsumerMember, epoch: int, owned: Assignment | None) -
     if epoch > member.epoch or not lost_an_answer:
         raise FencedMemberEpochError(
             f"member {member.member_id} is at epoch {member.epoch}, the request at {epoch}: "
-            "let all partitions go and join again"
+            "release all partitions and join again"
         )
 
 
 def owned_partitions(request: ConsumerGroupHeartbeatRequest) -> Assignment | None:
-    """What the member says it has; None: it does not say."""
+    """Return the partitions that the member reports as owned, or None if the request omits them."""
     if request.topic_partitions is None:
         return None
     return frozenset(
@@ -126,27 +131,27 @@ def owned_partitions(request: ConsumerGroupHeartbeatRequest) -> Assignment | Non
 
 
 def check_commit(group_id: str, state: ConsumerGroupState, member_id: str, epoch: int) -> None:
-    """Whether offsets may be committed so. Raises UnknownMemberIdError, and StaleMemberEpochError or
-    IllegalGenerationError, as the member's protocol has it.
+    """Check that a member may commit offsets.
+
+    Raises UnknownMemberIdError, and StaleMemberEpochError or IllegalGenerationError, depending on the member's
+    protocol.
     """
     if epoch < 0 and not state.members:
-        # An administrator, or somebody who uses the group for its offsets only.
+        # An administrator, or a client that uses the group only for its offsets.
         return
     _check_member_epoch(group_id, state, member_id, epoch)
 
 
-def check_fetch(
-    group_id: str, state: ConsumerGroupState, member_id: str | None, epoch: int
-) -> None:
-    """Whether offsets may be read so; who names no member may. Raises as `check_commit`."""
+def check_fetch(group_id: str, state: ConsumerGroupState, member_id: str | None, epoch: int) -> None:
+    """Check that a member may fetch offsets. Clients that are not members always may. Raises the errors of
+    `check_commit`.
+    """
     if not member_id and epoch < 0:
         return
     _check_member_epoch(group_id, state, member_id or "", epoch)
 
 
-def _check_member_epoch(
-    group_id: str, state: ConsumerGroupState, member_id: str, epoch: int
-) -> None:
+def _check_member_epoch(group_id: str, state: ConsumerGroupState, member_id: str, epoch: int) -> None:
     member = state.members.get(member_id)
     if member is None:
         raise UnknownMemberIdError(f"group {group_id} has no member {member_id!r}")

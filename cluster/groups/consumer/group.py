@@ -1,10 +1,10 @@
-"""A group with the protocol of KIP-848: how it follows its topics and brings its members where they shall be. Pure.
+"""A KIP-848 group: how it follows its topics and reconciles its members. Pure.
 
-Three epochs: the group's goes up when somebody wants something else or the topics change; the target assignment is
-made for one of these; each member follows in steps of its own.
+There are three epochs. The group epoch increases when a subscription or a topic changes. The target assignment is
+computed for one group epoch. Each member's epoch follows when the member is reconciled.
 
-The state exists twice. Requests are decided upon `current`, which has everything that was appended; `committed` has
-what a failover cannot take away. When an append fails, the current state is made anew from the committed one.
+The state exists twice. Requests are decided on `current`, which includes everything that was appended; `committed`
+contains what a failover preserves. When an append fails, the current state is rebuilt from the committed one.
 """
 
 from collections.abc import Iterable
@@ -13,9 +13,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from ottla.cluster.coordination.moment import Moment
-from ottla.cluster.groups.attendance import Absence
-from ottla.cluster.groups.conditions import Conditions
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer import changes
 from ottla.cluster.groups.consumer.assignors import ASSIGNORS, MemberSubscription, uniform
 from ottla.cluster.groups.consumer.hosted import times_of
@@ -30,44 +28,46 @@ from ottla.cluster.groups.consumer.reconciliation import (
 from ottla.cluster.groups.consumer.records import ConsumerKey, ConsumerValue
 from ottla.cluster.groups.consumer.sessions import Sessions
 from ottla.cluster.groups.consumer.state import ConsumerGroupState
+from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import GroupMaxSizeReachedError
+from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.records import GroupRecord
 from ottla.cluster.groups.settings import ConsumerTimes
-from ottla.cluster.groups.step import Step
+from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError
 
 RETRY_MS = 1_000
-"""When taking out a silent member could not be kept, it is tried again so much later."""
+"""The delay before a failed removal of a silent member is retried."""
 
 
 class Successor(Protocol):
-    """Takes the place of groups whose last member with this protocol has gone."""
+    """Replaces groups whose last member with this protocol has left."""
 
-    def takes_over(self, group: "ConsumerGroup", now: Moment) -> bool:
-        """Whether it does; then it has emitted what is to be kept of that."""
+    def takes_over(self, group: "ConsumerGroup", now: Timestamps) -> bool:
+        """Replace the group and emit the necessary records. Returns whether it did."""
         ...
 
 
 class ConsumerGroup:
-    """Has the members of a group, what each should have and what each has."""
+    """Holds the members of a group with their target and current assignments."""
 
-    def __init__(self, group_id: str, conditions: Conditions, successor: Successor) -> None:
+    def __init__(self, group_id: str, conditions: CoordinatorContext, successor: Successor) -> None:
         self.group_id = group_id
         self.current = ConsumerGroupState()
         self.committed = ConsumerGroupState()
         self.sessions = Sessions()
         self._conditions = conditions
         self._successor = successor
-        self._pending: list[Step] = []
+        self._pending: list[GroupStep] = []
         self._emitted: list[GroupRecord] = []
         self._checked_topics: object = None
 
     def load(self, key: ConsumerKey, value: ConsumerValue | None) -> None:
-        """One record that an earlier coordinator has kept."""
+        """Load one record written by an earlier coordinator."""
         self.current.replay(key, value)
 
-    def loaded(self, now: Moment) -> None:
-        """All was read: members get a fresh session to speak up in."""
+    def loaded(self, now: Timestamps) -> None:
+        """Start serving after all records were loaded. Members get a full session timeout to send a heartbeat."""
         self.committed = self.current.copy()
         for member in self.current.members.values():
             self.heard(member, now)
@@ -75,35 +75,35 @@ class ConsumerGroup:
                 self._watch_revocation(member, now)
 
     def emit(self, *records: GroupRecord) -> None:
-        """Decide upon records: later decisions see them at once. `finish` keeps them."""
+        """Apply records to the current state at once. `finish` stores them."""
         self.current.replay_all(records)
         self._emitted += records
 
-    def finish(self, step: Step) -> Step:
-        """Everything emitted, with its answers. They wait for it, and for every decision before it.
+    def finish(self, step: GroupStep) -> GroupStep:
+        """Return a step with all emitted records. Its answers wait until these and all earlier ones are committed.
 
-        A step without records may tell what is not committed yet, so it waits with the last one that is appended.
+        Answers of a step without records may depend on uncommitted state, so they wait for the last append.
         """
         step.records += self._emitted
         self._emitted.clear()
         if not step.records:
             if self._pending:
                 self._pending[-1].answers += step.answers
-                return Step()
+                return GroupStep()
             return step
         self._pending.append(step)
         step.kept = partial(self._kept, step)
         step.lost = partial(self._lost, step)
         return step
 
-    def _kept(self, step: Step) -> Step:
+    def _kept(self, step: GroupStep) -> GroupStep:
         self._pending.remove(step)
         self.committed.replay_all(step.records)
         if not self._pending:
             self.sessions.forget_others(self.current.members)
-        return Step()
+        return GroupStep()
 
-    def _lost(self, step: Step, _cause: OttlaError) -> Step:
+    def _lost(self, step: GroupStep, _cause: OttlaError) -> GroupStep:
         self._pending.remove(step)
         self.current = self.committed.copy()
         self._checked_topics = None
@@ -112,7 +112,7 @@ class ConsumerGroup:
         for member_id in self.sessions.all_moving():
             if self._is_told_nothing(member_id):
                 self.sessions.has_moved(member_id)
-        return Step()
+        return GroupStep()
 
     def _is_told_nothing(self, member_id: str) -> bool:
         member = self.current.members.get(member_id)
@@ -120,46 +120,43 @@ class ConsumerGroup:
             return False
         return member.state is not MemberState.UNREVOKED_PARTITIONS
 
-    def heard(self, member: ConsumerMember, now: Moment) -> None:
-        """A member lives. With the classic protocol it says itself how long it may be silent."""
+    def heard(self, member: ConsumerMember, now: Timestamps) -> None:
+        """Renew a member's session. Members with the classic protocol choose their own timeout."""
         classic = member.classic
-        timeout_ms = (
-            self.times_of(member).session_timeout_ms
-            if classic is None
-            else classic.session_timeout_ms
-        )
+        timeout_ms = self.times_of(member).session_timeout_ms if classic is None else classic.session_timeout_ms
         self.sessions.heard(member.member_id, now.now_ms + timeout_ms)
 
     def times_of(self, member: ConsumerMember) -> ConsumerTimes:
-        """How often a member with this protocol speaks up, and for how long it may be silent."""
-        return times_of(member, self._conditions.settings.consumer_times(self.group_id))
+        """Return the heartbeat interval and the session timeout of a member with this protocol."""
+        times = self._conditions.settings.consumer_times(self.group_id)
+        return member.own_times or times_of(member, times)
 
-    def absent(self, who: Absence, now: Moment) -> None:
-        """A member's connection broke: unless it is static it is not waited for as long as one that may be busy."""
+    def absent(self, who: Disconnection, now: Timestamps) -> None:
+        """Shorten a member's session because its connection broke, unless it is static."""
         member = self.current.members.get(who.member_id)
         if member is None or member.instance_id is not None:
             return
-        times = self._conditions.settings.consumer_times(self.group_id)
+        times = member.own_times or self._conditions.settings.consumer_times(self.group_id)
         if member.classic is None:
-            # It was told how often to speak.
+            # The coordinator determines this member's heartbeat interval.
             told = who._replace(interval_ms=times.heartbeat_interval_ms)
-            patience_ms = told.patience_ms(times.session_timeout_ms)
+            max_wait_ms = told.max_wait_ms(times.session_timeout_ms)
         else:
-            patience_ms = who.patience_ms(member.classic.session_timeout_ms)
-        self.sessions.absent(member.member_id, now.now_ms + patience_ms)
+            max_wait_ms = who.max_wait_ms(member.classic.session_timeout_ms)
+        self.sessions.absent(member.member_id, now.now_ms + max_wait_ms)
 
-    def must_move(self, member: ConsumerMember, now: Moment) -> None:
-        """Give a member its rebalance timeout to do what it was told."""
+    def must_move(self, member: ConsumerMember, now: Timestamps) -> None:
+        """Start a member's rebalance timeout."""
         self.sessions.must_move(member.member_id, now.now_ms + max(member.rebalance_timeout_ms, 0))
 
-    def _watch_revocation(self, member: ConsumerMember, now: Moment) -> None:
+    def _watch_revocation(self, member: ConsumerMember, now: Timestamps) -> None:
         if member.state is MemberState.UNREVOKED_PARTITIONS:
             self.must_move(member, now)
         else:
             self.sessions.has_moved(member.member_id)
 
     def check_size(self) -> None:
-        """Whether one more may join. Raises GroupMaxSizeReachedError."""
+        """Check that another member may join. Raises GroupMaxSizeReachedError."""
         count, max_size = len(self.current.members), self._conditions.settings.consumer_max_size
         if count >= max_size:
             raise GroupMaxSizeReachedError(
@@ -167,7 +164,7 @@ class ConsumerGroup:
             )
 
     def take_over(self, old: ConsumerMember, member_id: str) -> ConsumerMember:
-        """A static member's new process takes the place of its old one."""
+        """Replace the process of a static member."""
         new = replace(
             old,
             member_id=member_id,
@@ -187,8 +184,8 @@ class ConsumerGroup:
         )
         return new
 
-    def subscribe(self, before: ConsumerMember, after: ConsumerMember, now: Moment) -> None:
-        """Take in what a member says of itself, and what that changes for the group."""
+    def subscribe(self, before: ConsumerMember, after: ConsumerMember, now: Timestamps) -> None:
+        """Update a member's subscription, and start a new group epoch if necessary."""
         is_new = before.member_id not in self.current.members
         if is_new or after != before:
             self.emit(changes.subscription(self.group_id, after))
@@ -197,11 +194,11 @@ class ConsumerGroup:
 
     @property
     def has_new_topics(self) -> bool:
-        """Whether topics have changed, perhaps its own, since it looked at them: it does with a member's heartbeat."""
+        """Return whether any topics have changed since the last check, which happens on a member's heartbeat."""
         return self._checked_topics is not self._conditions.topics
 
-    def follow_topics(self, now: Moment, *, anew: bool) -> None:
-        """Begin a new epoch when the group wants something else, or what it wants has changed."""
+    def follow_topics(self, now: Timestamps, *, anew: bool) -> None:
+        """Start a new group epoch when the subscriptions or the subscribed topics have changed."""
         topics, state = self._conditions.topics, self.current
         if not anew and not self.has_new_topics:
             return
@@ -219,7 +216,7 @@ class ConsumerGroup:
             self.emit(changes.epoch(self.group_id, state.epoch + 1, topics_hash))
 
     def _assign(self) -> None:
-        """Make the target for the newest epoch, unless it is made."""
+        """Compute the target assignment for the current group epoch, unless it exists."""
         state, topics = self.current, self._conditions.topics
         if state.epoch == state.assignment_epoch:
             return
@@ -239,15 +236,16 @@ class ConsumerGroup:
                 self.emit(changes.target(self.group_id, member_id, found))
         self.emit(changes.assignment_epoch(self.group_id, state.epoch))
 
-    def move(self, member: ConsumerMember, owned: Assignment | None, now: Moment) -> ConsumerMember:
-        """The same as `reconcile`, for a member that is watched while it lets go."""
+    def move(self, member: ConsumerMember, owned: Assignment | None, now: Timestamps) -> ConsumerMember:
+        """Reconcile a member, and start its rebalance timeout if it must revoke partitions."""
         after = self.reconcile(member, owned)
-        if after is not member:
+        if (after.epoch, after.state) != (member.epoch, member.state):
+            # A member that has revoked only some partitions gets no more time for the others.
             self._watch_revocation(after, now)
         return after
 
     def reconcile(self, member: ConsumerMember, owned: Assignment | None) -> ConsumerMember:
-        """Bring a member as far as it can be brought, towards a target for the newest epoch."""
+        """Move a member as far as possible towards the target assignment of the current epoch."""
         state, member_id = self.current, member.member_id
         self._assign()
         if state.is_settled(member):
@@ -265,23 +263,18 @@ class ConsumerGroup:
         return after
 
     def hold_back(self, member: ConsumerMember) -> ConsumerMember:
-        """A member is taken in that was one once, and reads on what others may have: first it has to let go."""
+        """Admit a former member that still reads partitions which others may own: it must revoke them first."""
         self._assign()
         if member.is_held_back:
             return member
-        # The epoch before, so that it rises when nothing is left of what it came with.
+        # The member gets the previous epoch, so that its epoch increases when it has revoked these partitions.
         epoch = self.current.epoch - 1
-        after = replace(
-            member,
-            epoch=epoch,
-            previous_epoch=epoch,
-            state=MemberState.UNREVOKED_PARTITIONS,
-        )
+        after = replace(member, epoch=epoch, previous_epoch=epoch, state=MemberState.UNREVOKED_PARTITIONS)
         self.emit(changes.current(self.group_id, after))
         return after
 
-    def remove(self, member_ids: Iterable[str], now: Moment) -> None:
-        """Members go."""
+    def remove(self, member_ids: Iterable[str], now: Timestamps) -> None:
+        """Remove members."""
         had_new = False
         for member_id in member_ids:
             had_new = had_new or self.current.members[member_id].classic is None
@@ -290,10 +283,10 @@ class ConsumerGroup:
         if not (had_new and self._successor.takes_over(self, now)):
             self.follow_topics(now, anew=True)
 
-    def expire(self, now: Moment) -> Step:
-        """Members that were silent for a session, or have not let go in time, are out."""
+    def expire(self, now: Timestamps) -> GroupStep:
+        """Remove members whose session has expired or that have not revoked partitions in time."""
         late = self.sessions.late(self.current.members, now.now_ms)
-        moving, step = self.sessions.moving(late), Step()
+        moving, step = self.sessions.moving(late), GroupStep()
         if late:
             self.remove(late, now)
             step = self.finish(step)

@@ -1,32 +1,40 @@
-"""What is different for members that a node has for its clients. Pure."""
+"""Special rules for members that nodes host for their clients. Pure."""
 
 from collections.abc import Iterator, Mapping
 
-from ottla.cluster.groups.consumer.host import Host, host_of
+from ottla.cluster.groups.consumer.host import HostNode, host_of
 from ottla.cluster.groups.consumer.reconciliation import NOTHING, ConsumerMember
 from ottla.cluster.groups.consumer.state import ConsumerGroupState
 from ottla.cluster.groups.settings import ConsumerTimes
 
 INTERVAL_MS = 1_000_000
-"""How often they speak up. Their coordinator calls the roll at their node, wakes them when it has something, and knows
-when that node is gone.
+"""The heartbeat interval of hosted members.
+
+It can be long: the coordinator regularly asks their node whether it still hosts them, requests a heartbeat when their
+assignment changes, and notices when their node is gone.
 """
 STATIC_INTERVAL_MS = 100_000
-"""The same for static members. They are not called, as they may be away for a while: for three times as long."""
+"""The heartbeat interval of hosted static members. The coordinator does not ask their node for them, because they may
+be away for up to three times as long.
+"""
 
 
 def times_of(member: ConsumerMember, times: ConsumerTimes) -> ConsumerTimes:
-    """A member's times in a group that has such. Who reads by a pattern learns of new topics when it speaks up."""
+    """Return the session timeout and heartbeat interval of a member.
+
+    Members with a regular expression keep the group's interval, because they discover new topics on heartbeats.
+    """
     if member.regex is None and host_of(member.member_id) is not None:
         interval_ms = INTERVAL_MS if member.instance_id is None else STATIC_INTERVAL_MS
         return ConsumerTimes(max(3 * interval_ms, times.session_timeout_ms), interval_ms)
     return times
 
 
-def to_wake(state: ConsumerGroupState) -> Iterator[tuple[Host, str]]:
-    """Members for whom their coordinator has something, though it is not their time to ask.
+def to_wake(state: ConsumerGroupState) -> Iterator[tuple[HostNode, str]]:
+    """Yield the members that should send a heartbeat early.
 
-    Who shall have another share than it has, or, where shares are to be made anew, the first one: it has them made.
+    These are members whose assignment differs from their target. If the target must be recomputed, the first member
+    is enough: its heartbeat triggers the computation.
     """
     anew = state.epoch > state.assignment_epoch
     for member_id, member in state.members.items():
@@ -38,8 +46,8 @@ def to_wake(state: ConsumerGroupState) -> Iterator[tuple[Host, str]]:
                     return
 
 
-def homeless(state: ConsumerGroupState, hosts: Mapping[int, int]) -> list[str]:
-    """Members whose node has gone. hosts: the epochs of the nodes that there are."""
+def members_of_lost_nodes(state: ConsumerGroupState, hosts: Mapping[int, int]) -> list[str]:
+    """Return the members whose node is gone. hosts: the epochs of the live nodes."""
     return [
         member_id
         for member_id, member in state.members.items()

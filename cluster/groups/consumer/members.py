@@ -1,8 +1,7 @@
-"""The heartbeats of one KIP-848 group: join, stay, let go, leave, and silence. Pure; model: Kafka's
-GroupMetadataManager.
+"""The heartbeats of one KIP-848 group: join, stay, revoke and leave. Pure.
 
-One request says everything: what a member wants, what it has, and the epoch that it was told last. Every step of the
-group is taken in the heartbeat of a member: the group's epoch, the target for all, and what this member gets now.
+Model: Kafka's GroupMetadataManager. A heartbeat contains a member's subscription, the partitions that it owns, and its
+last known epoch. It may start a new group epoch, compute the target assignment, and change this member's partitions.
 """
 
 import random
@@ -10,9 +9,8 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from ottla.cluster.coordination.moment import Moment
-from ottla.cluster.coordination.step import Ticket
-from ottla.cluster.groups.conditions import Conditions
+from ottla.cluster.coordination.step import PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer import changes
 from ottla.cluster.groups.consumer.checks import checked_member, owned_partitions
 from ottla.cluster.groups.consumer.group import ConsumerGroup
@@ -26,27 +24,21 @@ from ottla.cluster.groups.consumer.reconciliation import (
     MemberState,
 )
 from ottla.cluster.groups.consumer.state import by_topic
+from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.groups.step import Step
+from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import compiled
 from ottla.wire.messages import consumer_group_heartbeat as wire
-from ottla.wire.messages.consumer_group_heartbeat import (
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse,
-)
+from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 
 WAITING_INTERVAL_MS = 500
-"""How often a member asks that waits for partitions of others, so that they are not without a reader for long."""
+"""The heartbeat interval of a member that waits for partitions of others, so that they are soon read again."""
 
 
 class ConsumerMembers:
-    """Checks what members say, and answers them. Refusals are raised as CoordinatorError before anything is changed."""
+    """Validates and answers heartbeats. Refusals are raised as CoordinatorError before anything changes."""
 
-    def __init__(
-        self,
-        conditions: Conditions,
-        rng: random.Random,
-    ) -> None:
+    def __init__(self, conditions: CoordinatorContext, rng: random.Random) -> None:
         self._conditions = conditions
         self._rng = rng
 
@@ -55,30 +47,35 @@ class ConsumerMembers:
         group: ConsumerGroup,
         request: ConsumerGroupHeartbeatRequest,
         caller: MemberClient,
-        ticket: Ticket[ConsumerGroupHeartbeatResponse],
-        now: Moment,
-    ) -> Step:
-        """ConsumerGroupHeartbeat."""
+        pending_reply: PendingReply[ConsumerGroupHeartbeatResponse],
+        now: Timestamps,
+    ) -> GroupStep:
+        """Process a ConsumerGroupHeartbeat."""
         if request.member_epoch in (LEAVING, LEAVING_FOR_A_WHILE):
-            return self._leave(group, request, ticket, now)
+            return self._leave(group, request, pending_reply, now)
         if request.subscribed_topic_regex:
             compiled(request.subscribed_topic_regex)
         member_id = request.member_id or str(UUID(int=self._rng.getrandbits(128), version=4))
-        before = self._admit(group, member_id, request)
+        before = self._admit(group, member_id, request, caller)
         group.subscribe(before, _wanted(before, request, caller), now)
         after = self._move(group, member_id, request, now)
         group.heard(after, now)
-        return group.finish(Step().answer(ticket, self._answer(group, request, before, after)))
+        return group.finish(GroupStep().answer(pending_reply, self._answer(group, request, before, after)))
 
     @staticmethod
     def _admit(
-        group: ConsumerGroup, member_id: str, request: ConsumerGroupHeartbeatRequest
+        group: ConsumerGroup, member_id: str, request: ConsumerGroupHeartbeatRequest, caller: MemberClient
     ) -> ConsumerMember:
-        """The member as it was; a new one has nothing. A static member's new process takes over what the old had."""
+        """Return the member before this request.
+
+        A new one owns nothing. A static member's new process takes over the partitions of the old one.
+        """
         if request.member_epoch != JOINING:
             return checked_member(group, request)
         state, instance_id = group.current, request.instance_id
         if instance_id is not None and instance_id in state.static:
+            if caller.replaces_static and member_id not in state.members:
+                return group.take_over(state.members[state.static[instance_id]], member_id)
             old = checked_member(group, request)
             if old.epoch == LEAVING_FOR_A_WHILE or old.classic is not None:
                 return group.take_over(old, member_id)
@@ -90,16 +87,14 @@ class ConsumerMembers:
 
     @staticmethod
     def _move(
-        group: ConsumerGroup,
-        member_id: str,
-        request: ConsumerGroupHeartbeatRequest,
-        now: Moment,
+        group: ConsumerGroup, member_id: str, request: ConsumerGroupHeartbeatRequest, now: Timestamps
     ) -> ConsumerMember:
         member = group.current.members[member_id]
         if JOINING < request.member_epoch < member.epoch:
-            # Its last answer was lost. It hears it again, before it is moved on: it is never two epochs behind.
+            # The last answer was lost. The member gets it again before it is reconciled further, so it is never two
+            # epochs behind.
             return member
-        # A member that joins says that it has nothing; but that request may be an old one that comes late.
+        # A joining member reports that it owns nothing, but the request may be an old one that arrives late.
         owned = None if request.member_epoch == JOINING else owned_partitions(request)
         return group.move(member, owned, now)
 
@@ -112,10 +107,7 @@ class ConsumerMembers:
     ) -> ConsumerGroupHeartbeatResponse:
         names_all = (
             request.rebalance_timeout_ms >= 0
-            and (
-                request.subscribed_topic_names is not None
-                or request.subscribed_topic_regex is not None
-            )
+            and (request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None)
             and request.topic_partitions is not None
         )
         repeated = request.member_epoch != before.epoch
@@ -131,39 +123,31 @@ class ConsumerMembers:
 
     def _interval_ms(self, group: ConsumerGroup, member: ConsumerMember) -> int:
         interval_ms = group.times_of(member).heartbeat_interval_ms
-        waits = member.state is MemberState.UNRELEASED_PARTITIONS
+        # A member with its own times is notified when the partitions are free (AttendingMembers).
+        waits = member.state is MemberState.UNRELEASED_PARTITIONS and member.own_times is None
         return min(interval_ms, WAITING_INTERVAL_MS) if waits else interval_ms
 
     @staticmethod
     def _leave(
         group: ConsumerGroup,
         request: ConsumerGroupHeartbeatRequest,
-        ticket: Ticket[ConsumerGroupHeartbeatResponse],
-        now: Moment,
-    ) -> Step:
+        pending_reply: PendingReply[ConsumerGroupHeartbeatResponse],
+        now: Timestamps,
+    ) -> GroupStep:
         member = checked_member(group, request)
         if request.member_epoch == LEAVING_FOR_A_WHILE:
-            # It has stopped reading; what it has is kept for its return until the session ends.
-            away = replace(
-                member,
-                epoch=LEAVING_FOR_A_WHILE,
-                state=MemberState.STABLE,
-                revoking=NOTHING,
-            )
+            # The member has stopped reading; its partitions are kept for its return until the session expires.
+            away = replace(member, epoch=LEAVING_FOR_A_WHILE, state=MemberState.STABLE, revoking=NOTHING)
             group.emit(changes.current(group.group_id, away))
             group.sessions.has_moved(member.member_id)
         else:
             group.remove([member.member_id], now)
-        response = ConsumerGroupHeartbeatResponse(
-            member_id=member.member_id, member_epoch=request.member_epoch
-        )
-        return group.finish(Step().answer(ticket, response))
+        response = ConsumerGroupHeartbeatResponse(member_id=member.member_id, member_epoch=request.member_epoch)
+        return group.finish(GroupStep().answer(pending_reply, response))
 
 
-def _wanted(
-    before: ConsumerMember, request: ConsumerGroupHeartbeatRequest, caller: MemberClient
-) -> ConsumerMember:
-    """The member with what it says of itself."""
+def _wanted(before: ConsumerMember, request: ConsumerGroupHeartbeatRequest, caller: MemberClient) -> ConsumerMember:
+    """Return the member updated from the request."""
     names, regex = request.subscribed_topic_names, request.subscribed_topic_regex
     return replace(
         before,
@@ -172,14 +156,13 @@ def _wanted(
         client_id=caller.client_id,
         client_host=caller.host,
         rebalance_timeout_ms=(
-            request.rebalance_timeout_ms
-            if request.rebalance_timeout_ms >= 0
-            else before.rebalance_timeout_ms
+            request.rebalance_timeout_ms if request.rebalance_timeout_ms >= 0 else before.rebalance_timeout_ms
         ),
         topics=before.topics if names is None else tuple(sorted(set(names))),
-        # An empty one takes it back, null says nothing.
+        # An empty expression removes the old one; null keeps it.
         regex=before.regex if regex is None else (regex or None),
         assignor=request.server_assignor or before.assignor,
+        own_times=caller.own_times,
     )
 
 

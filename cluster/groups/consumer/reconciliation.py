@@ -1,17 +1,19 @@
-"""How one member of a KIP-848 group gets from what it has to what it shall have. Pure.
+"""How one member of a KIP-848 group moves from its current to its target assignment. Pure.
 
-    STABLE ──newer target──► UNREVOKED_PARTITIONS ──it let them go──► UNRELEASED_PARTITIONS ──others did──► STABLE
+    STABLE ──new target──► UNREVOKED_PARTITIONS ──revoked──► UNRELEASED_PARTITIONS ──others revoked──► STABLE
 
-A partition is given to a member only when no other has it: one that is pending revocation is still its old owner's,
-until that member's heartbeat no longer names it. So no two members read one partition.
+A partition is assigned to a member only when no other member owns it. A partition that is pending revocation still
+belongs to its old owner until that member's heartbeat no longer lists it. So no two members read one partition.
 
-Being told to let go is a step with an epoch of its own. A heartbeat of the epoch before does not name partitions that
-the member was given in an answer it is still working on, so it would be no proof that they are free; Kafka takes it for
-one. All that the member had is still its own in that step, so what it read may be committed with either epoch.
+A member that is asked to revoke partitions gets a new epoch with the request, and only a heartbeat with this epoch
+confirms the revocation. An earlier heartbeat may omit a partition because the member has not yet processed the answer
+that assigned it; Kafka mistakes that for a release. Until the confirmation, the member still owns all its partitions,
+and may commit offsets with either epoch. It may revoke them one by one: other members get each as soon as the
+confirming heartbeats no longer list it.
 
-A member with the classic protocol says what it has when it joins. Its epoch is its generation, and the other way
-round: it is the same while the member is told to let go and rises when it has, so that a process which has missed that
-cannot commit any more. One that has let go before it was told (the eager assignors) need not be told.
+A member with the classic protocol reports its partitions when it joins. Its epoch is also its generation: it stays
+the same while the member is asked to revoke and increases afterwards, so that a process that has missed the request
+cannot commit any more. A member that has revoked its partitions in advance (with eager assignors) need not be asked.
 """
 
 from collections.abc import Callable
@@ -22,9 +24,11 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
+from ottla.cluster.groups.settings import ConsumerTimes
+
 
 class AssignedPartition(NamedTuple):
-    """A partition by its topic's id."""
+    """A partition, identified by its topic id."""
 
     topic_id: UUID
     partition: int
@@ -35,11 +39,11 @@ NOTHING: Assignment = frozenset()
 JOINING = 0
 LEAVING = -1
 LEAVING_FOR_A_WHILE = -2
-"""The epochs that say so in a heartbeat. A static member that left for a while has the last one."""
+"""Special epochs in heartbeats. A static member that is temporarily away has the last one."""
 
 
 class MemberState(IntEnum):
-    """Kafka's numbers, as the log has them."""
+    """The states, with Kafka's numbers in the log."""
 
     STABLE = 0
     UNREVOKED_PARTITIONS = 1
@@ -47,16 +51,17 @@ class MemberState(IntEnum):
 
 
 class ClassicTerms(NamedTuple):
-    """What a member with the classic protocol came with. protocols: its assignors, each with its subscription."""
+    """The parameters of a member with the classic protocol. protocols: its assignors, each with its subscription."""
 
     session_timeout_ms: int
     protocols: tuple[tuple[str, bytes], ...]
 
 
 class ConsumerMember(msgspec.Struct, frozen=True):
-    """A member. topics: sorted names. assigned and revoking are both its own; the latter it was told to let go.
+    """A member. topics: sorted names.
 
-    classic: None for a member with the protocol of KIP-848.
+    classic: None for a member with the protocol of KIP-848. own_times: its session timeout and heartbeat interval; None
+    for those of its group.
     """
 
     member_id: str
@@ -74,15 +79,16 @@ class ConsumerMember(msgspec.Struct, frozen=True):
     assigned: Assignment = NOTHING
     revoking: Assignment = NOTHING
     classic: ClassicTerms | None = None
+    own_times: ConsumerTimes | None = None
 
     @property
     def has(self) -> Assignment:
-        """Every partition that nobody else may have."""
+        """Return all partitions that no other member may get."""
         return self.assigned | self.revoking if self.revoking else self.assigned
 
     @property
     def is_held_back(self) -> bool:
-        """Whether it came with partitions that are not its own, and has to let go of them before it gets any."""
+        """Return whether it joined with partitions that it does not own and must revoke before it gets any."""
         return self.state is MemberState.UNREVOKED_PARTITIONS and not self.has
 
 
@@ -93,17 +99,23 @@ def reconcile(
     is_free: Callable[[AssignedPartition], bool],
     owned: Assignment | None,
 ) -> ConsumerMember:
-    """The member, as far as it can be brought now; itself when nothing can be done.
+    """Return the member moved as far as currently possible, or unchanged.
 
-    is_free: whether no other member has a partition. owned: what the member says it has; None: it does not say.
+    is_free: whether no other member owns a partition. owned: the partitions that the member reports, None if it does
+    not.
     """
     match member.state:
         case MemberState.STABLE:
             if member.epoch == target_epoch:
                 return member
         case MemberState.UNREVOKED_PARTITIONS:
-            if owned is None or member.revoking & owned:
+            if owned is None:
                 return member
+            left = member.revoking & owned
+            if left:
+                return (
+                    member if left == member.revoking or member.classic is not None else replace(member, revoking=left)
+                )
         case MemberState.UNRELEASED_PARTITIONS:
             pass
     return _next(member, target_epoch, target, is_free, owned)
@@ -118,45 +130,34 @@ def _next(
 ) -> ConsumerMember:
     keeps = member.assigned & target
     revoking = member.assigned - target
-    if revoking and member.epoch > JOINING and not _has_let_go(member, revoking, owned):
-        told = _told_epoch(member)
+    if revoking and member.epoch > JOINING and not _has_revoked(member, revoking, owned):
+        told = _revocation_epoch(member)
         assert told + (member.classic is not None) <= target_epoch, (member, target_epoch)
         return _moved(member, told, MemberState.UNREVOKED_PARTITIONS, keeps, revoking)
-    # A new process of a static member has nothing yet that it would have to let go.
+    # A new process of a static member has nothing to revoke yet.
     wanted = target - keeps
     free = frozenset(each for each in wanted if is_free(each))
     state = MemberState.STABLE if len(free) == len(wanted) else MemberState.UNRELEASED_PARTITIONS
     return _moved(member, target_epoch, state, keeps | free, NOTHING)
 
 
-def _has_let_go(member: ConsumerMember, revoking: Assignment, owned: Assignment | None) -> bool:
+def _has_revoked(member: ConsumerMember, revoking: Assignment, owned: Assignment | None) -> bool:
     return member.classic is not None and owned is not None and not revoking & owned
 
 
-def _told_epoch(member: ConsumerMember) -> int:
-    """The epoch of a member that is told to let go."""
+def _revocation_epoch(member: ConsumerMember) -> int:
+    """Return the epoch of a member that is asked to revoke partitions."""
     if member.classic is not None and member.state is not MemberState.UNREVOKED_PARTITIONS:
         return member.epoch
     return member.epoch + 1
 
 
 def _moved(
-    member: ConsumerMember,
-    epoch: int,
-    state: MemberState,
-    assigned: Assignment,
-    revoking: Assignment,
+    member: ConsumerMember, epoch: int, state: MemberState, assigned: Assignment, revoking: Assignment
 ) -> ConsumerMember:
     same = (member.epoch, member.state, member.assigned, member.revoking)
     if same == (epoch, state, assigned, revoking):
         return member
-    # The epoch before is what a member comes with whose last answer was lost.
+    # A member whose last answer was lost still sends the previous epoch.
     previous = member.epoch if epoch != member.epoch else member.previous_epoch
-    return replace(
-        member,
-        epoch=epoch,
-        previous_epoch=previous,
-        state=state,
-        assigned=assigned,
-        revoking=revoking,
-    )
+    return replace(member, epoch=epoch, previous_epoch=previous, state=state, assigned=assigned, revoking=revoking)

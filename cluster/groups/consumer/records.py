@@ -1,13 +1,16 @@
-"""What `__consumer_offsets` has of groups with the protocol of KIP-848: Kafka's own schema.
+"""Records of KIP-848 groups in `__consumer_offsets`, with Kafka's schema.
 
-A group is many records, so that a change writes what changed: its epoch, the epoch of its target assignment, its
-regular expressions, and of each member the subscription, the target and what it has at present.
+A group consists of many records, so that a change writes only what changed: the group epoch, the epoch of the target
+assignment, the regular expressions, and for each member the subscription, the target and the current assignment.
 """
 
 from typing import ClassVar
 from uuid import UUID
 
 from ottla.wire.schema import Field, Message
+
+OWN_TIMES_TAG = 10_000
+"""Far from the numbers that Kafka's next releases will use."""
 
 
 class TopicPartitions(Message):
@@ -32,50 +35,41 @@ class _MemberKey(Message):
 
 
 class ConsumerGroupMetadataKey(_GroupKey):
-    """A group."""
+    """The key of a group."""
 
     KIND: ClassVar[int] = 3
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 3, 3),)
 
 
 class ConsumerGroupMetadataValue(Message):
-    """Its epoch. metadata_hash: of the topics that it reads, so that a change is noticed after a failover, too."""
+    """The group epoch. metadata_hash: of the subscribed topics, so that a change is noticed even after a failover."""
 
     epoch: int = 0
     metadata_hash: int = 0
 
     VERSION: ClassVar[int] = 0
     FLEXIBLE: ClassVar[int] = 0
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("epoch", "int32", 0, 0),
-        Field("metadata_hash", "int64", 0, 0, tag=0),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("epoch", "int32", 0, 0), Field("metadata_hash", "int64", 0, 0, tag=0))
 
 
 class ConsumerGroupMemberMetadataKey(_MemberKey):
-    """A member's subscription."""
+    """The key of a member's subscription."""
 
     KIND: ClassVar[int] = 5
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("group", "string", 5, 5),
-        Field("member_id", "string", 5, 5),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 5, 5), Field("member_id", "string", 5, 5))
 
 
 class ClassicProtocol(Message):
-    """One of the assignors that a member with the classic protocol offers."""
+    """One of the assignors that a member with the classic protocol supports."""
 
     name: str = ""
     metadata: bytes = b""
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("name", "string", 0, 0),
-        Field("metadata", "bytes", 0, 0),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("name", "string", 0, 0), Field("metadata", "bytes", 0, 0))
 
 
 class ClassicMemberMetadata(Message):
-    """What the classic protocol has beside."""
+    """Additional fields of a member with the classic protocol."""
 
     session_timeout_ms: int = 0
     supported_protocols: tuple[ClassicProtocol, ...] = ()
@@ -86,10 +80,23 @@ class ClassicMemberMetadata(Message):
     )
 
 
-class ConsumerGroupMemberMetadataValue(Message):
-    """What a member wants, and who it is. rebalance_timeout_ms: -1 when it never said.
+class OwnTimes(Message):
+    """The times of a member that does not use those of its group."""
 
-    classic_member_metadata: of a member with the classic protocol.
+    session_timeout_ms: int = 0
+    heartbeat_interval_ms: int = 0
+
+    FIELDS: ClassVar[tuple[Field, ...]] = (
+        Field("session_timeout_ms", "int32", 0, 0),
+        Field("heartbeat_interval_ms", "int32", 0, 0),
+    )
+
+
+class ConsumerGroupMemberMetadataValue(Message):
+    """A member and its subscription. rebalance_timeout_ms: -1 if it was never sent.
+
+    classic_member_metadata: of a member with the classic protocol. own_times: Kafka does not have this field, and skips
+    it. The next coordinator needs it to notice in time that a member is gone.
     """
 
     instance_id: str | None = None
@@ -101,6 +108,7 @@ class ConsumerGroupMemberMetadataValue(Message):
     rebalance_timeout_ms: int = -1
     server_assignor: str | None = None
     classic_member_metadata: ClassicMemberMetadata | None = None
+    own_times: OwnTimes | None = None
 
     VERSION: ClassVar[int] = 0
     FLEXIBLE: ClassVar[int] = 0
@@ -113,27 +121,20 @@ class ConsumerGroupMemberMetadataValue(Message):
         Field("subscribed_topic_regex", "string", 0, 0, nullable_since=0),
         Field("rebalance_timeout_ms", "int32", 0, 0),
         Field("server_assignor", "string", 0, 0, nullable_since=0),
-        Field(
-            "classic_member_metadata",
-            "struct",
-            0,
-            0,
-            nullable_since=0,
-            tag=0,
-            item=ClassicMemberMetadata,
-        ),
+        Field("classic_member_metadata", "struct", 0, 0, nullable_since=0, tag=0, item=ClassicMemberMetadata),
+        Field("own_times", "struct", 0, 0, nullable_since=0, tag=OWN_TIMES_TAG, item=OwnTimes),
     )
 
 
 class ConsumerGroupTargetAssignmentMetadataKey(_GroupKey):
-    """A group's target assignment as a whole."""
+    """The key of a group's target assignment."""
 
     KIND: ClassVar[int] = 6
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 6, 6),)
 
 
 class ConsumerGroupTargetAssignmentMetadataValue(Message):
-    """The epoch of the group that the target was made for."""
+    """The group epoch that the target assignment was computed for."""
 
     assignment_epoch: int = 0
 
@@ -143,41 +144,33 @@ class ConsumerGroupTargetAssignmentMetadataValue(Message):
 
 
 class ConsumerGroupTargetAssignmentMemberKey(_MemberKey):
-    """A member's target."""
+    """The key of a member's target assignment."""
 
     KIND: ClassVar[int] = 7
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("group", "string", 7, 7),
-        Field("member_id", "string", 7, 7),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 7, 7), Field("member_id", "string", 7, 7))
 
 
 class ConsumerGroupTargetAssignmentMemberValue(Message):
-    """What a member shall have."""
+    """A member's target assignment."""
 
     topic_partitions: tuple[TopicPartitions, ...] = ()
 
     VERSION: ClassVar[int] = 0
     FLEXIBLE: ClassVar[int] = 0
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("topic_partitions", "struct", 0, 0, array=True, item=TopicPartitions),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("topic_partitions", "struct", 0, 0, array=True, item=TopicPartitions),)
 
 
 class ConsumerGroupCurrentMemberAssignmentKey(_MemberKey):
-    """What a member has."""
+    """The key of a member's current assignment."""
 
     KIND: ClassVar[int] = 8
-    FIELDS: ClassVar[tuple[Field, ...]] = (
-        Field("group", "string", 8, 8),
-        Field("member_id", "string", 8, 8),
-    )
+    FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 8, 8), Field("member_id", "string", 8, 8))
 
 
 class ConsumerGroupCurrentMemberAssignmentValue(Message):
-    """What a member has at the moment, as the log keeps it.
+    """A member's current assignment.
 
-    state: a MemberState. Partitions pending revocation are the member's until it says that it let them go.
+    state: a MemberState. The member owns partitions that are pending revocation until it reports their release.
     """
 
     member_epoch: int = 0
@@ -198,7 +191,7 @@ class ConsumerGroupCurrentMemberAssignmentValue(Message):
 
 
 class ConsumerGroupRegularExpressionKey(Message):
-    """A regular expression that somebody in the group subscribed to."""
+    """The key of a regular expression that a member has subscribed to."""
 
     group: str = ""
     regular_expression: str = ""
@@ -211,7 +204,7 @@ class ConsumerGroupRegularExpressionKey(Message):
 
 
 class ConsumerGroupRegularExpressionValue(Message):
-    """The topics that it matched. version: the metadata log's offset; timestamp: milliseconds since the epoch."""
+    """The matched topics. version: the metadata log's offset. timestamp: milliseconds since the Unix epoch."""
 
     topics: tuple[str, ...] = ()
     version: int = 0
@@ -250,4 +243,4 @@ CONSUMER_KINDS: tuple[tuple[type[ConsumerKey], type[ConsumerValue]], ...] = (
     (ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue),
     (ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue),
 )
-"""Keys with what stands under them."""
+"""The key types with their value types."""

@@ -1,13 +1,13 @@
-"""How long the members of a KIP-848 group are waited for. Pure. Times are monotonic milliseconds."""
+"""Session and rebalance timeouts of the members of a KIP-848 group. Pure. Times are monotonic milliseconds."""
 
 from collections.abc import Collection, Iterable
 
 
 class Sessions:
-    """Knows until when each member must be heard of, and until when it must have moved.
+    """Tracks when each member's session expires, and when its rebalance timeout does.
 
-    To move is to let partitions go, and for a member with the classic protocol to join, then to sync. first_ms: nothing
-    is due before; it may be too early, which costs a look.
+    The rebalance timeout covers the revocation of partitions and, for members with the classic protocol, the join and
+    the sync. first_ms: no timeout expires earlier; it may be too early, which only costs an extra check.
     """
 
     __slots__ = ("_heard_until_ms", "_moving_until_ms", "first_ms")
@@ -21,35 +21,35 @@ class Sessions:
         self.first_ms = at_ms if self.first_ms is None else min(self.first_ms, at_ms)
 
     def heard(self, member_id: str, until_ms: int) -> None:
-        """A member lives, and may be silent until then."""
+        """Renew a member's session until `until_ms`."""
         self._heard_until_ms[member_id] = until_ms
         self._due_at(until_ms)
 
     def absent(self, member_id: str, until_ms: int) -> None:
-        """A member is waited for until then at the longest."""
+        """Shorten a member's session to `until_ms`."""
         known_ms = self._heard_until_ms.get(member_id, until_ms)
         self._heard_until_ms[member_id] = min(until_ms, known_ms)
         self._due_at(until_ms)
 
     def must_move(self, member_id: str, until_ms: int) -> None:
-        """A member was told something, and must have done it until then."""
+        """Start a member's rebalance timeout."""
         self._moving_until_ms[member_id] = until_ms
         self._due_at(until_ms)
 
     def has_moved(self, member_id: str) -> None:
-        """A member has done what it was told, or is told nothing any more."""
+        """End a member's rebalance timeout."""
         self._moving_until_ms.pop(member_id, None)
 
     def moving(self, among: Iterable[str]) -> list[str]:
-        """Who of some members must do what they were told."""
+        """Return those of the given members that have a rebalance timeout."""
         return [each for each in among if each in self._moving_until_ms]
 
     def all_moving(self) -> list[str]:
-        """The same of all."""
+        """Return all members that have a rebalance timeout."""
         return list(self._moving_until_ms)
 
     def late(self, members: Iterable[str], now_ms: int) -> list[str]:
-        """Who was not heard of in time, or has not moved. A member that was never heard of is late."""
+        """Return the members with an expired timeout. A member that never sent anything counts as expired."""
         found = []
         for member_id in members:
             until_ms = self._heard_until_ms.get(member_id, now_ms)
@@ -58,12 +58,12 @@ class Sessions:
         return found
 
     def put_off(self, late: Iterable[str], moving: Iterable[str], until_ms: int) -> None:
-        """Members are looked at again then. A sign of life in between does not save who has not moved."""
+        """Postpone expired timeouts. A heartbeat in between does not end the rebalance timeout."""
         self._heard_until_ms |= dict.fromkeys(late, until_ms)
         self._moving_until_ms |= dict.fromkeys(moving, until_ms)
 
     def look_at(self, members: Collection[str]) -> None:
-        """Find out anew when one of these members is due next."""
+        """Recompute when the next of these members may expire."""
         times = [
             at_ms
             for deadlines in (self._heard_until_ms, self._moving_until_ms)
@@ -73,7 +73,7 @@ class Sessions:
         self.first_ms = min(times, default=None)
 
     def forget_others(self, members: Collection[str]) -> None:
-        """Nobody else is a member any more."""
+        """Drop the timeouts of all other members."""
         for deadlines in (self._heard_until_ms, self._moving_until_ms):
             for member_id in [each for each in deadlines if each not in members]:
                 del deadlines[member_id]

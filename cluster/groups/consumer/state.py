@@ -1,4 +1,4 @@
-"""What the records of a KIP-848 group come to. Pure."""
+"""The state of a KIP-848 group, built from its records. Pure."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -21,10 +21,11 @@ from ottla.cluster.groups.consumer.reconciliation import (
     MemberState,
 )
 from ottla.cluster.groups.records import GroupRecord, Key, Value
+from ottla.cluster.groups.settings import ConsumerTimes
 
 
 class ConsumerGroupPhase(Enum):
-    """Kafka's names, as tools show them."""
+    """The states, with the names that Kafka's tools show."""
 
     EMPTY = "Empty"
     ASSIGNING = "Assigning"
@@ -34,7 +35,7 @@ class ConsumerGroupPhase(Enum):
 
 
 class ConsumerGroupState(msgspec.Struct):
-    """What the records of one group say. owners: who has a partition, be it assigned or pending revocation."""
+    """The state of one group. owners: the owner of each partition, whether assigned or pending revocation."""
 
     exists: bool = False
     epoch: int = 0
@@ -47,7 +48,7 @@ class ConsumerGroupState(msgspec.Struct):
     owners: dict[AssignedPartition, str] = msgspec.field(default_factory=dict)
 
     def copy(self) -> "ConsumerGroupState":
-        """Members and assignments are immutable and shared."""
+        """Return a copy that shares the immutable members and assignments."""
         return replace(
             self,
             members=dict(self.members),
@@ -59,7 +60,7 @@ class ConsumerGroupState(msgspec.Struct):
 
     @property
     def phase(self) -> ConsumerGroupPhase:
-        """What the group is doing."""
+        """Return the group's state."""
         if not self.exists:
             return ConsumerGroupPhase.DEAD
         if not self.members:
@@ -70,10 +71,11 @@ class ConsumerGroupState(msgspec.Struct):
         return ConsumerGroupPhase.STABLE if settled else ConsumerGroupPhase.RECONCILING
 
     def is_settled(self, member: ConsumerMember) -> bool:
-        """Whether a member has all that it shall have.
+        """Return whether a member has its complete target assignment.
 
-        It also has to be told of the newest epoch, unless a node has it for a client: what changes nothing for such a
-        member is not told to it, and not kept. Thousands may have no partition, and others come and go.
+        It must also know the current epoch, unless a node hosts it for a client: such a member is not informed of
+        epochs that do not change its partitions, and nothing is stored. There may be thousands of members without
+        partitions while others join and leave.
         """
         if member.state is not MemberState.STABLE:
             return False
@@ -86,13 +88,13 @@ class ConsumerGroupState(msgspec.Struct):
         )
 
     def topics_of(self, member: ConsumerMember) -> frozenset[str]:
-        """The names that a member subscribed to, its regular expression resolved."""
+        """Return the names that a member has subscribed to, including the matches of its regular expression."""
         if member.regex is None:
             return frozenset(member.topics)
         return frozenset(member.topics).union(self.regexes.get(member.regex, ()))
 
     def subscribed_topics(self) -> frozenset[str]:
-        """The names that anybody subscribed to."""
+        """Return the names that any member has subscribed to."""
         topics: set[str] = set()
         for member in self.members.values():
             topics.update(member.topics)
@@ -101,28 +103,41 @@ class ConsumerGroupState(msgspec.Struct):
         return frozenset(topics)
 
     def used_regexes(self) -> set[str]:
-        """The regular expressions of all members."""
+        """Return the regular expressions of all members."""
         return {each.regex for each in self.members.values() if each.regex is not None}
 
     def assignor(self, default: str) -> str:
-        """The one that most members ask for."""
-        votes = Counter(
-            each.assignor for each in self.members.values() if each.assignor is not None
-        )
-        # The name breaks a tie: every coordinator decides alike.
+        """Return the assignor that most members request."""
+        votes = Counter(each.assignor for each in self.members.values() if each.assignor is not None)
+        # The name breaks a tie, so that every coordinator decides alike.
         return max(votes, key=lambda each: (votes[each], each)) if votes else default
 
     def is_free(self, member_id: str, partition: AssignedPartition) -> bool:
-        """Whether nobody else has a partition."""
+        """Return whether no other member owns a partition."""
         return self.owners.get(partition, member_id) == member_id
 
+    def has_news_for(self, member_id: str) -> bool:
+        """Return whether a member's next heartbeat would change something.
+
+        This is the case if the target assignment must be computed, or if the member must release or can get partitions.
+        """
+        member = self.members.get(member_id)
+        if member is None or member.state is MemberState.UNREVOKED_PARTITIONS:
+            return False
+        target = self.targets.get(member_id, NOTHING)
+        return (
+            self.epoch > self.assignment_epoch
+            or not member.assigned <= target
+            or any(self.is_free(member_id, each) for each in target - member.assigned)
+        )
+
     def replay_all(self, records: Iterable[GroupRecord]) -> None:
-        """Take in records in their order."""
+        """Apply records in their order."""
         for key, value in records:
             self.replay(key, value)
 
     def replay(self, key: Key, value: Value | None) -> None:
-        """Take in one record. After compaction records may come in any order that keeps the last of each key."""
+        """Apply one record. After compaction, the records may come in any order, with the last one of each key."""
         match key:
             case r.ConsumerGroupMetadataKey():
                 assert value is None or isinstance(value, r.ConsumerGroupMetadataValue)
@@ -130,25 +145,19 @@ class ConsumerGroupState(msgspec.Struct):
                 self.epoch = 0 if value is None else value.epoch
                 self.metadata_hash = 0 if value is None else value.metadata_hash
             case r.ConsumerGroupTargetAssignmentMetadataKey():
-                assert value is None or isinstance(
-                    value, r.ConsumerGroupTargetAssignmentMetadataValue
-                )
+                assert value is None or isinstance(value, r.ConsumerGroupTargetAssignmentMetadataValue)
                 self.assignment_epoch = 0 if value is None else value.assignment_epoch
             case r.ConsumerGroupMemberMetadataKey():
                 assert value is None or isinstance(value, r.ConsumerGroupMemberMetadataValue)
                 self._replay_subscription(key.member_id, value)
             case r.ConsumerGroupTargetAssignmentMemberKey():
-                assert value is None or isinstance(
-                    value, r.ConsumerGroupTargetAssignmentMemberValue
-                )
+                assert value is None or isinstance(value, r.ConsumerGroupTargetAssignmentMemberValue)
                 if value is None:
                     self.targets.pop(key.member_id, None)
                 else:
                     self.targets[key.member_id] = _partitions(value.topic_partitions)
             case r.ConsumerGroupCurrentMemberAssignmentKey():
-                assert value is None or isinstance(
-                    value, r.ConsumerGroupCurrentMemberAssignmentValue
-                )
+                assert value is None or isinstance(value, r.ConsumerGroupCurrentMemberAssignmentValue)
                 self._replay_assignment(key.member_id, value)
             case r.ConsumerGroupRegularExpressionKey():
                 assert value is None or isinstance(value, r.ConsumerGroupRegularExpressionValue)
@@ -157,9 +166,7 @@ class ConsumerGroupState(msgspec.Struct):
                 else:
                     self.regexes[key.regular_expression] = value.topics
 
-    def _replay_subscription(
-        self, member_id: str, value: r.ConsumerGroupMemberMetadataValue | None
-    ) -> None:
+    def _replay_subscription(self, member_id: str, value: r.ConsumerGroupMemberMetadataValue | None) -> None:
         old = self.members.get(member_id, ConsumerMember(member_id))
         if old.instance_id is not None and self.static.get(old.instance_id) == member_id:
             del self.static[old.instance_id]
@@ -181,12 +188,11 @@ class ConsumerGroupState(msgspec.Struct):
                 regex=value.subscribed_topic_regex,
                 assignor=value.server_assignor,
                 classic=_classic(value.classic_member_metadata),
+                own_times=_own_times(value.own_times),
             )
         )
 
-    def _replay_assignment(
-        self, member_id: str, value: r.ConsumerGroupCurrentMemberAssignmentValue | None
-    ) -> None:
+    def _replay_assignment(self, member_id: str, value: r.ConsumerGroupCurrentMemberAssignmentValue | None) -> None:
         old = self.members.get(member_id)
         if value is None:
             if old is not None:
@@ -221,13 +227,18 @@ def _classic(value: r.ClassicMemberMetadata | None) -> ClassicTerms | None:
     if value is None:
         return None
     return ClassicTerms(
-        value.session_timeout_ms,
-        tuple((each.name, each.metadata) for each in value.supported_protocols),
+        value.session_timeout_ms, tuple((each.name, each.metadata) for each in value.supported_protocols)
     )
 
 
+def _own_times(value: r.OwnTimes | None) -> ConsumerTimes | None:
+    if value is None:
+        return None
+    return ConsumerTimes(value.session_timeout_ms, value.heartbeat_interval_ms)
+
+
 def _state(value: r.ConsumerGroupCurrentMemberAssignmentValue) -> MemberState:
-    """A state of a release to come is taken for the one of ours that waits longest."""
+    """Return the state. If a later release has written an unknown one, return a state in which the member waits."""
     with suppress(ValueError):
         return MemberState(value.state)
     if value.partitions_pending_revocation:
@@ -245,7 +256,7 @@ def _partitions(topics: Iterable[r.TopicPartitions]) -> Assignment:
 
 
 def by_topic(assignment: Assignment) -> Mapping[UUID, tuple[int, ...]]:
-    """topic -> numbers, in order."""
+    """Return topic -> partition numbers, sorted."""
     found: dict[UUID, list[int]] = {}
     for topic_id, number in sorted(assignment):
         found.setdefault(topic_id, []).append(number)

@@ -1,1 +1,1 @@
-"""Groups between both protocols: how they change from one to the other, with members of both meanwhile. Pure."""
+"""Groups that migrate between both protocols and meanwhile have members of both. Pure."""

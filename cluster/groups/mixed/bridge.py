@@ -1,28 +1,22 @@
-"""Members with the classic protocol in a KIP-848 group: JoinGroup, SyncGroup and Heartbeat. Pure; model: Kafka's
-GroupMetadataManager.
+"""Members with the classic protocol in a KIP-848 group: JoinGroup, SyncGroup and Heartbeat. Pure.
 
-Nobody waits for the others and nobody leads: a join is answered at once with the member's epoch as its generation, a
-sync with what the coordinator gives it. What the member has it says in the subscription that it joins with, so a join
-is to it what a full heartbeat is to the others; a heartbeat tells it that it has to join again.
+Model: Kafka's GroupMetadataManager. No member waits for others, and there is no leader: a join is answered at once
+with the member's epoch as its generation, a sync with the coordinator's assignment. A classic member reports its
+partitions in the subscription of its join, so a join corresponds to a full heartbeat of other members. The answer to
+a heartbeat tells it when to rejoin.
 """
 
 import random
 
 from msgspec.structs import replace
 
-from ottla.cluster.coordination.moment import Moment
-from ottla.cluster.coordination.step import Ticket
+from ottla.cluster.coordination.step import PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.member import rebalance_timeout_ms
-from ottla.cluster.groups.conditions import Conditions
 from ottla.cluster.groups.consumer.group import ConsumerGroup
-from ottla.cluster.groups.consumer.reconciliation import (
-    JOINING,
-    NOTHING,
-    ClassicTerms,
-    ConsumerMember,
-    MemberState,
-)
+from ottla.cluster.groups.consumer.reconciliation import JOINING, NOTHING, ClassicTerms, ConsumerMember, MemberState
 from ottla.cluster.groups.consumer.state import ConsumerGroupState
+from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import (
     FencedInstanceIdError,
     IllegalGenerationError,
@@ -33,7 +27,7 @@ from ottla.cluster.groups.errors import (
 )
 from ottla.cluster.groups.mixed.partitions import assignment_bytes, known
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.groups.step import Step
+from ottla.cluster.groups.step import GroupStep
 from ottla.wire.consumer_protocol import PROTOCOL_TYPE, ConsumerProtocolSubscription, read
 from ottla.wire.errors import WireError
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
@@ -42,9 +36,9 @@ from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 
 class ClassicBridge:
-    """Answers classic members. Refusals are raised as CoordinatorError before anything is changed."""
+    """Answers classic members. Refusals are raised as CoordinatorError before anything changes."""
 
-    def __init__(self, conditions: Conditions, rng: random.Random) -> None:
+    def __init__(self, conditions: CoordinatorContext, rng: random.Random) -> None:
         self._conditions = conditions
         self._rng = rng
 
@@ -53,20 +47,18 @@ class ClassicBridge:
         group: ConsumerGroup,
         request: JoinGroupRequest,
         caller: MemberClient,
-        ticket: Ticket[JoinGroupResponse],
-        now: Moment,
-    ) -> Step:
-        """A process wants to be a member, or says what it has and asks for what is due to it."""
+        pending_reply: PendingReply[JoinGroupResponse],
+        now: Timestamps,
+    ) -> GroupStep:
+        """Add a member, or let one report its partitions and ask for its new assignment."""
         state = group.current
         if request.member_id not in state.members and request.group_instance_id not in state.static:
             group.check_size()
         wanted = _checked_subscription(group, request)
         member_id = request.member_id or caller.new_member_id(request.group_instance_id, self._rng)
         if not (request.member_id or request.group_instance_id) and caller.knows_member_id_required:
-            required = JoinGroupResponse(
-                error_code=MemberIdRequiredError.code, member_id=member_id, protocol_name=None
-            )
-            return Step().answer(ticket, required)
+            required = JoinGroupResponse(error_code=MemberIdRequiredError.code, member_id=member_id, protocol_name=None)
+            return GroupStep().answer(pending_reply, required)
         before = self._admit(group, member_id, request)
         after = replace(
             before,
@@ -79,8 +71,7 @@ class ClassicBridge:
             regex=None,
             assignor=None,
             classic=ClassicTerms(
-                request.session_timeout_ms,
-                tuple((each.name, each.metadata) for each in request.protocols),
+                request.session_timeout_ms, tuple((each.name, each.metadata) for each in request.protocols)
             ),
         )
         group.subscribe(before, after, now)
@@ -91,7 +82,7 @@ class ClassicBridge:
         else:
             member = group.reconcile(member, owned)
         group.heard(member, now)
-        # It has to ask for its share in time.
+        # The member must fetch its assignment in time.
         group.must_move(member, now)
         joined = JoinGroupResponse(
             generation_id=member.epoch,
@@ -99,12 +90,13 @@ class ClassicBridge:
             protocol_name=request.protocols[0].name,
             member_id=member_id,
         )
-        return group.finish(Step().answer(ticket, joined))
+        return group.finish(GroupStep().answer(pending_reply, joined))
 
-    def _admit(
-        self, group: ConsumerGroup, member_id: str, request: JoinGroupRequest
-    ) -> ConsumerMember:
-        """The member as it was. A static member's new process takes over from one of either protocol."""
+    def _admit(self, group: ConsumerGroup, member_id: str, request: JoinGroupRequest) -> ConsumerMember:
+        """Return the member before this request.
+
+        A static member's new process replaces the old one, whichever protocol that uses.
+        """
         state, instance_id = group.current, request.group_instance_id
         if instance_id is not None and not request.member_id:
             old_id = state.static.get(instance_id)
@@ -120,20 +112,17 @@ class ClassicBridge:
         self,
         group: ConsumerGroup,
         request: SyncGroupRequest,
-        ticket: Ticket[SyncGroupResponse],
-        now: Moment,
-    ) -> Step:
-        """What a member has to read."""
+        pending_reply: PendingReply[SyncGroupResponse],
+        now: Timestamps,
+    ) -> GroupStep:
+        """Return a member's assignment."""
         member = _member(group, request.member_id, request.group_instance_id)
         assert member.classic is not None
         _check_generation(group, member, request.generation_id)
         protocol, subscription = member.classic.protocols[0]
-        if request.protocol_type not in (None, PROTOCOL_TYPE) or request.protocol_name not in (
-            None,
-            protocol,
-        ):
+        if request.protocol_type not in (None, PROTOCOL_TYPE) or request.protocol_name not in (None, protocol):
             raise InconsistentGroupProtocolError(
-                f"member {member.member_id} was told {PROTOCOL_TYPE}/{protocol}, the request has "
+                f"member {member.member_id} uses {PROTOCOL_TYPE}/{protocol}, the request has "
                 f"{request.protocol_type}/{request.protocol_name}"
             )
         told_to_let_go = member.state is MemberState.UNREVOKED_PARTITIONS
@@ -146,29 +135,27 @@ class ClassicBridge:
             protocol_name=protocol,
             assignment=assignment_bytes(member.assigned, self._conditions.topics, subscription),
         )
-        return group.finish(Step().answer(ticket, synced))
+        return group.finish(GroupStep().answer(pending_reply, synced))
 
     def heartbeat(
         self,
         group: ConsumerGroup,
         request: HeartbeatRequest,
-        ticket: Ticket[HeartbeatResponse],
-        now: Moment,
-    ) -> Step:
-        """A member lives, and hears whether it has to join again."""
+        pending_reply: PendingReply[HeartbeatResponse],
+        now: Timestamps,
+    ) -> GroupStep:
+        """Renew a member's session, and tell it if it must rejoin."""
         member = _member(group, request.member_id, request.group_instance_id)
         _check_generation(group, member, request.generation_id)
         group.heard(member, now)
-        # Nobody leads who would notice that topics change.
+        # There is no leader that would notice topic changes.
         group.follow_topics(now, anew=False)
         if _has_to_join(group.current, member):
-            return group.finish(Step().answer(ticket, self._join_again(group, member, now)))
-        return group.finish(Step().answer(ticket, HeartbeatResponse()))
+            return group.finish(GroupStep().answer(pending_reply, self._join_again(group, member, now)))
+        return group.finish(GroupStep().answer(pending_reply, HeartbeatResponse()))
 
     @staticmethod
-    def _join_again(
-        group: ConsumerGroup, member: ConsumerMember, now: Moment
-    ) -> RebalanceInProgressError:
+    def _join_again(group: ConsumerGroup, member: ConsumerMember, now: Timestamps) -> RebalanceInProgressError:
         if not group.sessions.moving([member.member_id]):
             group.must_move(member, now)
         return RebalanceInProgressError(
@@ -181,30 +168,31 @@ def _has_to_join(state: ConsumerGroupState, member: ConsumerMember) -> bool:
         case MemberState.UNREVOKED_PARTITIONS:
             return True
         case MemberState.UNRELEASED_PARTITIONS if member.epoch == state.epoch:
-            # It joins once for everything that it waits for.
+            # It rejoins once, when all partitions that it waits for are free.
             waits_for = state.targets.get(member.member_id, NOTHING) - member.assigned
             return all(state.is_free(member.member_id, each) for each in waits_for)
     return member.epoch < state.epoch
 
 
-def _checked_subscription(
-    group: ConsumerGroup, request: JoinGroupRequest
-) -> ConsumerProtocolSubscription:
-    """What the member wants; every assignor has the same. Raises InconsistentGroupProtocolError."""
+def _checked_subscription(group: ConsumerGroup, request: JoinGroupRequest) -> ConsumerProtocolSubscription:
+    """Return the member's subscription, which is the same for all its assignors.
+
+    Raises InconsistentGroupProtocolError.
+    """
     names = {each.name for each in request.protocols}
     for member in group.current.members.values():
         if member.classic is not None:
             names &= {name for name, _ in member.classic.protocols}
     if request.protocol_type != PROTOCOL_TYPE or not names:
         raise InconsistentGroupProtocolError(
-            f"the members of group {group.group_id} do not speak {request.protocol_type!r} with any of "
+            f"the members of group {group.group_id} do not support {request.protocol_type!r} with any of "
             f"{[each.name for each in request.protocols]}"
         )
     try:
         return read(ConsumerProtocolSubscription, request.protocols[0].metadata)
     except WireError as error:
         raise InconsistentGroupProtocolError(
-            f"a member of group {group.group_id} came with what is no subscription: {error}"
+            f"a member of group {group.group_id} sent an invalid subscription: {error}"
         ) from None
 
 
@@ -223,9 +211,7 @@ def _member(group: ConsumerGroup, member_id: str, instance_id: str | None) -> Co
 
 
 def _unknown(group: ConsumerGroup, member_id: str) -> UnknownMemberIdError:
-    return UnknownMemberIdError(
-        f"group {group.group_id} has no member {member_id!r} with the classic protocol"
-    )
+    return UnknownMemberIdError(f"group {group.group_id} has no member {member_id!r} with the classic protocol")
 
 
 def _check_generation(group: ConsumerGroup, member: ConsumerMember, generation: int) -> None:

@@ -1,17 +1,17 @@
-"""How a group with members changes its protocol (KIP-848, migration): what it was goes, what it becomes is kept. Pure.
+"""Migration of a group with members to the other protocol (KIP-848): one record set replaces the other. Pure.
 
-A classic group's generation becomes the epoch of everything, what its members were assigned becomes what they have and
-their target. The other way round the epoch becomes the generation, and the members are told to join again: a group
-without a leader's assignment is one that has not done so yet, also for the next coordinator.
+In an upgrade, the generation of the classic group becomes the epoch of the group, its assignment and its members, and
+the members' assignments become both their current and their target assignments. In a downgrade, the epoch becomes the
+generation, and the members must rejoin. Until they have, the stored group has no leader, so that the next coordinator
+makes them rejoin, too.
 """
 
 from collections.abc import Iterable, Mapping
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
-from ottla.cluster.coordination.moment import Moment
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.group import ClassicGroup, ClassicGroupState
 from ottla.cluster.groups.classic.member import ClassicMember
-from ottla.cluster.groups.conditions import Conditions
 from ottla.cluster.groups.consumer import changes
 from ottla.cluster.groups.consumer.group import ConsumerGroup
 from ottla.cluster.groups.consumer.reconciliation import (
@@ -21,46 +21,45 @@ from ottla.cluster.groups.consumer.reconciliation import (
     ClassicTerms,
     ConsumerMember,
 )
+from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import GroupIdNotFoundError, RebalanceInProgressError
 from ottla.cluster.groups.mixed.partitions import assignment_bytes, known
 from ottla.cluster.groups.records import GroupRecord
 from ottla.cluster.groups.settings import GroupSettings
-from ottla.cluster.groups.step import Step
-from ottla.cluster.groups.topics import Topics
+from ottla.cluster.groups.step import GroupStep
+from ottla.cluster.groups.topics import TopicsSnapshot
 from ottla.wire.consumer_protocol import (
     PROTOCOL_TYPE,
     ConsumerProtocolAssignment,
     ConsumerProtocolSubscription,
-    Partitions,
+    SubscribedPartitions,
     read,
 )
 from ottla.wire.errors import WireError
 
 
 def check_upgrade(group: ClassicGroup, settings: GroupSettings) -> None:
-    """Whether a classic group may become one of KIP-848. Raises GroupIdNotFoundError."""
+    """Check that a classic group may be upgraded. Raises GroupIdNotFoundError."""
     reason = ""
     if not settings.consumer_migration_policy.upgrades:
         policy = settings.consumer_migration_policy.value
-        reason = f"group.consumer.migration.policy={policy} lets no others join: stop them first"
+        reason = f"group.consumer.migration.policy={policy} allows no other members: stop them first"
     elif group.protocol_type != PROTOCOL_TYPE:
         reason = f"its protocol type is {group.protocol_type!r}, not {PROTOCOL_TYPE!r}"
     elif len(group.members) > settings.consumer_max_size:
         reason = f"group.consumer.max.size={settings.consumer_max_size}, and there are {len(group.members)}"
     if reason:
-        raise GroupIdNotFoundError(
-            f"the members of group {group.group_id} have the classic protocol; {reason}"
-        )
+        raise GroupIdNotFoundError(f"the members of group {group.group_id} use the classic protocol; {reason}")
 
 
-def upgraded(group: ClassicGroup, topics: Topics) -> list[GroupRecord]:
-    """A classic group with members as a KIP-848 group.
+def upgraded(group: ClassicGroup, topics: TopicsSnapshot) -> list[GroupRecord]:
+    """Return the KIP-848 records for a classic group with members.
 
-    Raises GroupIdNotFoundError for bytes that cannot be read, CoordinatorNotAvailableError for topics not known yet.
+    Raises GroupIdNotFoundError for metadata that cannot be decoded, CoordinatorNotAvailableError for unknown topics.
     """
     group_id, epoch = group.group_id, group.generation
-    has = _what_they_have(group, topics)
-    # A group that was rebalancing goes on with that: its members have to get a new target.
+    has = _owned_partitions(group, topics)
+    # If the group was rebalancing, its members need a new target assignment.
     settled = group.state is ClassicGroupState.STABLE and group.subscribed is not None
     topics_hash = topics.metadata_hash(group.subscribed or ()) if settled else 0
     records = [changes.epoch(group_id, epoch, topics_hash)]
@@ -92,8 +91,8 @@ def _subscription(group: ClassicGroup, member: ClassicMember) -> bytes:
     return member.metadata(group.protocol or "") or member.protocols[0][1]
 
 
-def _what_they_have(group: ClassicGroup, topics: Topics) -> Mapping[str, Assignment]:
-    """What each may be reading: what it was assigned, and what it said that it has when it joined for another share."""
+def _owned_partitions(group: ClassicGroup, topics: TopicsSnapshot) -> Mapping[str, Assignment]:
+    """Return the partitions that each member may be reading: its assignment, and those it reported when it rejoined."""
     taken: set[AssignedPartition] = set()
     has = dict.fromkeys(group.members, NOTHING)
     try:
@@ -106,28 +105,28 @@ def _what_they_have(group: ClassicGroup, topics: Topics) -> Mapping[str, Assignm
         }
         claimed = {
             each.member_id: _all_known(
-                group,
-                read(ConsumerProtocolSubscription, _subscription(group, each)).owned_partitions,
-                topics,
+                group, read(ConsumerProtocolSubscription, _subscription(group, each)).owned_partitions, topics
             )
             for each in group.members.values()
         }
     except WireError as error:
         raise GroupIdNotFoundError(
-            f"the members of group {group.group_id} have the classic protocol, with bytes that are not Kafka's "
+            f"the members of group {group.group_id} use the classic protocol, with metadata that is not in Kafka's "
             f"consumer protocol: {error}"
         ) from None
     for said in (assigned, claimed):
         for member_id, partitions in said.items():
-            mine = partitions - taken
-            has[member_id] |= mine
-            taken |= mine
+            free = partitions - taken
+            has[member_id] |= free
+            taken |= free
     return has
 
 
-def _all_known(group: ClassicGroup, partitions: Iterable[Partitions], topics: Topics) -> Assignment:
-    """A member may read what this node has not heard of yet; left out, it would be given to others. Of topics that are
-    gone the group's leader will hear.
+def _all_known(group: ClassicGroup, partitions: Iterable[SubscribedPartitions], topics: TopicsSnapshot) -> Assignment:
+    """Return the partitions by topic id. Raises CoordinatorNotAvailableError for an unknown topic.
+
+    A member may read topics that this node does not know yet. If they were left out, other members would get them. For
+    a deleted topic, the error ends when the group's leader has noticed the deletion.
     """
     for each in partitions:
         if topics.topic_id(each.topic) is None:
@@ -137,21 +136,21 @@ def _all_known(group: ClassicGroup, partitions: Iterable[Partitions], topics: To
     return known(partitions, topics)
 
 
-def refuse_waiting(group: ClassicGroup) -> Step:
-    """Members that wait to join, or for their assignment, have to join again."""
+def refuse_waiting(group: ClassicGroup) -> GroupStep:
+    """Fail all waiting requests, so that the members rejoin."""
     again = RebalanceInProgressError(f"group {group.group_id} changes its protocol")
     return group.refuse_all(again)
 
 
 class Downgrades:
-    """Makes classic groups of those of KIP-848 that have classic members only."""
+    """Downgrades KIP-848 groups that only have classic members."""
 
-    def __init__(self, conditions: Conditions) -> None:
+    def __init__(self, conditions: CoordinatorContext) -> None:
         self._conditions = conditions
         self._begun: dict[str, ClassicGroup] = {}
 
-    def takes_over(self, group: ConsumerGroup, now: Moment) -> bool:
-        """See Successor. The members of the classic group have to join again."""
+    def takes_over(self, group: ConsumerGroup, now: Timestamps) -> bool:
+        """Replace the group by a classic one, whose members must rejoin. Returns whether that is allowed."""
         settings, state = self._conditions.settings, group.current
         if not (
             settings.consumer_migration_policy.downgrades
@@ -159,22 +158,20 @@ class Downgrades:
             and all(each.classic is not None for each in state.members.values())
         ):
             return False
-        classic, shares = _downgraded(group, self._conditions.topics, now)
+        classic, targets = _downgraded(group, self._conditions.topics, now)
         records = changes.no_group(group.group_id, state)
-        group.emit(*records, classic.record(shares, now.wall_ms))
+        group.emit(*records, classic.record(targets, now.wall_ms))
         begun = classic.prepare(settings, now)
-        assert not begun.records, "nobody has joined yet"
+        assert not begun.records, "no member has joined yet"
         self._begun[group.group_id] = classic
         return True
 
     def take(self, group_id: str) -> ClassicGroup | None:
-        """The classic group that has just been decided upon in place of another one; None: there is none."""
+        """Return the classic group that was just created as a replacement, or None."""
         return self._begun.pop(group_id, None)
 
 
-def _downgraded(
-    group: ConsumerGroup, topics: Topics, now: Moment
-) -> tuple[ClassicGroup, dict[str, bytes]]:
+def _downgraded(group: ConsumerGroup, topics: TopicsSnapshot, now: Timestamps) -> tuple[ClassicGroup, dict[str, bytes]]:
     state = group.current
     classic = ClassicGroup(
         group.group_id,
@@ -185,14 +182,12 @@ def _downgraded(
         state_since_wall_ms=now.wall_ms,
     )
     protocol = classic.agree()
-    shares = {
-        each.member_id: assignment_bytes(
-            each.has, topics, classic.members[each.member_id].metadata(protocol)
-        )
+    targets = {
+        each.member_id: assignment_bytes(each.has, topics, classic.members[each.member_id].metadata(protocol))
         for each in state.members.values()
     }
-    classic.give(shares)
-    return classic, shares
+    classic.give(targets)
+    return classic, targets
 
 
 def _classic(member: ConsumerMember, now_ms: int) -> ClassicMember:

@@ -1,14 +1,14 @@
-"""Partitions between KIP-848's ids of topics and the bytes of the consumer protocol, which has their names."""
+"""Converts partitions between KIP-848's topic ids and the consumer protocol, which uses names."""
 
 from collections.abc import Iterable
 
 from ottla.cluster.groups.consumer.reconciliation import AssignedPartition, Assignment
-from ottla.cluster.groups.topics import Topics
-from ottla.wire.consumer_protocol import ConsumerProtocolAssignment, Partitions, version_of, write
+from ottla.cluster.groups.topics import TopicsSnapshot
+from ottla.wire.consumer_protocol import ConsumerProtocolAssignment, SubscribedPartitions, version_of, write
 
 
-def known(partitions: Iterable[Partitions], topics: Topics) -> Assignment:
-    """Partitions by the ids of their topics; topics that are gone are left out."""
+def known(partitions: Iterable[SubscribedPartitions], topics: TopicsSnapshot) -> Assignment:
+    """Return the partitions by topic id, without those of deleted topics."""
     return frozenset(
         AssignedPartition(topic_id, number)
         for each in partitions
@@ -17,8 +17,8 @@ def known(partitions: Iterable[Partitions], topics: Topics) -> Assignment:
     )
 
 
-def assignment_bytes(partitions: Assignment, topics: Topics, subscription: bytes) -> bytes:
-    """What a classic member has to read, in the version that it speaks. Topics that are gone are left out."""
+def assignment_bytes(partitions: Assignment, topics: TopicsSnapshot, subscription: bytes) -> bytes:
+    """Encode a classic member's assignment in its own version, without deleted topics."""
     by_name: dict[str, list[int]] = {}
     for topic_id, number in sorted(partitions):
         name = topics.name(topic_id)
@@ -26,7 +26,7 @@ def assignment_bytes(partitions: Assignment, topics: Topics, subscription: bytes
             by_name.setdefault(name, []).append(number)
     message = ConsumerProtocolAssignment(
         assigned_partitions=tuple(
-            Partitions(topic=name, partitions=tuple(numbers)) for name, numbers in by_name.items()
+            SubscribedPartitions(topic=name, partitions=tuple(numbers)) for name, numbers in by_name.items()
         )
     )
     return write(message, version_of(subscription))

@@ -1,1 +1,1 @@
-"""The gRPC door: ottla.v1."""
+"""The gRPC listener, which serves the API ottla.v1."""

@@ -1,36 +1,37 @@
-"""AdminService: protobuf to requests, replies to protobuf. What it means is decided in the handlers."""
+"""AdminService of ottla.v1: translates between protobuf and the services, which contain the logic."""
 
-from ottla.cluster.event_loop.breather import Breather, in_pieces
-from ottla.cluster.handlers.admin import AdminHandler
-from ottla.cluster.handlers.client_quotas import ClientQuotasHandler
-from ottla.cluster.handlers.delete_records import DeleteRecordsHandler
-from ottla.cluster.handlers.log_dirs import LogDirHandler, offset_lag
-from ottla.cluster.handlers.quorum import QuorumHandler
+from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.grpc import metadata as grpc_metadata
 from ottla.cluster.listeners.grpc.configs import Context, GrpcConfigs
 from ottla.cluster.listeners.grpc.errors import abort, of_refusal, or_abort, to_proto
+from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.client_quotas import ClientQuotaService
+from ottla.cluster.services.delete_records import DeleteRecordsService
+from ottla.cluster.services.log_dirs import LogDirService, offset_lag
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import replies, requests
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.storage.stray_logs import StrayLog
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import common_pb2
 
 
 class GrpcAdmin(GrpcConfigs):
-    """One listener's admin service."""
+    """Serves AdminService on one listener."""
 
     def __init__(
         self,
         listener: str,
         node_id: int,
-        admin: AdminHandler,
-        quorum: QuorumHandler,
-        delete_records: DeleteRecordsHandler,
-        quotas: ClientQuotasHandler,
-        log_dir: LogDirHandler,
+        admin: AdminService,
+        quorum: QuorumService,
+        delete_records: DeleteRecordsService,
+        quotas: ClientQuotaService,
+        log_dir: LogDirService,
     ) -> None:
         super().__init__(listener, admin, quotas)
         self._log_dir = log_dir
@@ -41,7 +42,7 @@ class GrpcAdmin(GrpcConfigs):
     async def DescribeCluster(
         self, _request: pb.DescribeClusterRequest, _context: Context
     ) -> pb.DescribeClusterResponse:
-        """The cluster as this node sees it."""
+        """Return the cluster as this node sees it."""
         image = self._admin.image
         return pb.DescribeClusterResponse(
             cluster_id=image.cluster_id,
@@ -56,10 +57,10 @@ class GrpcAdmin(GrpcConfigs):
     def _brokers(self, image: MetadataImage) -> list[pb.Broker]:
         return grpc_metadata.brokers(image, self._listener, self._admin.told)
 
-    async def GetMetadata(
-        self, request: pb.GetMetadataRequest, context: Context
-    ) -> pb.GetMetadataResponse:
-        """Brokers and topics as this node sees them; that a topic is not there is true of the whole cluster."""
+    async def GetMetadata(self, request: pb.GetMetadataRequest, context: Context) -> pb.GetMetadataResponse:
+        """Return brokers and topics as this node sees them. An unknown topic is only reported as nonexistent if the
+        controller does not know it either.
+        """
         certain = await self._admin.look_for(name for name in request.topics if name)
         try:
             image = self._admin.current_image()
@@ -79,50 +80,41 @@ class GrpcAdmin(GrpcConfigs):
             stale=self._admin.told.stale,
         )
 
-    async def CreateTopics(
-        self, request: pb.CreateTopicsRequest, context: Context
-    ) -> pb.CreateTopicsResponse:
-        """See the proto."""
+    async def CreateTopics(self, request: pb.CreateTopicsRequest, context: Context) -> pb.CreateTopicsResponse:
+        """Create topics, each with its own result."""
         wanted = requests.CreateTopics(
-            topics=tuple(await in_pieces(request.topics, _new_topic)),
-            validate_only=request.validate_only,
+            topics=tuple(await map_in_pieces(request.topics, _new_topic)), validate_only=request.validate_only
         )
         reply = await self._change(wanted, replies.TopicsCreated, context)
-        return pb.CreateTopicsResponse(topics=await in_pieces(reply.topics, _created))
+        return pb.CreateTopicsResponse(topics=await map_in_pieces(reply.topics, _created))
 
-    async def DeleteTopics(
-        self, request: pb.DeleteTopicsRequest, context: Context
-    ) -> pb.DeleteTopicsResponse:
-        """See the proto."""
+    async def DeleteTopics(self, request: pb.DeleteTopicsRequest, context: Context) -> pb.DeleteTopicsResponse:
+        """Delete topics, each with its own result."""
         wanted = requests.DeleteTopics(names=tuple(request.names))
         reply = await self._change(wanted, replies.TopicsDeleted, context)
-        return pb.DeleteTopicsResponse(topics=await in_pieces(reply.topics, _deleted))
+        return pb.DeleteTopicsResponse(topics=await map_in_pieces(reply.topics, _deleted))
 
     async def CreatePartitions(
         self, request: pb.CreatePartitionsRequest, context: Context
     ) -> pb.CreatePartitionsResponse:
-        """See the proto."""
+        """Increase a topic's number of partitions."""
         wanted = requests.CreatePartitions(
             topic=request.topic,
             total_count=request.total_count,
-            assignments=tuple(await in_pieces(request.assignments, _assigned)),
+            assignments=tuple(await map_in_pieces(request.assignments, _assigned)),
             validate_only=request.validate_only,
         )
         await self._change(wanted, replies.Done, context)
         return pb.CreatePartitionsResponse()
 
-    async def DeleteRecords(
-        self, request: pb.DeleteRecordsRequest, context: Context
-    ) -> pb.DeleteRecordsResponse:
-        """For partitions led by this node."""
+    async def DeleteRecords(self, request: pb.DeleteRecordsRequest, context: Context) -> pb.DeleteRecordsResponse:
+        """Delete the oldest records of partitions that this node leads."""
         response = pb.DeleteRecordsResponse()
         caller = self._caller(context)
-        breather = Breather()
+        yield_budget = YieldBudget()
         for wanted in request.partitions:
-            await breather.pause()
-            outcome = await self._delete_records.delete(
-                caller, wanted.topic, wanted.partition, wanted.before_offset
-            )
+            await yield_budget.pause()
+            outcome = await self._delete_records.delete(caller, wanted.topic, wanted.partition, wanted.before_offset)
             response.partitions.add(
                 topic=wanted.topic,
                 partition=wanted.partition,
@@ -131,37 +123,33 @@ class GrpcAdmin(GrpcConfigs):
             )
         return response
 
-    async def ElectLeaders(
-        self, request: pb.ElectLeadersRequest, context: Context
-    ) -> pb.ElectLeadersResponse:
-        """See the proto."""
+    async def ElectLeaders(self, request: pb.ElectLeadersRequest, context: Context) -> pb.ElectLeadersResponse:
+        """Elect leaders for partitions, each with its own result."""
         if request.type not in pb.ElectionType.values():
             names = ", ".join(pb.ElectionType.keys())
-            error = f"this release does not know election type {request.type}: there are {names}"
+            error = f"unknown election type {request.type}: this release supports {names}"
             await abort(context, InvalidRequestError(error))
         wanted = requests.ElectLeaders(
             unclean=request.type == pb.ELECTION_TYPE_UNCLEAN,
-            partitions=tuple(await in_pieces(request.partitions, _where)),
+            partitions=tuple(await map_in_pieces(request.partitions, _where)),
         )
         reply = await self._change(wanted, replies.LeadersElected, context)
-        return pb.ElectLeadersResponse(partitions=await in_pieces(reply.partitions, _elected))
+        return pb.ElectLeadersResponse(partitions=await map_in_pieces(reply.partitions, _elected))
 
     async def AlterPartitionReassignments(
         self, request: pb.AlterPartitionReassignmentsRequest, context: Context
     ) -> pb.AlterPartitionReassignmentsResponse:
-        """See the proto."""
+        """Begin or cancel reassignments of partitions, each with its own result."""
         wanted = requests.AlterPartitionReassignments(
-            reassignments=tuple(await in_pieces(request.reassignments, _reassignment))
+            reassignments=tuple(await map_in_pieces(request.reassignments, _reassignment))
         )
         reply = await self._change(wanted, replies.ReassignmentsAltered, context)
-        return pb.AlterPartitionReassignmentsResponse(
-            partitions=await in_pieces(reply.partitions, _reassigned)
-        )
+        return pb.AlterPartitionReassignmentsResponse(partitions=await map_in_pieces(reply.partitions, _reassigned))
 
     async def ListPartitionReassignments(
         self, _request: pb.ListPartitionReassignmentsRequest, _context: Context
     ) -> pb.ListPartitionReassignmentsResponse:
-        """See the proto."""
+        """List the partitions with an ongoing reassignment."""
         response = pb.ListPartitionReassignmentsResponse()
         for topic, number, found in self._admin.image.partitions():
             if found.reassigning:
@@ -177,28 +165,39 @@ class GrpcAdmin(GrpcConfigs):
     async def DescribeLogDirs(
         self, request: pb.DescribeLogDirsRequest, _context: Context
     ) -> pb.DescribeLogDirsResponse:
-        """See the proto."""
+        """Describe this node's data directory with its replicas and stray logs."""
         found = self._log_dir.replicas(frozenset(request.topics) or None)
         return pb.DescribeLogDirsResponse(
             node_id=self._node_id,
             log_dir=self._log_dir.path,
             total_bytes=self._log_dir.total_bytes,
             usable_bytes=self._log_dir.usable_bytes,
-            replicas=await in_pieces(found, _replica_log),
+            replicas=await map_in_pieces(found, _replica_log),
+            stray_logs=await map_in_pieces(await self._log_dir.stray_logs(), _stray_log),
         )
+
+    async def ReadStrayLog(self, request: pb.ReadStrayLogRequest, context: Context) -> pb.ReadStrayLogResponse:
+        """Return record batches of a stray log."""
+        caller = self._caller(context)
+        reading = self._log_dir.read_stray_log(caller, request.folder, request.offset)
+        return pb.ReadStrayLogResponse(batches=await or_abort(reading, context))
+
+    async def DeleteStrayLog(self, request: pb.DeleteStrayLogRequest, context: Context) -> pb.DeleteStrayLogResponse:
+        """Delete a stray log with its records."""
+        caller = self._caller(context)
+        await or_abort(self._log_dir.delete_stray_log(caller, request.folder), context)
+        return pb.DeleteStrayLogResponse()
 
     async def UnregisterBroker(
         self, request: pb.UnregisterBrokerRequest, context: Context
     ) -> pb.UnregisterBrokerResponse:
-        """See the proto."""
+        """Remove a broker from the cluster's metadata."""
         wanted = requests.UnregisterBrokerRequest(node_id=request.node_id)
         await self._change(wanted, replies.Done, context)
         return pb.UnregisterBrokerResponse()
 
-    async def DescribeQuorum(
-        self, _request: pb.DescribeQuorumRequest, context: Context
-    ) -> pb.DescribeQuorumResponse:
-        """The quorum as its leader sees it, or as this node does when there is none."""
+    async def DescribeQuorum(self, _request: pb.DescribeQuorumRequest, context: Context) -> pb.DescribeQuorumResponse:
+        """Return the quorum's state from its leader, or from this node if there is no leader."""
         found = await or_abort(self._quorum.describe(self._caller(context)), context)
         return pb.DescribeQuorumResponse(
             leader_id=found.leader_id,
@@ -224,30 +223,26 @@ class GrpcAdmin(GrpcConfigs):
         )
 
     async def AddVoter(self, request: pb.AddVoterRequest, context: Context) -> pb.AddVoterResponse:
-        """See the proto."""
+        """Add a node to the quorum's voters."""
         await or_abort(self._quorum.add(self._caller(context), request.node_id), context)
         return pb.AddVoterResponse()
 
-    async def RemoveVoter(
-        self, request: pb.RemoveVoterRequest, context: Context
-    ) -> pb.RemoveVoterResponse:
-        """See the proto."""
+    async def RemoveVoter(self, request: pb.RemoveVoterRequest, context: Context) -> pb.RemoveVoterResponse:
+        """Remove a node from the quorum's voters."""
         await or_abort(self._quorum.remove(self._caller(context), request.node_id), context)
         return pb.RemoveVoterResponse()
 
     async def TransferLeadership(
         self, request: pb.TransferLeadershipRequest, context: Context
     ) -> pb.TransferLeadershipResponse:
-        """See the proto."""
-        leader = await or_abort(
-            self._quorum.transfer(self._caller(context), request.node_id), context
-        )
+        """Transfer the quorum's leadership to another voter."""
+        leader = await or_abort(self._quorum.transfer(self._caller(context), request.node_id), context)
         return pb.TransferLeadershipResponse(leader_id=leader)
 
     async def UpdateMetadataLevel(
         self, request: pb.UpdateMetadataLevelRequest, context: Context
     ) -> pb.UpdateMetadataLevelResponse:
-        """See the proto."""
+        """Raise the cluster's metadata level."""
         wanted = requests.UpdateMetadataLevel(level=request.level)
         reply = await self._change(wanted, replies.MetadataLevelUpdated, context)
         return pb.UpdateMetadataLevelResponse(level=reply.level)
@@ -288,17 +283,12 @@ def _where(wanted: common_pb2.TopicPartition) -> tuple[str, int]:
 
 def _elected(found: replies.ElectedLeader) -> pb.ElectedLeader:
     return pb.ElectedLeader(
-        topic=found.topic,
-        partition=found.partition,
-        error=of_refusal(found.refusal),
-        leader_id=found.leader,
+        topic=found.topic, partition=found.partition, error=of_refusal(found.refusal), leader_id=found.leader
     )
 
 
 def _reassignment(wanted: pb.Reassignment) -> requests.Reassignment:
-    return requests.Reassignment(
-        topic=wanted.topic, partition=wanted.partition, replicas=tuple(wanted.replicas)
-    )
+    return requests.Reassignment(topic=wanted.topic, partition=wanted.partition, replicas=tuple(wanted.replicas))
 
 
 def _replica_log(found: Partition) -> pb.ReplicaLog:
@@ -313,7 +303,19 @@ def _replica_log(found: Partition) -> pb.ReplicaLog:
     )
 
 
-def _reassigned(found: replies.AlteredReassignment) -> pb.AlteredReassignment:
-    return pb.AlteredReassignment(
-        topic=found.topic, partition=found.partition, error=of_refusal(found.refusal)
+def _stray_log(found: StrayLog) -> pb.StrayLog:
+    return pb.StrayLog(
+        folder=found.folder,
+        topic=found.identity.topic_name,
+        topic_id=found.identity.topic_id,
+        partition=found.identity.partition,
+        size_bytes=found.size_bytes,
+        log_start_offset=found.start_offset,
+        log_end_offset=found.end_offset,
+        latest_leader_epoch=found.latest_epoch,
+        error=found.error,
     )
+
+
+def _reassigned(found: replies.AlteredReassignment) -> pb.AlteredReassignment:
+    return pb.AlteredReassignment(topic=found.topic, partition=found.partition, error=of_refusal(found.refusal))

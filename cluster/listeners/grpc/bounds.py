@@ -1,4 +1,4 @@
-"""How many things one request may ask for, and how long their names may be: each costs the event loop something."""
+"""Limits how many items one request may contain and how long its strings may be: each costs time on the event loop."""
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, TypeVar, cast
@@ -7,20 +7,22 @@ import grpc.aio
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from ottla.cluster.event_loop.breather import Breather
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.reading import CarefulContext, Unread
+from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.request_reader import UnreadRequest, ValidatingContext
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import log_pb2, messaging_pb2
 
 ENTRIES_MAX = 10_000
 TEXT_BYTES_MAX = 2**15 - 1
-"""In UTF-8. Kafka's protocol has no longer texts, and neither have the records in which groups are kept."""
-WITHIN_MAX = 100_000
-"""Of all lists in a request: 10,000 partitions with their replicas are less than half of it."""
+"""Maximum size of a string in UTF-8, as in the Kafka protocol and in the records that store groups."""
+TOTAL_ENTRIES_MAX = 100_000
+"""Maximum for all lists in a request together. 10,000 partitions with their replicas need less than half of it."""
 SHOWN = 40
-STREAMS = ("Stream", "Consume")
-"""How names of calls begin that bring many requests."""
+STREAMS = ("StreamProduce", "StreamFetch", "StreamPublish", "Consume")
+"""The calls with a stream of requests."""
 WITH_RECORDS = (log_pb2.DESCRIPTOR, messaging_pb2.DESCRIPTOR)
 
 S = TypeVar("S")
@@ -28,30 +30,29 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 
 def check_entries(request: Message) -> None:
-    """Raises InvalidRequestError when one of its lists is too long."""
+    """Raise InvalidRequestError if one of the request's lists is too long."""
     for field, value in request.ListFields():
         if field.is_repeated and len(value) > ENTRIES_MAX:
             raise InvalidRequestError(
-                f"{request.DESCRIPTOR.name}.{field.name} has {len(value)} entries: {ENTRIES_MAX} may be asked for at "
-                f"once"
+                f"{request.DESCRIPTOR.name}.{field.name} has {len(value)} entries; the maximum is {ENTRIES_MAX}"
             )
 
 
 async def check_within(request: Message) -> None:
-    """Raises InvalidRequestError when a text is too long, or all lists together are, however deep.
+    """Raise InvalidRequestError if a string is too long, or if all lists together have too many entries.
 
-    Records are not looked at: they are a client's own, and many.
+    Requests with records are skipped: records are the client's own data, and there are many.
     """
     if request.DESCRIPTOR.file in WITH_RECORDS or request.ByteSize() <= TEXT_BYTES_MAX:
         return
-    breather = Breather()
+    yield_budget = YieldBudget()
     things = 0
     for field, values in _fields(request):
-        await breather.pause()
+        await yield_budget.pause()
         things += len(values)
-        if things > WITHIN_MAX:
+        if things > TOTAL_ENTRIES_MAX:
             raise InvalidRequestError(
-                f"the lists of this {request.DESCRIPTOR.name} have more than {WITHIN_MAX} entries together"
+                f"the lists of this {request.DESCRIPTOR.name} have more than {TOTAL_ENTRIES_MAX} entries in total"
             )
         if field.type == field.TYPE_STRING:
             _check_texts(field, values)
@@ -59,15 +60,15 @@ async def check_within(request: Message) -> None:
 
 def _check_texts(field: FieldDescriptor, texts: Sequence[str]) -> None:
     for text in texts:
-        # A character takes four bytes at most.
+        # A character has at most four bytes.
         if 4 * len(text) > TEXT_BYTES_MAX and (size := len(text.encode())) > TEXT_BYTES_MAX:
             raise InvalidRequestError(
-                f"{field.full_name} is a text of {size} bytes, {text[:SHOWN]!r}...: it may have {TEXT_BYTES_MAX}"
+                f"{field.full_name} has {size} bytes, {text[:SHOWN]!r}...: the maximum is {TEXT_BYTES_MAX}"
             )
 
 
 def _fields(message: Message) -> Iterator[tuple[FieldDescriptor, Sequence[Any]]]:
-    """What is set in a message and within it. Of maps the keys, and values that are texts."""
+    """Yield the fields that are set in a message and in nested ones. Maps yield two lists: their keys and values."""
     for field, value in message.ListFields():
         kind = field.message_type
         if kind is not None and kind.GetOptions().map_entry:
@@ -81,25 +82,46 @@ def _fields(message: Message) -> Iterator[tuple[FieldDescriptor, Sequence[Any]]]
                 yield from _fields(each)
 
 
-def bounded(service: S) -> S:
-    """The same service; calls that bring one request are refused when it asks for too much. Streams check theirs."""
-    return cast("S", _Bounded(service))
+def bounded(service: S, memory: RequestMemory) -> S:
+    """Wrap a service with size checks. A unary call is refused if its request is too large, or if the node is already
+    processing many large ones. Streams check their own requests.
+    """
+    return cast("S", _Bounded(service, memory))
 
 
 class _Bounded:
-    def __init__(self, service: object) -> None:
+    def __init__(self, service: object, memory: RequestMemory) -> None:
         self._service = service
+        self._memory = memory
 
     def __getattr__(self, name: str) -> object:
         method = getattr(self._service, name)
-        return _stream(method) if name.startswith(STREAMS) else _checked(method)
+        if name in STREAMS:
+            return _without_cycles(_stream(method))
+        return _without_cycles(_checked(method, self._memory))
 
 
-def _stream(
-    method: Callable[[object, Any], Awaitable[None]],
-) -> Callable[[object, Context], Awaitable[None]]:
+def _without_cycles(method: Callable[[Any, Context], Awaitable[S]]) -> Callable[[Any, Context], Awaitable[S]]:
+    """Wrap a call so that an aborted one does not keep its traceback.
+
+    gRPC stores the exception in the call's context. The traceback would refer to the context and the request and thus
+    form a reference cycle, which a node's garbage collector may not visit for an hour.
+    """
+
+    async def call(request: object, context: Context) -> S:
+        try:
+            return await method(request, context)
+        except grpc.aio.AbortError as error:
+            del request, context
+            error.__context__ = None
+            raise error.with_traceback(None)  # noqa: B904 - it is the same exception
+
+    return call
+
+
+def _stream(method: Callable[[object, Any], Awaitable[None]]) -> Callable[[object, Context], Awaitable[None]]:
     async def call(requests: object, context: Context) -> None:
-        careful = CarefulContext(context)
+        careful = ValidatingContext(context)
         await method(requests, careful)
         await careful.tell()
 
@@ -107,16 +129,21 @@ def _stream(
 
 
 def _checked(
-    method: Callable[[Message, Context], Awaitable[Message]],
-) -> Callable[[Message | Unread, Context], Awaitable[Message]]:
-    async def call(request: Message | Unread, context: Context) -> Message:
-        if isinstance(request, Unread):
+    method: Callable[[Message, Context], Awaitable[Message]], memory: RequestMemory
+) -> Callable[[Message | UnreadRequest, Context], Awaitable[Message]]:
+    async def call(request: Message | UnreadRequest, context: Context) -> Message:
+        if isinstance(request, UnreadRequest):
             await abort(context, request.refusal)
         try:
             check_entries(request)
             await check_within(request)
-        except InvalidRequestError as error:
+            size = request.ByteSize()
+            memory.take_or_refuse(size)
+        except OttlaError as error:
             await abort(context, error)
-        return await method(request, context)
+        try:
+            return await method(request, context)
+        finally:
+            memory.release(size)
 
     return call

@@ -1,4 +1,4 @@
-"""Who makes a gRPC call."""
+"""Identifies the client of a gRPC call."""
 
 from typing import Any
 from urllib.parse import unquote
@@ -11,10 +11,10 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 
 def caller_of(context: Context, listener: str) -> Caller:
-    """Known by where it comes from alone: calls carry no names."""
+    """Return the client's identity. gRPC calls have no principal, so it only consists of the address."""
     return Caller(ANONYMOUS, host_of(context.peer()), "", listener)
 
 
 def host_of(peer: str) -> str:
-    """The "127.0.0.1" of gRPC's "ipv4:127.0.0.1:50000"."""
+    """Return the "127.0.0.1" of gRPC's "ipv4:127.0.0.1:50000"."""
     return unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")

@@ -1,4 +1,4 @@
-"""AdminService: settings of topics, brokers, groups and subscriptions to client metrics, and quotas of clients."""
+"""AdminService: settings of topics, brokers, groups and client metrics subscriptions, and client quotas."""
 
 import asyncio
 from collections.abc import Mapping
@@ -6,12 +6,12 @@ from typing import Any, TypeVar
 
 import grpc.aio
 
-from ottla.cluster.event_loop.breather import in_pieces
-from ottla.cluster.handlers.admin import AdminHandler
-from ottla.cluster.handlers.client_quotas import ClientQuotasHandler, Component, Match
+from ottla.cluster.event_loop.yield_budget import map_in_pieces
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.errors import abort, of_refusal, or_abort, to_proto
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.client_quotas import ClientQuotaService, NameMatch, QuotaFilter
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import replies, requests
 from ottla.kraft.metadata.effective_config import EffectiveValue
@@ -31,16 +31,16 @@ _RESOURCE_TYPES = {
     pb.RESOURCE_TYPE_GROUP: ResourceType.GROUP,
 }
 _MATCHES = {
-    pb.QUOTA_MATCH_EXACT: Match.EXACT,
-    pb.QUOTA_MATCH_DEFAULT: Match.DEFAULT,
-    pb.QUOTA_MATCH_ANY: Match.ANY,
+    pb.QUOTA_MATCH_EXACT: NameMatch.EXACT,
+    pb.QUOTA_MATCH_DEFAULT: NameMatch.DEFAULT,
+    pb.QUOTA_MATCH_ANY: NameMatch.ANY,
 }
 
 
 class GrpcConfigs(admin_pb2_grpc.AdminServiceServicer):
-    """A part of `GrpcAdmin`."""
+    """The configuration methods of `GrpcAdmin`."""
 
-    def __init__(self, listener: str, admin: AdminHandler, quotas: ClientQuotasHandler) -> None:
+    def __init__(self, listener: str, admin: AdminService, quotas: ClientQuotaService) -> None:
         self._listener = listener
         self._admin = admin
         self._quotas = quotas
@@ -48,34 +48,30 @@ class GrpcConfigs(admin_pb2_grpc.AdminServiceServicer):
     async def DescribeConfigs(
         self, request: pb.DescribeConfigsRequest, _context: Context
     ) -> pb.DescribeConfigsResponse:
-        """See the proto."""
+        """Describe the settings of resources with their sources."""
         response = pb.DescribeConfigsResponse()
-        await self._admin.look_for(
-            each.name for each in request.resources if each.type == pb.RESOURCE_TYPE_TOPIC
-        )
+        await self._admin.look_for(each.name for each in request.resources if each.type == pb.RESOURCE_TYPE_TOPIC)
         for resource in request.resources:
             response.resources.append(self._described(resource))
-            # Each takes a third of a millisecond, and a cluster has thousands.
+            # Each resource takes a third of a millisecond, and a cluster may have thousands.
             await asyncio.sleep(0)
         return response
 
-    async def AlterConfigs(
-        self, request: pb.AlterConfigsRequest, context: Context
-    ) -> pb.AlterConfigsResponse:
-        """See the proto."""
+    async def AlterConfigs(self, request: pb.AlterConfigsRequest, context: Context) -> pb.AlterConfigsResponse:
+        """Change settings, with a separate result for each resource."""
         try:
-            changes = await in_pieces(request.changes, _change)
+            changes = await map_in_pieces(request.changes, _change)
         except OttlaError as error:
             await abort(context, error)
         wanted = requests.AlterConfigs(changes=tuple(changes), validate_only=request.validate_only)
         reply = await self._change(wanted, replies.ConfigsAltered, context)
         outcomes = zip(request.changes, reply.changes, strict=True)
-        return pb.AlterConfigsResponse(resources=await in_pieces(outcomes, _altered))
+        return pb.AlterConfigsResponse(resources=await map_in_pieces(outcomes, _altered))
 
     async def ListConfigResources(
         self, request: pb.ListConfigResourcesRequest, context: Context
     ) -> pb.ListConfigResourcesResponse:
-        """See the proto."""
+        """List the configurable resources of the requested types."""
         try:
             found = [
                 pb.ConfigResource(type=kind, name=name)
@@ -89,37 +85,33 @@ class GrpcConfigs(admin_pb2_grpc.AdminServiceServicer):
     async def DescribeClientQuotas(
         self, request: pb.DescribeClientQuotasRequest, context: Context
     ) -> pb.DescribeClientQuotasResponse:
-        """See the proto."""
+        """Describe the quotas that match a filter."""
         try:
-            components = await in_pieces(request.components, _component)
+            components = await map_in_pieces(request.components, _component)
             found = self._quotas.describe(components, strict=request.strict)
         except OttlaError as error:
             await abort(context, error)
-        return pb.DescribeClientQuotasResponse(quotas=await in_pieces(found.items(), _quota))
+        return pb.DescribeClientQuotasResponse(quotas=await map_in_pieces(found.items(), _quota))
 
     async def AlterClientQuotas(
         self, request: pb.AlterClientQuotasRequest, context: Context
     ) -> pb.AlterClientQuotasResponse:
-        """See the proto."""
+        """Change client quotas, with a separate result for each entity."""
         work = self._quotas.alter(
             self._caller(context),
-            await in_pieces(request.changes, _alteration),
+            await map_in_pieces(request.changes, _alteration),
             validate_only=request.validate_only,
             time_left_s=context.time_remaining(),
         )
         outcomes = await or_abort(work, context)
         changed = zip(request.changes, outcomes, strict=True)
-        return pb.AlterClientQuotasResponse(quotas=await in_pieces(changed, _altered_quota))
+        return pb.AlterClientQuotasResponse(quotas=await map_in_pieces(changed, _altered_quota))
 
     def _caller(self, context: Context) -> Caller:
         return caller_of(context, self._listener)
 
-    async def _change(
-        self, request: requests.ControllerRequest, kind: type[ReplyT], context: Context
-    ) -> ReplyT:
-        reply = await or_abort(
-            self._admin.change(self._caller(context), request, context.time_remaining()), context
-        )
+    async def _change(self, request: requests.ControllerRequest, kind: type[ReplyT], context: Context) -> ReplyT:
+        reply = await or_abort(self._admin.change(self._caller(context), request, context.time_remaining()), context)
         assert isinstance(reply, kind), reply
         return reply
 
@@ -135,7 +127,7 @@ def _kind(wanted: "pb.ResourceType.ValueType") -> ResourceType:
     kind = _RESOURCE_TYPES.get(wanted)
     if kind is None:
         names = ", ".join(pb.ResourceType.Name(each) for each in _RESOURCE_TYPES)
-        raise InvalidRequestError(f"the resource type {wanted} is not known: there are {names}")
+        raise InvalidRequestError(f"unknown resource type {wanted}: this release supports {names}")
     return kind
 
 
@@ -144,9 +136,7 @@ def _resource(wanted: pb.ConfigResource) -> ConfigResource:
 
 
 def _change(wanted: pb.ConfigChange) -> requests.ConfigChange:
-    return requests.ConfigChange(
-        resource=_resource(wanted.resource), set=dict(wanted.set), unset=tuple(wanted.unset)
-    )
+    return requests.ConfigChange(resource=_resource(wanted.resource), set=dict(wanted.set), unset=tuple(wanted.unset))
 
 
 def _altered(outcome: tuple[pb.ConfigChange, replies.AlteredConfig]) -> pb.AlteredConfigs:
@@ -162,22 +152,18 @@ def _entry(found: EffectiveValue) -> pb.ConfigEntry:
         documentation=found.documentation,
         read_only=found.read_only,
         synonyms=[
-            pb.ConfigSynonym(
-                name=each.key, value=each.value, source=pb.ConfigSource.ValueType(each.source)
-            )
+            pb.ConfigSynonym(name=each.key, value=each.value, source=pb.ConfigSource.ValueType(each.source))
             for each in found.synonyms
         ],
     )
 
 
-def _component(wanted: pb.ClientQuotaComponent) -> Component:
+def _component(wanted: pb.ClientQuotaComponent) -> QuotaFilter:
     match = _MATCHES.get(wanted.match)
     if match is None:
         names = ", ".join(pb.QuotaMatch.Name(each) for each in _MATCHES)
-        raise InvalidRequestError(
-            f"{wanted.kind}: the match {wanted.match} is not known: there are {names}"
-        )
-    return Component(wanted.kind, match, wanted.name if wanted.HasField("name") else None)
+        raise InvalidRequestError(f"{wanted.kind}: unknown match {wanted.match}: this release supports {names}")
+    return QuotaFilter(wanted.kind, match, wanted.name if wanted.HasField("name") else None)
 
 
 def _quota(found: tuple[QuotaEntity, Mapping[str, float]]) -> pb.ClientQuota:
@@ -195,7 +181,7 @@ def _alteration(change: pb.ClientQuotaChange) -> requests.QuotaAlteration:
     return requests.QuotaAlteration(
         entity=tuple(
             QuotaPart(part.kind, part.name if part.HasField("name") else None)
-            # There are three kinds: who names more names one twice, and is told so.
+            # There are three entity types, so an entity with more parts repeats one and is refused.
             for part in change.entity[:PARTS_MAX]
         ),
         ops=(*change.set.items(), *((key, None) for key in change.unset)),

@@ -1,23 +1,25 @@
-"""Consume: one client's stream is its membership, its flow control and its lease."""
+"""Consume: each stream is a member of a consumer group. When it ends, other members get its unacknowledged records."""
 
 import asyncio
 
 import grpc.aio
 
-from ottla.cluster.deliveries.consumer import Consumer, Terms
-from ottla.cluster.deliveries.deliveries import Deliveries
-from ottla.cluster.deliveries.membership import Wanted
-from ottla.cluster.deliveries.outlet import Delivery
-from ottla.cluster.event_loop.timetable import Timetable
-from ottla.cluster.event_loop.turns import Turns
-from ottla.cluster.handlers.admin import AdminHandler
+from ottla.cluster.event_loop.coarse_timers import CoarseTimers
+from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.grpc.bounds import check_entries
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.places import Places
 from ottla.cluster.listeners.grpc.received import put
+from ottla.cluster.listeners.grpc.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
-from ottla.cluster.security.authorizer import Authorizer, Kind, Operation, Resource
+from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
+from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
+from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
+from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
+from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
+from ottla.cluster.messaging.consumers.record_too_large import RecordExceedsResponseError, record_exceeds_response
+from ottla.cluster.security.authorizer import Authorizer, Operation, Resource, ResourceKind
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
@@ -26,105 +28,92 @@ USUAL_RECORDS = 1000
 USUAL_BYTES = 4 << 20
 USUAL_RESPONSE_BYTES = 4_000_000
 RECORDS_MAX, BYTES_MAX, RESPONSE_BYTES_MAX = 100_000, 64 << 20, 64 << 20
-"""More than that is not honoured, whatever the client says."""
+"""Upper limits for the values that a client may request."""
 RECORDS_IN_ONE = 100
-"""So that a client which acknowledges each message as a whole is never without work."""
-SIGN_OF_LIFE_S = 9.5
-"""After so long a silence. Clients count on one every ten seconds; proxies end a call on which they hear nothing for a
-minute.
+"""Maximum number of records in a response. It is small, so that a client that acknowledges whole responses already has
+the next one.
 """
-SIGNS_AT_ONCE = 16
-"""A sign of life takes 0.3 ms: others have half of the node's time, however many are due."""
-LOOK_ON_S = 1.0
-"""How long somebody is served who can acknowledge nothing, and for whom nothing comes from partitions that are read."""
+BYTES_IN_ONE = 512 << 10
+"""Maximum size of a response: a client that does not read keeps one in the node's memory. A longer record is sent
+alone.
+"""
+KEEPALIVE_S = 9.5
+"""Idle time after which a keepalive is sent. Clients expect one every ten seconds, and proxies end calls that are idle
+for a minute.
+"""
+KEEPALIVES_AT_ONCE = 16
+"""Maximum number of keepalives in a tick of 10 ms. Each takes 0.3 ms, which leaves half of the time to other work."""
+READ_ONLY_IDLE_S = 1.0
+"""A client that has half-closed its stream can only read. Its call ends when no records have arrived for this time, or
+for KEEPALIVE_S if it has no partitions yet.
+"""
 REBALANCE_MS = 60_000
 
 Context = grpc.aio.ServicerContext[pb.ConsumeRequest, pb.ConsumeResponse]
 
 
-class RecordTooLargeError(OttlaError):
-    """A record is longer than the client's answers may be."""
-
-    code = ErrorCode.RECORD_LIST_TOO_LARGE
-
-
-class ConsumerGoneError(OttlaError):
-    """The node does not read for the client any more, though nobody has asked for that."""
+class ConsumerClosedError(OttlaError):
+    """The node has closed the consumer without a request from the client."""
 
     code = ErrorCode.BROKER_NOT_AVAILABLE
     retriable = True
 
 
 class GrpcConsume:
-    """Opens a consumer for each stream."""
+    """Opens a consumer for each Consume stream."""
 
     def __init__(
-        self,
-        deliveries: Deliveries,
-        admin: AdminHandler,
-        authorizer: Authorizer,
-        memory: int | None = None,
+        self, deliveries: ConsumerRegistry, admin: AdminService, authorizer: Authorizer, memory: int | None = None
     ) -> None:
-        """memory: bytes that the process may use, None for any."""
+        """memory: bytes that the process may use, None for no limit."""
         self._deliveries = deliveries
         self._admin = admin
         self._authorizer = authorizer
-        self._places = Places(memory)
-        self._signs = Timetable(SIGNS_AT_ONCE)
-        self._ends = Turns()
+        self._places = StreamLimiter(memory)
+        self._keepalive_timers = CoarseTimers(KEEPALIVES_AT_ONCE)
+        self._ends = RoundLimiter()
 
     async def serve(self, caller: Caller, context: Context) -> None:
-        """Until the client leaves or has drained its stream, or until it says what makes no sense."""
+        """Serve until the client disconnects, has drained its stream, or sends an invalid request."""
         async with self._places.place(context, "Consume"):
-            await self._serve(caller, context)
+            first: object = await context.read()
+            try:
+                wanted = _subscription(first)
+                consumer = self._deliveries.open(caller, await self._terms(wanted, caller))
+            except OttlaError as error:
+                await abort(context, error)
+            session = _ConsumeSession(consumer, wanted, context, self._keepalive_timers, self._ends)
+            try:
+                async with asyncio.TaskGroup() as tasks:
+                    reading = tasks.create_task(session.read())
+                    await session.send()
+                    reading.cancel()
+            finally:
+                # Records in flight become available to other consumers at once.
+                session.end()
+            if session.refusal is not None:
+                await abort(context, session.refusal)
 
-    async def _serve(self, caller: Caller, context: Context) -> None:
-        first: object = await context.read()
-        try:
-            wanted = _subscription(first)
-            consumer = self._deliveries.open(caller, await self._terms(wanted, caller))
-        except OttlaError as error:
-            await abort(context, error)
-        session = _Session(consumer, wanted, context, self._signs, self._ends)
-        try:
-            async with asyncio.TaskGroup() as tasks:
-                reading = tasks.create_task(session.read())
-                await session.send()
-                reading.cancel()
-        finally:
-            session.close()
-            # What is out goes to others at once.
-            consumer.leave(0)
-        if session.refusal is not None:
-            await abort(context, session.refusal)
-
-    async def _terms(self, wanted: pb.Subscription, caller: Caller) -> Terms:
-        """Raises InvalidRequestError, AuthorizationError, UnknownTopicError."""
+    async def _terms(self, wanted: pb.Subscription, caller: Caller) -> ConsumerOptions:
+        """Return the consumer's options. Raises InvalidRequestError, AuthorizationError, UnknownTopicError."""
         check_entries(wanted)
         for name in ("max_outstanding_records", "max_outstanding_bytes", "max_response_bytes"):
             if getattr(wanted, name) < 0:
-                raise InvalidRequestError(f"{name} is negative: leave it out for the usual")
+                raise InvalidRequestError(f"{name} is negative: omit it for the default")
         if wanted.max_deliveries < 0:
-            raise InvalidRequestError("max_deliveries is negative: leave it out for any number")
-        if (
-            wanted.start not in pb.StartPosition.values()
-            or wanted.order not in pb.DeliveryOrder.values()
-        ):
-            raise InvalidRequestError("this release does not know that start or order")
+            raise InvalidRequestError("max_deliveries is negative: omit it for no limit")
+        if wanted.start not in pb.StartPosition.values() or wanted.order not in pb.DeliveryOrder.values():
+            raise InvalidRequestError("unknown start or order: this release does not support it")
         topics = tuple(dict.fromkeys(wanted.topics))
         if bool(topics) is bool(wanted.topic_pattern):
-            raise InvalidRequestError(
-                "a subscription names topics, or gives a topic_pattern: one of them"
-            )
+            raise InvalidRequestError("a subscription needs either topics or a topic_pattern")
         check_group(wanted.group)
-        self._authorizer.authorize(caller, Operation.READ, Resource(Kind.GROUP, wanted.group))
+        self._authorizer.authorize(caller, Operation.READ, Resource(ResourceKind.GROUP, wanted.group))
         for topic in topics:
-            self._authorizer.authorize(caller, Operation.READ, Resource(Kind.TOPIC, topic))
+            self._authorizer.authorize(caller, Operation.READ, Resource(ResourceKind.TOPIC, topic))
         await check_topics(self._admin, topics, wanted.topic_pattern)
-        return Terms(
-            Wanted(
-                wanted.group, topics, wanted.topic_pattern, wanted.instance_id or None, REBALANCE_MS
-            ),
+        return ConsumerOptions(
+            GroupSubscription(wanted.group, topics, wanted.topic_pattern, wanted.instance_id or None, REBALANCE_MS),
             latest=wanted.start == pb.START_POSITION_LATEST,
             by_key=wanted.order == pb.DELIVERY_ORDER_UNSPECIFIED,
             max_records=min(wanted.max_outstanding_records or USUAL_RECORDS, RECORDS_MAX),
@@ -133,18 +122,18 @@ class GrpcConsume:
         )
 
 
-class _Session:
-    """Passes records to the client, and what has come of them to its consumer."""
+class _ConsumeSession:
+    """Sends records to the client and passes its acknowledgements to the consumer."""
 
     def __init__(
         self,
-        consumer: Consumer,
+        consumer: HostedConsumer,
         wanted: pb.Subscription,
         context: Context,
-        signs: Timetable,
-        ends: Turns,
+        signs: CoarseTimers,
+        ends: RoundLimiter,
     ) -> None:
-        """signs: when signs of life are due. ends: whose turn it is to leave."""
+        """signs: the timers of keepalives. ends: limits how many consumers leave at once."""
         self._consumer = consumer
         self._context = context
         self._text = wanted.text
@@ -152,17 +141,19 @@ class _Session:
         self._max_bytes = min(wanted.max_response_bytes or USUAL_RESPONSE_BYTES, RESPONSE_BYTES_MAX)
         self._now_s = asyncio.get_running_loop().time
         self._spoke_s = self._now_s()
-        self._signs = signs
+        self._keepalive_timers = signs
         self._ends = ends
-        self._sign = signs.add(self, self._spoke_s, SIGN_OF_LIFE_S)
+        self._sign = signs.add(self, self._spoke_s, KEEPALIVE_S)
         self._must_speak = False
         self._told_assignments = 0
-        self._has_spoken = self._looks_on = self._told_leaving = False
+        self._has_spoken = self._is_read_only = self._told_leaving = False
+        self._gives_up = wanted.max_deliveries > 0
+        self._too_large: RecordExceedsResponseError | None = None
         self.refusal: OttlaError | None = None
-        """What the call ends with."""
+        """The error that ends the call."""
 
     async def read(self) -> None:
-        """Take what the client says until it ends its side, or says what makes no sense."""
+        """Process requests until the client half-closes the stream or sends an invalid one."""
         consumer = self._consumer
         while True:
             message: object = await self._context.read()
@@ -175,15 +166,15 @@ class _Session:
                 self.refusal = error
                 consumer.news.set()
                 return
-        # Nothing can be acknowledged any more.
+        # The client can no longer acknowledge anything.
         await self._turn_to_leave()
         if self._has_spoken:
-            # What is out goes to others at once. It is not the node that leaves.
+            # Records in flight become available to other consumers at once. The client left, so it needs no `leaving`.
             self._told_leaving = True
-            consumer.leave(0)
+            consumer.abandon()
         else:
-            # It gets what there is now, to look at.
-            self._looks_on = True
+            # The client still gets the records that are available now, for reading only.
+            self._is_read_only = True
             self.close()
             consumer.news.set()
 
@@ -191,28 +182,22 @@ class _Session:
         check_entries(message)
         if message.HasField("subscribe"):
             raise InvalidRequestError(
-                "subscribe comes in the first message only: open another stream for another subscription"
+                "only the first message may have subscribe: open another stream for another subscription"
             )
         consumer = self._consumer
         if message.ack:
-            consumer.acknowledge(message.ack)
+            consumer.records.acknowledge(message.ack)
         if message.ack_through:
-            consumer.acknowledge_through(message.ack_through)
+            consumer.records.acknowledge(message.ack_through, through=True)
         for each in message.nack:
             check_delay(each.delay_ms)
-            consumer.refuse(each.ack_id, each.delay_ms, reject=each.reject)
+            consumer.records.refuse(each.ack_id, each.delay_ms, reject=each.reject)
         if message.drain:
-            consumer.stop()
+            consumer.records.stop_delivering()
 
     async def send(self) -> None:
-        """Say whatever there is to say, and give signs of life in between."""
-        try:
-            await self._send()
-        except RecordTooLargeError as error:
-            self.refusal = error
-
-    async def _send(self) -> None:
-        """Never ends within a write: gRPC would take the end of the call for a bug."""
+        """Send responses, with keepalives in between."""
+        # This never ends during a write: gRPC would report the end of the call as a bug.
         consumer = self._consumer
         while self.refusal is None and consumer.refusal is None and not consumer.has_ended:
             consumer.news.clear()
@@ -222,21 +207,22 @@ class _Session:
             if response is not None:
                 await self._context.write(response)
                 self._spoke_s, self._must_speak = self._now_s(), False
-            elif consumer.is_stopped and not consumer.is_leaving and consumer.is_settled:
+            elif consumer.records.is_stopped and not consumer.is_leaving and consumer.is_settled:
                 return
-            elif not self._looks_on:
+            elif self._too_large is not None and consumer.is_settled:
+                # Nothing else is in flight, so ending the call with an error does no harm.
+                self.refusal = self._too_large
+            elif not self._is_read_only:
                 await self._news()
-            elif await self._has_seen_all():
+            elif await self._wait_for_more():
                 return
         self.refusal = self.refusal or consumer.refusal
         if self.refusal is not None:
             return
         if not consumer.is_leaving:
-            self.refusal = ConsumerGoneError(
-                "this node's part of the stream has failed: open it anew"
-            )
-        elif consumer.has_told:
-            # What was kept on leaving.
+            self.refusal = ConsumerClosedError("this node's part of the stream has failed: open another stream")
+        elif consumer.commits.have_outcomes:
+            # Send the outcomes of the last acknowledgements.
             await self._context.write(self._response() or pb.ConsumeResponse())
 
     async def _news(self) -> None:
@@ -247,74 +233,89 @@ class _Session:
             raise
 
     async def _turn_to_leave(self) -> None:
-        """When a proxy ends, thousands leave at once, and it takes a millisecond to clean up after one. Whoever has
-        partitions goes first: others wait for them.
+        """Wait until this consumer may leave its group.
+
+        When a proxy stops, thousands of clients leave at once, and cleaning up after each takes a millisecond.
+        Consumers with partitions do not wait, because other members need the partitions.
         """
-        if not self._consumer.open_shares():
-            await self._ends.mine()
+        if not self._consumer.partitions.open_workers():
+            await self._ends.acquire()
 
     def time_is_up(self) -> None:
-        """See Waiting. It goes on by itself, and wakes only who has been silent: there are thousands."""
+        """Send a keepalive if the stream has been idle, and set the next timer.
+
+        Only idle streams are woken, because there are thousands of streams.
+        """
         now_s = self._now_s()
-        left_s = self._spoke_s + SIGN_OF_LIFE_S - now_s
+        left_s = self._spoke_s + KEEPALIVE_S - now_s
         if left_s <= 0:
-            self._must_speak, left_s = True, SIGN_OF_LIFE_S
+            self._must_speak, left_s = True, KEEPALIVE_S
             self._consumer.news.set()
-        self._sign = self._signs.add(self, now_s, left_s)
+        self._sign = self._keepalive_timers.add(self, now_s, left_s)
 
     def close(self) -> None:
-        """Give no more signs of life."""
+        """Stop sending keepalives."""
         self._sign.pop(self, None)
 
-    async def _has_seen_all(self) -> bool:
-        """For who can only look on: wait for news, for a while."""
-        patience_s = LOOK_ON_S if self._consumer.open_shares() else SIGN_OF_LIFE_S
+    def end(self) -> None:
+        """Close the consumer after the end of the stream."""
+        self.close()
+        if self._is_read_only:
+            self._consumer.leave(0)
+        else:
+            self._consumer.abandon()
+
+    async def _wait_for_more(self) -> bool:
+        """Wait for more records for a client that can only read. Returns whether the time is up."""
+        max_wait_s = READ_ONLY_IDLE_S if self._consumer.partitions.open_workers() else KEEPALIVE_S
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(max_wait_s):
                 await self._consumer.news.wait()
         except TimeoutError:
             return True
         return False
 
     def _response(self) -> pb.ConsumeResponse | None:
-        """What there is to say; None for nothing. Raises RecordTooLargeError."""
+        """Return the next response, or None if there is nothing to send."""
         consumer = self._consumer
-        found = consumer.take(self._max_bytes, RECORDS_IN_ONE)
         response = pb.ConsumeResponse()
-        for each in found:
-            put(response.records.add(), each, text=self._text)
-        if len(found) == 1 and response.ByteSize() > self._max_bytes:
-            raise _too_large(found[0], response.ByteSize())
-        if consumer.has_told:
-            acked, lost = consumer.told()
+        while found := consumer.take(min(self._max_bytes, BYTES_IN_ONE), RECORDS_IN_ONE):
+            for each in found:
+                put(response.records.add(), each, text=self._text)
+            if len(found) > 1 or response.ByteSize() <= self._max_bytes:
+                break
+            self._refuse(found[0], response.ByteSize())
+            response.Clear()
+        if consumer.commits.have_outcomes:
+            acked, lost = consumer.commits.take_outcomes()
             response.acked.extend(acked)
             response.ack_lost.extend(lost)
-        if self._shows and self._told_assignments != consumer.assignments:
-            self._told_assignments = consumer.assignments
-            for topic, partition in consumer.assigned():
+        if self._shows and self._told_assignments != consumer.partitions.changes:
+            self._told_assignments = consumer.partitions.changes
+            for topic, partition in consumer.partitions.names:
                 response.assigned.add(topic=topic, partition=partition)
             return response
         if consumer.is_leaving and not self._told_leaving:
             response.leaving = self._told_leaving = True
         return response if response.ListFields() else None
 
+    def _refuse(self, delivery: DeliveredRecord, size: int) -> None:
+        """Refuse a record that is larger than the client accepts, because it would make the client end the stream.
+
+        Other records are still delivered.
+        """
+        error = record_exceeds_response(delivery, size)
+        self._consumer.records.refuse_too_large(delivery, str(error))
+        if not self._gives_up:
+            # The record will never become a dead letter, so only the client's operators can solve this.
+            self._too_large = error
+
 
 def _subscription(first: object) -> pb.Subscription:
     if not isinstance(first, pb.ConsumeRequest) or not first.HasField("subscribe"):
-        raise InvalidRequestError(
-            "the first message of Consume says what to read: subscribe, with group and topics"
-        )
+        raise InvalidRequestError("the first message of Consume must have subscribe with a group and topics")
     if first.ack or first.ack_through or first.nack:
         raise InvalidRequestError(
-            "the first message of Consume acknowledges something: ack_ids are of the stream that they came on"
+            "the first message of Consume cannot acknowledge records: an ack_id is only valid on its own stream"
         )
     return first.subscribe
-
-
-def _too_large(delivery: Delivery, size: int) -> RecordTooLargeError:
-    topic, partition = delivery.source[1:]
-    return RecordTooLargeError(
-        f"the record at offset {delivery.record.offset} of {topic}-{partition} takes {size} bytes: set "
-        f"max_response_bytes to {size} or more, and let the client's gRPC channel receive messages of {size + 1024} "
-        "bytes (grpc.max_receive_message_length, MaxCallRecvMsgSize, maxInboundMessageSize)"
-    )

@@ -1,22 +1,76 @@
-"""GroupService: what is told of a KIP-848 group. Assignments are in Kafka's bytes, as those of classic groups are."""
+"""GroupService: heartbeats and descriptions of KIP-848 groups. Descriptions have assignments in Kafka's encoding, as
+for classic groups.
+"""
+
+from collections.abc import Iterable, Iterator
 
 from ottla.cluster.groups.consumer.reconciliation import Assignment
+from ottla.cluster.groups.settings import ConsumerTimes
 from ottla.cluster.groups.views import CLASSIC, CONSUMER, ConsumerGroupView, ConsumerMemberView
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.v1 import groups_pb2 as pb
-from ottla.wire.consumer_protocol import (
-    PROTOCOL_TYPE,
-    VERSION,
-    ConsumerProtocolAssignment,
-    Partitions,
-    write,
+from ottla.wire.consumer_protocol import PROTOCOL_TYPE, VERSION, ConsumerProtocolAssignment, SubscribedPartitions, write
+from ottla.wire.messages.consumer_group_heartbeat import (
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+    TopicPartitions,
 )
 
 UNKNOWN = -1
+HEARTBEATS_A_SESSION = 3
+"""The minimum number of heartbeats per session. With fewer, one lost heartbeat could cost a member its partitions."""
+
+
+def own_times(request: pb.ConsumerGroupHeartbeatRequest) -> ConsumerTimes | None:
+    """Return the session timeout and heartbeat interval that a member requests, or None for those of its group."""
+    session_ms = request.session_timeout_ms
+    if not session_ms:
+        return None
+    longest_ms = max(session_ms // HEARTBEATS_A_SESSION, 1)
+    wanted_ms = request.heartbeat_interval_ms
+    return ConsumerTimes(session_ms, min(wanted_ms, longest_ms) if wanted_ms > 0 else longest_ms)
+
+
+def heartbeat_request(request: pb.ConsumerGroupHeartbeatRequest, image: MetadataImage) -> ConsumerGroupHeartbeatRequest:
+    """Convert a heartbeat to Kafka's request, without partitions of deleted topics."""
+    leaves = request.member_epoch < 0
+    return ConsumerGroupHeartbeatRequest(
+        group_id=request.group_id,
+        member_id=request.member_id,
+        member_epoch=request.member_epoch,
+        instance_id=request.group_instance_id if request.HasField("group_instance_id") else None,
+        rebalance_timeout_ms=request.rebalance_timeout_ms,
+        subscribed_topic_names=tuple(request.topics),
+        subscribed_topic_regex=request.topic_regex,
+        server_assignor=request.assignor or None,
+        topic_partitions=None if leaves else tuple(_owned(request.owned, image)),
+    )
+
+
+def _owned(owned: Iterable[pb.AssignedTopic], image: MetadataImage) -> Iterator[TopicPartitions]:
+    for each in owned:
+        topic = image.topics_by_name.get(each.topic)
+        if topic is not None:
+            yield TopicPartitions(topic_id=topic.topic_id, partitions=tuple(each.partitions))
+
+
+def heartbeat_response(
+    answer: ConsumerGroupHeartbeatResponse, image: MetadataImage
+) -> pb.ConsumerGroupHeartbeatResponse:
+    """Convert Kafka's response to ottla.v1."""
+    response = pb.ConsumerGroupHeartbeatResponse(
+        member_epoch=answer.member_epoch, heartbeat_interval_ms=answer.heartbeat_interval_ms
+    )
+    if answer.assignment is not None:
+        for each in answer.assignment.topic_partitions:
+            topic = None if each.topic_id is None else image.topics_by_id.get(each.topic_id)
+            if topic is not None:
+                response.assignment.add(topic=topic.name, partitions=each.partitions)
+    return response
 
 
 def described_consumer(group: ConsumerGroupView, image: MetadataImage) -> pb.DescribedGroup:
-    """`image`: for the names of topics; those that are gone are left out."""
+    """Return a group's description. `image` provides the names of topics; deleted topics are left out."""
     return pb.DescribedGroup(
         group_id=group.group_id,
         state=group.state,
@@ -56,8 +110,7 @@ def _assignment(partitions: Assignment, image: MetadataImage) -> bytes:
     return write(
         ConsumerProtocolAssignment(
             assigned_partitions=tuple(
-                Partitions(topic=name, partitions=tuple(numbers))
-                for name, numbers in topics.items()
+                SubscribedPartitions(topic=name, partitions=tuple(numbers)) for name, numbers in topics.items()
             )
         ),
         VERSION,

@@ -1,4 +1,6 @@
-"""OttlaError on the wire: `ottla.v1.Error` in results, status with google.rpc details for whole calls."""
+"""Translates OttlaError for gRPC: to `ottla.v1.Error` in results, and to a status with google.rpc details for whole
+calls.
+"""
 
 import asyncio
 import typing
@@ -42,7 +44,7 @@ _STATUS = {
 
 
 def status_code(error: OttlaError) -> grpc.StatusCode:
-    """The gRPC status that fits: what may be retried is UNAVAILABLE, what the caller did is INVALID_ARGUMENT."""
+    """Return the matching gRPC status: UNAVAILABLE for retriable errors, INVALID_ARGUMENT for errors of the caller."""
     found = _STATUS.get(error.code)
     if found is not None:
         return found
@@ -54,7 +56,7 @@ def status_code(error: OttlaError) -> grpc.StatusCode:
 
 
 def to_proto(error: OttlaError, leader: pb.LeaderHint | None = None) -> pb.Error:
-    """The error of one partition, topic or resource."""
+    """Return the error of one partition, topic or resource."""
     return pb.Error(
         code=pb.ErrorCode.ValueType(max(error.code.value, 0)),
         message=str(error),
@@ -65,12 +67,12 @@ def to_proto(error: OttlaError, leader: pb.LeaderHint | None = None) -> pb.Error
 
 
 def of_refusal(refusal: Refusal | None) -> pb.Error | None:
-    """The error of one thing that the controller refused or, with None, did."""
+    """Return the error of one refused item; None if the controller accepted it."""
     return None if refusal is None else to_proto(refusal.to_error())
 
 
 def of_code(code: int, what: str) -> pb.Error | None:
-    """A refusal of which only Kafka's number is known, None for no error. `what` was refused."""
+    """Return the error for a Kafka error code; None for no error. `what` names the refused item."""
     if not code:
         return None
     refusal = ErrorCode(code)
@@ -94,45 +96,40 @@ _RETRIABLE_CODES = frozenset(
 )
 _SENTENCES = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no such partition",
-    ErrorCode.OFFSET_METADATA_TOO_LARGE: "the note beside the offset is longer than offset.metadata.max.bytes",
-    ErrorCode.MESSAGE_TOO_LARGE: "the group is larger than a batch of its log may be",
-    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS: "the coordinator is still reading what was: try again",
+    ErrorCode.OFFSET_METADATA_TOO_LARGE: "the offset's metadata is longer than offset.metadata.max.bytes",
+    ErrorCode.MESSAGE_TOO_LARGE: "the group's state exceeds the maximum batch size",
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS: "the coordinator is still loading its state: try again",
     ErrorCode.COORDINATOR_NOT_AVAILABLE: "there is no coordinator at the moment: try again",
     ErrorCode.NOT_COORDINATOR: "another node is the coordinator: ask FindCoordinator",
-    ErrorCode.ILLEGAL_GENERATION: "the group is at another generation: join again",
-    ErrorCode.UNKNOWN_MEMBER_ID: "the group does not know this member (any more)",
+    ErrorCode.ILLEGAL_GENERATION: "the group has another generation: join again",
+    ErrorCode.UNKNOWN_MEMBER_ID: "the group does not know this member",
     ErrorCode.REBALANCE_IN_PROGRESS: "the group is rebalancing: join again",
-    ErrorCode.MEMBER_ID_REQUIRED: "join with the member id of this answer",
+    ErrorCode.MEMBER_ID_REQUIRED: "join with the member id of this response",
     ErrorCode.FENCED_INSTANCE_ID: "another process has joined as this static member",
 }
 
 
 def status_of(error: OttlaError) -> Status:
-    """The refusal of a whole call: its gRPC status with google.rpc details, for whichever door tells it."""
+    """Return the gRPC status of a refused call with google.rpc details. The HTTP listener uses it, too."""
     details = [_pack(ErrorInfo(reason=error.code.name, domain=DOMAIN))]
     if error.retriable:
         details.append(_pack(RetryInfo(retry_delay=_duration(error.retry_after_ms))))
     return Status(code=status_code(error).value[0], message=str(error), details=details)
 
 
-async def abort(
-    context: "grpc.aio.ServicerContext[typing.Any, typing.Any]",
-    error: OttlaError,
-) -> NoReturn:
+async def abort(context: "grpc.aio.ServicerContext[typing.Any, typing.Any]", error: OttlaError) -> NoReturn:
     """End a call with status and details."""
     rich = to_status(status_of(error))
     try:
         await context.abort(rich.code, rich.details or "", rich.trailing_metadata or ())
     except grpc.aio.InternalError:
-        # The caller has left. grpc.aio does not cancel who was about to end the call.
+        # The client has disconnected. grpc.aio does not cancel a handler that is just ending its call.
         raise asyncio.CancelledError from None
     raise AssertionError("abort does not return")
 
 
-async def or_abort(
-    work: Awaitable[T], context: "grpc.aio.ServicerContext[typing.Any, typing.Any]"
-) -> T:
-    """What comes of `work`; a refusal ends the call."""
+async def or_abort(work: Awaitable[T], context: "grpc.aio.ServicerContext[typing.Any, typing.Any]") -> T:
+    """Return the result of `work`, or end the call with its error."""
     try:
         return await work
     except OttlaError as error:

@@ -1,51 +1,47 @@
-"""Fetch over gRPC: long polls, and what subscriptions have in common with them."""
+"""Fetch over gRPC: long polls, and the code that they share with StreamFetch."""
 
 import msgspec
 
-from ottla.cluster.event_loop.breather import Breather, in_pieces
-from ottla.cluster.handlers.fetch import Fetched, FetchFrom, FetchHandler
+from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.places import Places
-from ottla.cluster.listeners.grpc.plain_records import AnswerRoom, PlainRecords
+from ottla.cluster.listeners.grpc.plain_records import PlainRecords, ResponseBudget
+from ottla.cluster.listeners.grpc.stream_limiter import StreamLimiter
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.fetch import Fetched, FetchPosition, FetchService
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import log_pb2 as pb
 
 DEFAULT_PARTITION_BYTES = 1 << 20
 DEFAULT_FETCH_BYTES = 3 << 20
 USUAL_MESSAGE_BYTES = (4 << 20) - 4096
-"""What every gRPC client takes that does not say otherwise, with some room for what is around the records."""
+"""The message size that every gRPC client accepts by default, minus some room for the fields around the records."""
 PARTITION_OVERHEAD = 512
-"""The most that is told of a partition beside its records."""
-# The longest response and the most credit that are honoured, whatever the client says.
+"""Maximum size of a partition's result without its records."""
+# Upper limits for the response size and the wait time that a client may request.
 MAX_RESPONSE_BYTES = 8 << 20
 MAX_WAIT_S = 30.0
 _FORMS = (pb.RECORD_FORM_UNSPECIFIED, pb.RECORD_FORM_PLAIN)
 
 
 class GrpcFetch:
-    """Serves reads over gRPC, one answer or a stream of them.
+    """Serves reads over gRPC, as single responses or as a stream.
 
-    memory: bytes that the process may use, None for any. Of each answer there are two to three copies for a while.
+    memory: bytes that the process may use, None for no limit. Each response temporarily exists in two to three copies.
     """
 
-    def __init__(
-        self, handler: FetchHandler, errors: PartitionErrors, memory: int | None = None
-    ) -> None:
+    def __init__(self, handler: FetchService, errors: PartitionErrors, memory: int | None = None) -> None:
         self.handler = handler
         self.max_response_bytes = MAX_RESPONSE_BYTES
         if memory is not None:
             self.max_response_bytes = min(MAX_RESPONSE_BYTES, memory // 128)
         self._errors = errors
         self._plain = PlainRecords()
-        self.places = Places(memory)
-        """For StreamFetch."""
+        self.places = StreamLimiter(memory)
+        """Limits the number of StreamFetch calls."""
 
-    async def one(
-        self, caller: Caller, request: pb.FetchRequest, time_left_s: float | None
-    ) -> pb.FetchResponse:
-        """One read, waiting for `min_bytes` up to `max_wait_ms` and the call's deadline. Raises InvalidRequestError,
-        RecordTooLargeError.
+    async def one(self, caller: Caller, request: pb.FetchRequest, time_left_s: float | None) -> pb.FetchResponse:
+        """Read once, waiting for `min_bytes` up to `max_wait_ms` and the call's deadline. Raises InvalidRequestError,
+        RecordExceedsFetchLimitError.
         """
         check_form(request.form)
         for name in ("max_wait_ms", "min_bytes", "max_bytes"):
@@ -53,41 +49,37 @@ class GrpcFetch:
         wait_s = min(request.max_wait_ms / 1000, MAX_WAIT_S)
         if time_left_s is not None:
             wait_s = min(wait_s, time_left_s * 0.9)
-        asked = await in_pieces(request.partitions, fetch_from)
+        asked = await map_in_pieces(request.partitions, fetch_from)
         room = min(request.max_bytes or DEFAULT_FETCH_BYTES, self.max_response_bytes)
         results = await self.handler.fetch(
-            caller,
-            asked,
-            max_wait_s=wait_s,
-            min_bytes=max(request.min_bytes, 1),
-            max_bytes=room,
-            counted=False,
+            caller, asked, max_wait_s=wait_s, min_bytes=max(request.min_bytes, 1), max_bytes=room, counted=False
         )
         response = pb.FetchResponse()
         answer = FetchAnswer(request.form, room, max(request.max_bytes, USUAL_MESSAGE_BYTES))
-        breather = Breather()
+        yield_budget = YieldBudget()
         for each, result in zip(asked, results, strict=True):
-            await breather.pause()
+            await yield_budget.pause()
             await self.put(response.partitions.add(), each, result, answer)
         return response
 
     async def put(
-        self, message: pb.PartitionFetched, asked: FetchFrom, result: Fetched, answer: "FetchAnswer"
+        self, message: pb.PartitionFetched, asked: FetchPosition, result: Fetched, answer: "FetchAnswer"
     ) -> None:
-        """One partition's result into an answer. Of plain records those from the offset asked for on, as many as there
-        is room for: `next_offset` says how far they go. Raises RecordTooLargeError.
+        """Add one partition's result to a response. Plain records begin at the requested offset and end where the
+        response is full; `next_offset` follows the last one. Raises RecordExceedsFetchLimitError.
         """
         message.topic = result.topic
         message.partition = result.partition
         message.high_watermark = result.high_watermark
         message.log_start_offset = result.log_start_offset
         message.next_offset = result.next_offset
+        message.subscription_id = asked.subscription_id
         size = 0
         if result.error is not None:
-            message.error.CopyFrom(self._errors.told(result.error))
+            message.error.CopyFrom(self._errors.to_proto(result.error))
         elif len(result.batches) and answer.form == pb.RECORD_FORM_PLAIN:
             left = answer.max_bytes - answer.spent - PARTITION_OVERHEAD
-            room = AnswerRoom(min(left, asked.max_bytes), not answer.spent, answer.record_bytes)
+            room = ResponseBudget(min(left, asked.max_bytes), not answer.spent, answer.record_bytes)
             size = await self._plain.fill(message, asked, result, room)
         elif len(result.batches):
             message.batches = bytes(result.batches)
@@ -97,7 +89,7 @@ class GrpcFetch:
 
 
 class FetchAnswer(msgspec.Struct):
-    """What is on its way to a client in one message. record_bytes: what a record may weigh that is sent alone."""
+    """A response under construction. record_bytes: the maximum size of a record that is sent alone."""
 
     form: "pb.RecordForm.ValueType"
     max_bytes: int
@@ -106,29 +98,26 @@ class FetchAnswer(msgspec.Struct):
 
 
 def check_not_negative(name: str, value: int) -> None:
-    """Raises InvalidRequestError."""
+    """Raise InvalidRequestError if the value is negative."""
     if value < 0:
-        raise InvalidRequestError(
-            f"{name} is {value}: leave it out for the usual, or give a positive number"
-        )
+        raise InvalidRequestError(f"{name} is {value}: omit it for the default, or use a positive number")
 
 
 def check_form(form: "pb.RecordForm.ValueType") -> None:
-    """Raises InvalidRequestError for one that this release does not know."""
+    """Raise InvalidRequestError if this release does not know the record form."""
     if form not in _FORMS:
         names = ", ".join(map(pb.RecordForm.Name, _FORMS))
-        raise InvalidRequestError(
-            f"this release does not know record form {form}: there are {names}"
-        )
+        raise InvalidRequestError(f"unknown record form {form}: this release supports {names}")
 
 
-def fetch_from(message: pb.FetchPartition) -> FetchFrom:
-    """The handler's form of a request. Raises InvalidRequestError."""
+def fetch_from(message: pb.FetchPartition) -> FetchPosition:
+    """Return a request for the fetch service. Raises InvalidRequestError."""
     check_not_negative("max_bytes of a partition", message.max_bytes)
-    return FetchFrom(
+    return FetchPosition(
         message.topic,
         message.partition,
         message.offset,
         message.leader_epoch if message.HasField("leader_epoch") else -1,
         message.max_bytes or DEFAULT_PARTITION_BYTES,
+        message.subscription_id,
     )

@@ -1,40 +1,40 @@
-"""GroupService: consumer groups over gRPC. The coordinator is the one that the Kafka door asks, too."""
+"""GroupService: consumer groups over gRPC. The Kafka listener uses the same group coordinators."""
 
 import asyncio
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from typing import Any, Protocol
 
 import grpc.aio
 
-from ottla.cluster.event_loop.breather import Breather, in_pieces
-from ottla.cluster.groups.attendance import Absence
-from ottla.cluster.groups.offsets import Position, TopicPartition
+from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.groups.member_connections import Disconnection
+from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.views import CLASSIC, ConsumerGroupView, GroupView
-from ottla.cluster.handlers.group_location import GroupLocation
-from ottla.cluster.handlers.groups import GroupHandler
 from ottla.cluster.listeners.grpc.caller import caller_of
-from ottla.cluster.listeners.grpc.consumer_groups import described_consumer
+from ottla.cluster.listeners.grpc.consumer_groups import (
+    described_consumer,
+    heartbeat_request,
+    heartbeat_response,
+    own_times,
+)
 from ottla.cluster.listeners.grpc.errors import of_code, to_proto
 from ottla.cluster.listeners.grpc.metadata import broker_address
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator
+from ottla.cluster.services.groups import GroupService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.v1 import common_pb2, groups_pb2_grpc
 from ottla.v1 import groups_pb2 as pb
-from ottla.wire.messages.heartbeat import HeartbeatRequest
-from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from ottla.wire.messages.leave_group import LeaveGroupRequest, MemberIdentity, MemberResponse
 from ottla.wire.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 
 Context = grpc.aio.ServicerContext[Any, Any]
-CONSUMER = "consumer"
 DEFAULT_CLIENT_ID = "ottla"
 
 
@@ -45,15 +45,9 @@ class _Static(Protocol):
 
 
 class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
-    """One listener's group service. `image`: this node's newest metadata, for addresses."""
+    """The group service of one listener. It reads the addresses of nodes from `metadata`."""
 
-    def __init__(
-        self,
-        listener: str,
-        groups: GroupHandler,
-        location: GroupLocation,
-        metadata: Metadata,
-    ) -> None:
+    def __init__(self, listener: str, groups: GroupService, location: CoordinatorLocator, metadata: Metadata) -> None:
         self._listener = listener
         self._groups = groups
         self._location = location
@@ -62,14 +56,12 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
     def _caller(self, context: Context) -> Caller:
         return caller_of(context, self._listener)
 
-    async def FindCoordinator(
-        self, request: pb.FindCoordinatorRequest, context: Context
-    ) -> pb.FindCoordinatorResponse:
-        """See the proto."""
+    async def FindCoordinator(self, request: pb.FindCoordinatorRequest, context: Context) -> pb.FindCoordinatorResponse:
+        """Return the node id and address of each group's coordinator."""
         response = pb.FindCoordinatorResponse()
-        breather = Breather()
+        yield_budget = YieldBudget()
         for group_id in request.group_ids:
-            await breather.pause()
+            await yield_budget.pause()
             try:
                 node_id = await self._location.coordinator(self._caller(context), group_id)
             except OttlaError as error:
@@ -79,119 +71,46 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             response.coordinators.add(group_id=group_id, node_id=node_id, host=host, port=port)
         return response
 
-    async def JoinGroup(
-        self, request: pb.JoinGroupRequest, context: Context
-    ) -> pb.JoinGroupResponse:
-        """See the proto."""
-        wanted = JoinGroupRequest(
-            group_id=request.group_id,
-            session_timeout_ms=request.session_timeout_ms,
-            rebalance_timeout_ms=request.rebalance_timeout_ms or -1,
-            member_id=request.member_id,
-            group_instance_id=_instance(request),
-            protocol_type=request.protocol_type or CONSUMER,
-            protocols=tuple(
-                JoinGroupRequestProtocol(name=each.name, metadata=each.metadata)
-                for each in request.protocols
-            ),
-        )
+    async def ConsumerGroupHeartbeat(
+        self, request: pb.ConsumerGroupHeartbeatRequest, context: Context
+    ) -> pb.ConsumerGroupHeartbeatResponse:
+        """Pass a member's heartbeat to the coordinator and return the member's assignment."""
         caller = self._caller(context)
-        member = MemberClient(request.client_id or DEFAULT_CLIENT_ID, f"/{caller.host}")
-        try:
-            with self._attended(request.group_id, request.member_id):
-                joined = await self._groups.join(caller, wanted, member)
-        except OttlaError as error:
-            return pb.JoinGroupResponse(error=to_proto(error), member_id=request.member_id)
-        return pb.JoinGroupResponse(
-            error=of_code(joined.error_code, f"group {request.group_id}"),
-            generation_id=joined.generation_id,
-            protocol_type=joined.protocol_type or "",
-            protocol_name=joined.protocol_name or "",
-            leader_id=joined.leader,
-            member_id=joined.member_id,
-            members=[
-                pb.GroupMember(
-                    member_id=each.member_id,
-                    group_instance_id=each.group_instance_id,
-                    metadata=each.metadata,
-                )
-                for each in joined.members
-            ],
-            skip_assignment=joined.skip_assignment,
-        )
-
-    async def SyncGroup(
-        self, request: pb.SyncGroupRequest, context: Context
-    ) -> pb.SyncGroupResponse:
-        """See the proto."""
-        wanted = SyncGroupRequest(
-            group_id=request.group_id,
-            generation_id=request.generation_id,
-            member_id=request.member_id,
-            group_instance_id=_instance(request),
-            protocol_type=request.protocol_type if request.HasField("protocol_type") else None,
-            protocol_name=request.protocol_name if request.HasField("protocol_name") else None,
-            assignments=tuple(
-                SyncGroupRequestAssignment(member_id=each.member_id, assignment=each.assignment)
-                for each in request.assignments
-            ),
+        member = MemberClient(
+            request.client_id or DEFAULT_CLIENT_ID,
+            f"/{caller.host}",
+            makes_member_id=True,
+            own_times=own_times(request),
+            replaces_static=True,
         )
         try:
-            with self._attended(request.group_id, request.member_id):
-                synced = await self._groups.sync(self._caller(context), wanted)
+            wanted = heartbeat_request(request, self._metadata.image)
+            answer = await self._groups.consumer_heartbeat(caller, wanted, member)
         except OttlaError as error:
-            return pb.SyncGroupResponse(error=to_proto(error))
-        return pb.SyncGroupResponse(
-            error=of_code(synced.error_code, f"group {request.group_id}"),
-            assignment=synced.assignment,
-        )
+            return pb.ConsumerGroupHeartbeatResponse(error=to_proto(error))
+        return heartbeat_response(answer, self._metadata.image)
 
-    async def Heartbeat(
-        self, request: pb.HeartbeatRequest, context: Context
-    ) -> pb.HeartbeatResponse:
-        """See the proto."""
-        wanted = HeartbeatRequest(
-            group_id=request.group_id,
-            generation_id=request.generation_id,
-            member_id=request.member_id,
-            group_instance_id=_instance(request),
-        )
+    async def Attend(self, request: pb.AttendRequest, context: Context) -> None:  # type: ignore[override]
+        """Ask the member for a heartbeat whenever its assignment changes, and detect its disconnection."""
+
+        async def call() -> None:
+            await context.write(pb.AttendResponse())
+
+        group_id, member_id = request.group_id, request.member_id
         try:
-            answer = await self._groups.heartbeat(self._caller(context), wanted)
+            await self._groups.attend(self._caller(context), group_id, member_id, call)
         except OttlaError as error:
-            return pb.HeartbeatResponse(error=to_proto(error))
-        return pb.HeartbeatResponse(error=of_code(answer.error_code, f"group {request.group_id}"))
-
-    async def Attend(self, request: pb.AttendRequest, context: Context) -> pb.AttendResponse:
-        """See the proto."""
-        interval_ms = request.heartbeat_interval_ms if request.heartbeat_interval_ms > 0 else None
-        try:
-            with self._attended(request.group_id, request.member_id, interval_ms):
-                await self._groups.while_coordinator(self._caller(context), request.group_id)
-        except OttlaError as error:
-            return pb.AttendResponse(error=to_proto(error))
-        raise AssertionError("a coordinator ends with an error")
-
-    @contextmanager
-    def _attended(
-        self, group_id: str, member_id: str, interval_ms: int | None = None
-    ) -> Iterator[None]:
-        """A call that is cancelled has lost its member."""
-        try:
-            yield
+            await context.write(pb.AttendResponse(error=to_proto(error)))
         except asyncio.CancelledError:
-            self._groups.absent(Absence(group_id, member_id, interval_ms))
+            self._groups.absent(Disconnection(group_id, member_id, None))
             raise
 
-    async def LeaveGroup(
-        self, request: pb.LeaveGroupRequest, context: Context
-    ) -> pb.LeaveGroupResponse:
-        """See the proto."""
+    async def LeaveGroup(self, request: pb.LeaveGroupRequest, context: Context) -> pb.LeaveGroupResponse:
+        """Remove members from a group."""
         if not request.members:
             return pb.LeaveGroupResponse()
         wanted = LeaveGroupRequest(
-            group_id=request.group_id,
-            members=tuple(await in_pieces(request.members, _identity)),
+            group_id=request.group_id, members=tuple(await map_in_pieces(request.members, _identity))
         )
         try:
             left = await self._groups.leave(self._caller(context), wanted)
@@ -199,69 +118,54 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             return pb.LeaveGroupResponse(error=to_proto(error))
         return pb.LeaveGroupResponse(
             error=of_code(left.error_code, f"group {request.group_id}"),
-            members=await in_pieces(left.members, _left),
+            members=await map_in_pieces(left.members, _left),
         )
 
-    async def CommitOffsets(
-        self, request: pb.CommitOffsetsRequest, context: Context
-    ) -> pb.CommitOffsetsResponse:
-        """See the proto."""
+    async def CommitOffsets(self, request: pb.CommitOffsetsRequest, context: Context) -> pb.CommitOffsetsResponse:
+        """Commit offsets and return the outcome for each partition."""
         answer = await self._groups.commit(
             self._caller(context),
             OffsetCommitRequest(
                 group_id=request.group_id,
-                generation_id_or_member_epoch=request.generation_id
-                if request.HasField("generation_id")
-                else -1,
+                generation_id_or_member_epoch=request.member_epoch if request.HasField("member_epoch") else -1,
                 member_id=request.member_id,
                 group_instance_id=_instance(request),
                 topics=await _to_commit(request.offsets),
             ),
         )
         response = pb.CommitOffsetsResponse()
-        breather = Breather()
+        yield_budget = YieldBudget()
         for topic in answer.topics:
             for each in topic.partitions:
-                await breather.pause()
+                await yield_budget.pause()
                 response.offsets.add(
                     topic=topic.name,
                     partition=each.partition_index,
-                    error=of_code(
-                        each.error_code,
-                        f"{topic.name}-{each.partition_index} in group {request.group_id}",
-                    ),
+                    error=of_code(each.error_code, f"{topic.name}-{each.partition_index} in group {request.group_id}"),
                 )
         return response
 
-    async def FetchOffsets(
-        self, request: pb.FetchOffsetsRequest, context: Context
-    ) -> pb.FetchOffsetsResponse:
-        """See the proto."""
-        wanted = None if request.all else await in_pieces(request.partitions, _partition)
+    async def FetchOffsets(self, request: pb.FetchOffsetsRequest, context: Context) -> pb.FetchOffsetsResponse:
+        """Return the committed offsets of a group."""
+        wanted = None if request.all else await map_in_pieces(request.partitions, _partition)
         try:
             found = self._groups.positions(self._caller(context), request.group_id, wanted)
         except OttlaError as error:
             return pb.FetchOffsetsResponse(error=to_proto(error))
-        return pb.FetchOffsetsResponse(offsets=await in_pieces(found.items(), _committed))
+        return pb.FetchOffsetsResponse(offsets=await map_in_pieces(found.items(), _committed))
 
-    async def DeleteOffsets(
-        self, request: pb.DeleteOffsetsRequest, context: Context
-    ) -> pb.DeleteOffsetsResponse:
-        """See the proto."""
+    async def DeleteOffsets(self, request: pb.DeleteOffsetsRequest, context: Context) -> pb.DeleteOffsetsResponse:
+        """Delete committed offsets and return the outcome for each partition."""
         try:
             outcome = await self._groups.delete_offsets(
-                self._caller(context),
-                request.group_id,
-                await in_pieces(request.partitions, _partition),
+                self._caller(context), request.group_id, await map_in_pieces(request.partitions, _partition)
             )
         except OttlaError as error:
             return pb.DeleteOffsetsResponse(error=to_proto(error))
-        return pb.DeleteOffsetsResponse(offsets=await in_pieces(outcome.items(), _deleted))
+        return pb.DeleteOffsetsResponse(offsets=await map_in_pieces(outcome.items(), _deleted))
 
-    async def ListGroups(
-        self, request: pb.ListGroupsRequest, context: Context
-    ) -> pb.ListGroupsResponse:
-        """See the proto."""
+    async def ListGroups(self, request: pb.ListGroupsRequest, context: Context) -> pb.ListGroupsResponse:
+        """List the groups that this node coordinates, filtered by state and type."""
         try:
             found = self._groups.list_all(self._caller(context))
         except OttlaError as error:
@@ -271,25 +175,19 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         return pb.ListGroupsResponse(
             groups=[
                 pb.ListedGroup(
-                    group_id=each.group_id,
-                    protocol_type=each.protocol_type,
-                    state=each.state,
-                    type=each.group_type,
+                    group_id=each.group_id, protocol_type=each.protocol_type, state=each.state, type=each.group_type
                 )
                 for each in found
-                if (not states or each.state.lower() in states)
-                and (not types or each.group_type.lower() in types)
+                if (not states or each.state.lower() in states) and (not types or each.group_type.lower() in types)
             ]
         )
 
-    async def DescribeGroups(
-        self, request: pb.DescribeGroupsRequest, context: Context
-    ) -> pb.DescribeGroupsResponse:
-        """See the proto."""
+    async def DescribeGroups(self, request: pb.DescribeGroupsRequest, context: Context) -> pb.DescribeGroupsResponse:
+        """Describe groups with their members and assignments."""
         response = pb.DescribeGroupsResponse()
-        breather = Breather()
+        yield_budget = YieldBudget()
         for group_id in request.group_ids:
-            await breather.pause()
+            await yield_budget.pause()
             try:
                 found = self._groups.describe_any(self._caller(context), group_id)
                 if isinstance(found, ConsumerGroupView):
@@ -300,14 +198,12 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
                 response.groups.add(group_id=group_id, error=to_proto(error))
         return response
 
-    async def DeleteGroups(
-        self, request: pb.DeleteGroupsRequest, context: Context
-    ) -> pb.DeleteGroupsResponse:
-        """See the proto."""
+    async def DeleteGroups(self, request: pb.DeleteGroupsRequest, context: Context) -> pb.DeleteGroupsResponse:
+        """Delete groups together with their offsets."""
         response = pb.DeleteGroupsResponse()
-        breather = Breather()
+        yield_budget = YieldBudget()
         for group_id in dict.fromkeys(request.group_ids):
-            await breather.pause()
+            await yield_budget.pause()
             error = None
             try:
                 await self._groups.delete(self._caller(context), group_id)
@@ -321,13 +217,11 @@ def _instance(message: _Static) -> str | None:
     return message.group_instance_id if message.HasField("group_instance_id") else None
 
 
-async def _to_commit(
-    offsets: Iterable[pb.OffsetToCommit],
-) -> tuple[OffsetCommitRequestTopic, ...]:
+async def _to_commit(offsets: Iterable[pb.OffsetToCommit]) -> tuple[OffsetCommitRequestTopic, ...]:
     topics: dict[str, list[OffsetCommitRequestPartition]] = {}
-    breather = Breather()
+    yield_budget = YieldBudget()
     for each in offsets:
-        await breather.pause()
+        await yield_budget.pause()
         topics.setdefault(each.topic, []).append(
             OffsetCommitRequestPartition(
                 partition_index=each.partition,
@@ -337,8 +231,7 @@ async def _to_commit(
             )
         )
     return tuple(
-        OffsetCommitRequestTopic(name=name, partitions=tuple(partitions))
-        for name, partitions in topics.items()
+        OffsetCommitRequestTopic(name=name, partitions=tuple(partitions)) for name, partitions in topics.items()
     )
 
 
@@ -354,20 +247,18 @@ def _left(found: MemberResponse) -> pb.LeftMember:
     )
 
 
-def _partition(asked: common_pb2.TopicPartition) -> TopicPartition:
-    return TopicPartition(asked.topic, asked.partition)
+def _partition(asked: common_pb2.TopicPartition) -> OffsetPartition:
+    return OffsetPartition(asked.topic, asked.partition)
 
 
-def _deleted(outcome: tuple[TopicPartition, OttlaError | None]) -> pb.OffsetDeleted:
+def _deleted(outcome: tuple[OffsetPartition, OttlaError | None]) -> pb.OffsetDeleted:
     where, refusal = outcome
     return pb.OffsetDeleted(
-        topic=where.topic,
-        partition=where.partition,
-        error=None if refusal is None else to_proto(refusal),
+        topic=where.topic, partition=where.partition, error=None if refusal is None else to_proto(refusal)
     )
 
 
-def _committed(found: tuple[TopicPartition, Position]) -> pb.CommittedOffset:
+def _committed(found: tuple[OffsetPartition, CommittedOffset]) -> pb.CommittedOffset:
     where, position = found
     return pb.CommittedOffset(
         topic=where.topic,

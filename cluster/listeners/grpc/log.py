@@ -1,12 +1,10 @@
-"""LogService: the hot path's door."""
+"""LogService of ottla.v1: produce, fetch and offsets."""
 
 from typing import Any
 
 import grpc.aio
 
-from ottla.cluster.event_loop.breather import Breather
-from ottla.cluster.handlers.admin import ProducerIdManager
-from ottla.cluster.handlers.offsets import OffsetsHandler, OffsetSpec
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.listeners.grpc import stream_fetch as grpc_stream_fetch
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.errors import abort, or_abort
@@ -15,29 +13,31 @@ from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.produce import GrpcProduce
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.admin import ProducerIdManager
+from ottla.cluster.services.offsets import OffsetQuery, OffsetService
 from ottla.errors import OttlaError
 from ottla.v1 import log_pb2 as pb
 from ottla.v1 import log_pb2_grpc
 
 _SPECS = {
-    pb.OFFSET_SPEC_UNSPECIFIED: OffsetSpec.TIMESTAMP,
-    pb.OFFSET_SPEC_EARLIEST: OffsetSpec.EARLIEST,
-    pb.OFFSET_SPEC_LATEST: OffsetSpec.LATEST,
-    pb.OFFSET_SPEC_MAX_TIMESTAMP: OffsetSpec.MAX_TIMESTAMP,
+    pb.OFFSET_SPEC_UNSPECIFIED: OffsetQuery.TIMESTAMP,
+    pb.OFFSET_SPEC_EARLIEST: OffsetQuery.EARLIEST,
+    pb.OFFSET_SPEC_LATEST: OffsetQuery.LATEST,
+    pb.OFFSET_SPEC_MAX_TIMESTAMP: OffsetQuery.MAX_TIMESTAMP,
 }
 
 Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class GrpcLog(log_pb2_grpc.LogServiceServicer):
-    """One listener's log service."""
+    """Serves LogService on one listener."""
 
     def __init__(
         self,
         listener: str,
         produce: GrpcProduce,
         fetch: GrpcFetch,
-        offsets: OffsetsHandler,
+        offsets: OffsetService,
         producer_ids: ProducerIdManager,
         errors: PartitionErrors,
     ) -> None:
@@ -52,60 +52,46 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
         return caller_of(context, self._listener)
 
     async def Produce(self, request: pb.ProduceRequest, context: Context) -> pb.ProduceResponse:
-        """One request."""
+        """Append the records of one request."""
         return await self._produce.one(self._caller(context), request, context.time_remaining())
 
-    # The read/write form of a stream, which the stubs do not know.
+    # Streams use the read/write API of grpc.aio, which the generated stubs do not declare.
     async def StreamProduce(self, _requests: object, context: Context) -> None:  # type: ignore[override]
-        """Many requests."""
+        """Append the records of many requests on one stream."""
         await until_caller_leaves(self._produce.stream(self._caller(context), context))
 
     async def Fetch(self, request: pb.FetchRequest, context: Context) -> pb.FetchResponse:
-        """One long poll."""
-        return await or_abort(
-            self._fetch.one(self._caller(context), request, context.time_remaining()), context
-        )
+        """Read records with one long poll."""
+        return await or_abort(self._fetch.one(self._caller(context), request, context.time_remaining()), context)
 
     async def StreamFetch(self, _requests: object, context: Context) -> None:  # type: ignore[override]
-        """Subscriptions."""
-        await until_caller_leaves(
-            grpc_stream_fetch.serve(self._fetch, self._caller(context), context)
-        )
+        """Send the records of subscribed partitions continuously."""
+        await until_caller_leaves(grpc_stream_fetch.serve(self._fetch, self._caller(context), context))
 
-    async def ListOffsets(
-        self, request: pb.ListOffsetsRequest, context: Context
-    ) -> pb.ListOffsetsResponse:
-        """For partitions led by this node."""
+    async def ListOffsets(self, request: pb.ListOffsetsRequest, context: Context) -> pb.ListOffsetsResponse:
+        """Find offsets in partitions that this node leads."""
         response = pb.ListOffsetsResponse()
-        breather = Breather()
+        yield_budget = YieldBudget()
         caller = self._caller(context)
         for query in request.queries:
-            await breather.pause()
+            await yield_budget.pause()
             found = await self._offsets.find(
-                caller,
-                query.topic,
-                query.partition,
-                _SPECS.get(query.spec),
-                query.timestamp_ms,
+                caller, query.topic, query.partition, _SPECS.get(query.spec), query.timestamp_ms
             )
             response.offsets.add(
                 topic=query.topic,
                 partition=query.partition,
-                error=None if found.error is None else self._errors.told(found.error),
+                error=None if found.error is None else self._errors.to_proto(found.error),
                 offset=found.offset,
                 timestamp_ms=found.timestamp_ms,
                 leader_epoch=found.leader_epoch,
             )
         return response
 
-    async def InitProducerId(
-        self, _request: pb.InitProducerIdRequest, context: Context
-    ) -> pb.InitProducerIdResponse:
-        """An id that nobody else gets."""
+    async def InitProducerId(self, _request: pb.InitProducerIdRequest, context: Context) -> pb.InitProducerIdResponse:
+        """Allocate a unique producer id."""
         try:
-            producer_id = await self._producer_ids.next(
-                self._caller(context), context.time_remaining()
-            )
+            producer_id = await self._producer_ids.next(self._caller(context), context.time_remaining())
         except OttlaError as error:
             await abort(context, error)
         return pb.InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)

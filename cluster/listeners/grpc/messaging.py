@@ -1,5 +1,6 @@
-"""MessagingService: for clients that know no node in particular."""
+"""MessagingService of ottla.v1, for clients that do not need to know the cluster's nodes."""
 
+import asyncio
 from typing import Any
 
 import grpc.aio
@@ -19,15 +20,9 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
-    """One listener's messaging service."""
+    """Serves MessagingService on one listener."""
 
-    def __init__(
-        self,
-        listener: str,
-        publish: GrpcPublish,
-        pull: GrpcPull,
-        consume: GrpcConsume,
-    ) -> None:
+    def __init__(self, listener: str, publish: GrpcPublish, pull: GrpcPull, consume: GrpcConsume) -> None:
         self._listener = listener
         self._publish = publish
         self._pull = pull
@@ -35,37 +30,45 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
         self._calls = OpenCalls()
 
     async def Publish(self, request: pb.PublishRequest, context: Context) -> pb.PublishResponse:
-        """One request."""
+        """Publish the records of one request."""
         caller = caller_of(context, self._listener)
         answer = self._publish.one(caller, request, context.time_remaining())
         return await self._calls.serve(or_abort(answer, context), context)
 
-    # The read/write form of a stream, which the stubs do not know.
+    # Streams use the read/write API of grpc.aio, which the generated stubs do not declare.
     async def StreamPublish(self, _requests: object, context: Context) -> None:  # type: ignore[override]
-        """Many requests."""
+        """Publish the records of many requests on one stream."""
         caller = caller_of(context, self._listener)
         answers = stream_publish.serve(self._publish, caller, context)
         await self._calls.serve(until_caller_leaves(answers), context)
 
     async def Consume(self, _requests: object, context: Context) -> None:  # type: ignore[override]
-        """A member of a group."""
+        """Serve a group member's stream."""
         caller = caller_of(context, self._listener)
         await self._calls.serve(until_caller_leaves(self._consume.serve(caller, context)), context)
 
     async def Pull(self, request: pb.PullRequest, context: Context) -> pb.PullResponse:
-        """Some records."""
+        """Lease some records to the client."""
         caller = caller_of(context, self._listener)
         answer = self._pull.pull(caller, request, context.time_remaining())
-        return await self._calls.serve(or_abort(answer, context), context)
+        response = await self._calls.serve(or_abort(answer, context), context)
 
-    async def Acknowledge(
-        self, request: pb.AcknowledgeRequest, context: Context
-    ) -> pb.AcknowledgeResponse:
-        """What became of them."""
+        def sent(call: asyncio.Task[Any]) -> None:
+            if call.cancelled() or call.exception() is not None:
+                self._pull.undelivered(caller, request, response)
+
+        # gRPC sends the response in the same task.
+        call = asyncio.current_task()
+        assert call is not None
+        call.add_done_callback(sent)
+        return response
+
+    async def Acknowledge(self, request: pb.AcknowledgeRequest, context: Context) -> pb.AcknowledgeResponse:
+        """Process acknowledgements of pulled records."""
         caller = caller_of(context, self._listener)
         answer = self._pull.acknowledge(caller, request, context.time_remaining())
         return await self._calls.serve(or_abort(answer, context), context)
 
     async def close(self) -> None:
-        """End all calls: their clients are to go to other nodes."""
+        """End all calls, so that their clients use other nodes."""
         await self._calls.close()

@@ -1,9 +1,9 @@
-"""The metadata image as ottla.v1 messages, with addresses as one listener advertises them."""
+"""Translates the metadata image to ottla.v1 messages, with the addresses that one listener advertises."""
 
 from collections.abc import Iterable
 
 from ottla.cluster.errors import UnknownTopicOrPartitionError
-from ottla.cluster.failover.told_image import ToldImage
+from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.listeners.kafka.addresses import kafka_listener
 from ottla.kraft.metadata.errors import UnknownTopicError
@@ -16,18 +16,18 @@ NOWHERE = BrokerEndpoint("", 0)
 
 
 def broker_address(image: MetadataImage, node_id: int, listener: str) -> BrokerEndpoint:
-    """Where a broker is reached by who came in through `listener`: the same listener there, or any client listener."""
+    """Return a broker's address for clients of `listener`: its listener of that name, or any other gRPC listener."""
     broker = image.brokers.get(node_id)
     if broker is None:
         return NOWHERE
     if listener in broker.listeners:
         return broker.listeners[listener]
-    doors = [broker.listeners[name] for name in sorted(broker.listeners) if name.startswith("GRPC")]
-    return doors[0] if doors else NOWHERE
+    listeners = [broker.listeners[name] for name in sorted(broker.listeners) if name.startswith("GRPC")]
+    return listeners[0] if listeners else NOWHERE
 
 
-def brokers(image: MetadataImage, listener: str, told: ToldImage) -> list[pb.Broker]:
-    """All registered brokers. told: whose clocks are wrong, whose disks full."""
+def brokers(image: MetadataImage, listener: str, told: AdvertisedMetadata) -> list[pb.Broker]:
+    """Return all registered brokers. told: contains the brokers with wrong clocks or full disks."""
     found = []
     for broker in sorted(image.brokers.values(), key=lambda each: each.node_id):
         host, port = broker_address(image, broker.node_id, listener)
@@ -49,13 +49,13 @@ def brokers(image: MetadataImage, listener: str, told: ToldImage) -> list[pb.Bro
 
 
 def kafka_address(image: MetadataImage, node_id: int, listener: str) -> str:
-    """Where clients of the Kafka protocol reach a broker from where those of a gRPC listener are; "" without a door."""
+    """Return the address of a broker's Kafka listener for clients of a gRPC listener; "" without one."""
     found = kafka_listener(image, node_id, "KAFKA" + listener.removeprefix("GRPC"))
     return "" if found is None else f"{found.host}:{found.port}"
 
 
 def topics(image: MetadataImage, names: Iterable[str], *, certain: bool) -> list[pb.Topic]:
-    """The named topics, those that are not there with an error. certain: whether no other node may know them."""
+    """Return the named topics; unknown ones have an error. certain: whether these are unknown to the controller."""
     return [_topic_or_error(image, name, certain=certain) for name in names]
 
 
@@ -65,12 +65,10 @@ def _topic_or_error(image: MetadataImage, name: str, *, certain: bool) -> pb.Top
         return _topic(image, topic)
     error = (
         UnknownTopicError(
-            f"there is no topic {name!r}: `ottla topics create {name}` makes it, `ottla topics list` shows all"
+            f"there is no topic {name!r}: `ottla topics create {name}` creates it, `ottla topics list` shows all"
         )
         if certain
-        else UnknownTopicOrPartitionError(
-            f"this node does not know a topic {name!r}, and there is no controller to ask"
-        )
+        else UnknownTopicOrPartitionError(f"this node does not know the topic {name!r}, and no controller is available")
     )
     return pb.Topic(name=name, error=to_proto(error))
 
@@ -79,16 +77,14 @@ def _topic(image: MetadataImage, topic: TopicImage) -> pb.Topic:
     return pb.Topic(
         name=topic.name,
         topic_id=str(topic.topic_id),
-        partitions=[
-            partition(number, topic.partitions[number]) for number in sorted(topic.partitions)
-        ],
+        partitions=[partition(number, topic.partitions[number]) for number in sorted(topic.partitions)],
         configs=dict(image.config(Resource(ResourceType.TOPIC, topic.name))),
         internal=topic.name.startswith("__"),
     )
 
 
 def partition(number: int, found: PartitionRegistration) -> pb.Partition:
-    """A partition's state."""
+    """Return a partition's state."""
     return pb.Partition(
         partition=number,
         leader_id=found.leader,

@@ -1,11 +1,10 @@
-"""Calls that end well when their node does: UNAVAILABLE sends a client to another one.
+"""Ends open calls with UNAVAILABLE when their node stops, so that clients switch to another node.
 
-What gRPC's server ends by itself is CANCELLED, which no client's retry policy takes for a reason to go on.
+gRPC's server would end them with CANCELLED, which clients do not retry.
 """
 
 import asyncio
-from collections.abc import Awaitable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable
 from typing import Any, TypeVar
 
 import grpc.aio
@@ -20,47 +19,33 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class StoppingError(OttlaError):
-    """The node ends. Whether it has done what it was asked for is unknown."""
+    """The node is stopping. It may or may not have processed the request."""
 
     code = ErrorCode.BROKER_NOT_AVAILABLE
     retriable = True
 
 
 class OpenCalls:
-    """Knows who is being served."""
+    """Keeps track of the running calls."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closing = False
 
     async def serve(self, work: Awaitable[T], context: Context) -> T:
-        """What comes of `work`, which is a call's own; or the call's end, when the node's comes first."""
-        with self._one_more():
-            try:
-                return await self._until_close(work)
-            except StoppingError as error:
-                await abort(context, error)
+        """Return the result of `work`, the handler of a call. Ends the call if the node stops first."""
+        try:
+            return await self.finish(work)
+        except StoppingError as error:
+            await abort(context, error)
 
     async def finish(self, work: Awaitable[T]) -> T:
-        """The same for who tells the caller by itself: raises StoppingError."""
-        with self._one_more():
-            return await self._until_close(work)
-
-    @contextmanager
-    def _one_more(self) -> Iterator[None]:
+        """Return the result of `work`. Raises StoppingError if the node stops first."""
         task = asyncio.current_task()
         assert task is not None
         self._tasks.add(task)
-        try:
-            yield
-        finally:
-            self._tasks.discard(task)
-
-    async def _until_close(self, work: Awaitable[T]) -> T:
-        task = asyncio.current_task()
-        assert task is not None
         if self._closing:
-            # It ends before it has begun.
+            # Cancel the call before it begins.
             task.cancel()
         try:
             return await work
@@ -68,10 +53,14 @@ class OpenCalls:
             if not self._closing:
                 raise
             task.uncancel()
-            raise StoppingError("this node stops: send the same to another one") from None
+            raise StoppingError("this node is stopping: send the request to another node") from None
+        finally:
+            self._tasks.discard(task)
+            # Avoid a reference cycle: a cancellation refers to this frame, and the task to the cancellation.
+            del task
 
     async def close(self) -> None:
-        """End all calls, and wait a moment until their clients are told."""
+        """End all calls, and wait up to a second until their clients have the result."""
         self._closing = True
         ending = list(self._tasks)
         for task in ending:

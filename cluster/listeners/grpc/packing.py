@@ -1,4 +1,4 @@
-"""Plain records, as clients send them over gRPC, on their way into batches."""
+"""Adds plain records from gRPC clients to record batches."""
 
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.records.record import BatchBuilder
@@ -7,28 +7,23 @@ from ottla.v1 import log_pb2 as pb
 
 
 def key_of(record: pb.Record) -> bytes | None:
-    """As bytes, in whichever form it came. Raises InvalidRequestError for both at once."""
+    """Return the key as bytes, from either field. Raises InvalidRequestError if both are set."""
     if not record.key_text:
         return record.key if record.HasField("key") else None
     if record.HasField("key"):
-        raise InvalidRequestError("a record has key and key_text: give one of them")
+        raise InvalidRequestError("a record has both key and key_text: use only one")
     return record.key_text.encode()
 
 
 def add(builder: BatchBuilder, record: pb.Record, key: bytes | None, now_wall_ms: int) -> None:
-    """Put a record into a batch. key: its `key_of`. Raises InvalidRequestError, InvalidTimestampError."""
+    """Append a record to a batch. key: the result of `key_of`. Raises InvalidRequestError, InvalidTimestampError."""
     if record.timestamp_ms < 0:
-        raise InvalidTimestampError(
-            f"record timestamp {record.timestamp_ms} is negative; leave it out for now"
-        )
+        raise InvalidTimestampError(f"record timestamp {record.timestamp_ms} is negative; omit it for the current time")
     builder.append(
         record.timestamp_ms or now_wall_ms,
         key,
         _value_of(record),
-        [
-            (header.key, header.value if header.HasField("value") else None)
-            for header in record.headers
-        ],
+        [(header.key, header.value if header.HasField("value") else None) for header in record.headers],
     )
 
 
@@ -36,5 +31,5 @@ def _value_of(record: pb.Record) -> bytes | None:
     if not record.value_text:
         return record.value if record.HasField("value") else None
     if record.HasField("value"):
-        raise InvalidRequestError("a record has value and value_text: give one of them")
+        raise InvalidRequestError("a record has both value and value_text: use only one")
     return record.value_text.encode()

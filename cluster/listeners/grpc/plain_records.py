@@ -1,12 +1,12 @@
-"""Records in plain form: unpacked by the broker, off the event loop, and cut by what they weigh unpacked."""
+"""Plain records: the broker decompresses batches in threads, and limits the response by the decompressed size."""
 
-import asyncio
 from collections.abc import Iterator
 from itertools import chain
 from typing import NamedTuple
 
-from ottla.cluster.handlers.fetch import Fetched, FetchFrom
 from ottla.cluster.listeners.grpc.errors import to_proto
+from ottla.cluster.services.fetch import Fetched, FetchPosition
+from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers
 from ottla.records.compression import Compression, codec, decompress
@@ -15,28 +15,25 @@ from ottla.records.record import Record, decode_records
 from ottla.v1 import log_pb2 as pb
 
 RECORDS_MAX = 20_000
-"""In one answer: more of them would keep the event loop busy, however small they are."""
+"""Maximum number of records in one response: more would block the event loop, however small they are."""
 AT_ONCE_BYTES = 8 << 10
-"""So much that is not compressed is dealt with sooner than given to a thread."""
-THREADS = 2
-"""Batches that are unpacked at the same time, each to MAX_DECOMPRESSED_BYTES at most."""
+"""Uncompressed batches up to this size are decoded on the event loop, which takes less time than using a thread."""
 REMEMBERED_BYTES = 32 << 20
-"""Of unpacked batches whose readers have not come for the rest yet."""
+"""Maximum total size of the cached remainders of partially sent batches."""
 RECORD_OVERHEAD = 36
 HEADER_OVERHEAD = 16
-"""The most that protobuf adds to a record's bytes, and to a header's."""
+"""Maximum number of bytes that protobuf adds to a record and to a header."""
 
 
-class RecordTooLargeError(OttlaError):
-    """A single record that is longer than all that the client takes."""
+class RecordExceedsFetchLimitError(OttlaError):
+    """A single record is larger than the client's limit."""
 
     code = ErrorCode.RECORD_LIST_TOO_LARGE
 
 
-class AnswerRoom(NamedTuple):
-    """What an answer has room for. alone: whether a record may be longer when it is the only one.
-
-    record_bytes: what the longest record may weigh then.
+class ResponseBudget(NamedTuple):
+    """The free space of a response. alone: whether a single record may exceed it. record_bytes: the maximum size of
+    such a record.
     """
 
     size: int
@@ -44,8 +41,8 @@ class AnswerRoom(NamedTuple):
     record_bytes: int
 
 
-class _Rest(NamedTuple):
-    """What is left of a batch: `first`, if there is one, and then `records`. size: the memory that they take."""
+class _BatchRemainder(NamedTuple):
+    """The rest of a decompressed batch: `first`, if present, and then `records`. size: its memory in bytes."""
 
     header: BatchHeader
     first: tuple[Record, ...]
@@ -54,41 +51,41 @@ class _Rest(NamedTuple):
 
 
 class PlainRecords:
-    """Remembers where it has cut a batch, so that its reader's next answer need not unpack it again."""
+    """Decodes record batches for responses, and caches the rest of a partially sent batch so that the next response
+    does not decompress it again.
+    """
 
     def __init__(self) -> None:
-        self._rests: dict[tuple[str, int, int], _Rest] = {}
+        self._rests: dict[tuple[str, int, int], _BatchRemainder] = {}
         self.remembered_bytes = 0
-        self._threads = asyncio.Semaphore(THREADS)
 
     async def fill(
-        self, message: pb.PartitionFetched, asked: FetchFrom, result: Fetched, room: AnswerRoom
+        self, message: pb.PartitionFetched, asked: FetchPosition, result: Fetched, room: ResponseBudget
     ) -> int:
-        """Put the records from `asked` on into the message, and where to go on. Returns what they weigh.
+        """Add the records to the message, beginning at the position `asked`, and set `next_offset`. Returns their size.
 
-        A batch that cannot be read is an error in the message, once it is the first. Raises RecordTooLargeError.
+        If the first batch is unreadable, the message has an error. Raises RecordExceedsFetchLimitError.
         """
         unpacking = _Unpacking(message, asked, result, room, self._take_rest(asked))
         if _is_small(result.batches):
             unpacking.run()
         else:
-            async with self._threads:
-                await asyncio.to_thread(unpacking.run)
+            await run_in_cpu_thread(unpacking.run)
         if unpacking.rest is not None:
             key = (asked.topic, asked.partition, message.next_offset)
             self._remember(key, unpacking.rest)
         return unpacking.size
 
-    def _take_rest(self, asked: FetchFrom) -> _Rest | None:
+    def _take_rest(self, asked: FetchPosition) -> _BatchRemainder | None:
         rest = self._rests.pop((asked.topic, asked.partition, asked.offset), None)
         if rest is not None:
             self.remembered_bytes -= rest.size
         return rest
 
-    def _remember(self, key: tuple[str, int, int], rest: _Rest) -> None:
+    def _remember(self, key: tuple[str, int, int], rest: _BatchRemainder) -> None:
         if rest.size > REMEMBERED_BYTES:
             return
-        self._take_rest(FetchFrom(*key, -1, 0))
+        self._take_rest(FetchPosition(*key, -1, 0))
         self._rests[key] = rest
         self.remembered_bytes += rest.size
         while self.remembered_bytes > REMEMBERED_BYTES:
@@ -96,26 +93,28 @@ class PlainRecords:
 
 
 class _Unpacking:
-    """One answer's records of one partition. May run in a thread: nobody else has the message meanwhile."""
+    """Decodes one partition's records for one response. It may run in a thread, since nothing else uses
+    the message until it ends.
+    """
 
     def __init__(
         self,
         message: pb.PartitionFetched,
-        asked: FetchFrom,
+        asked: FetchPosition,
         result: Fetched,
-        room: AnswerRoom,
-        rest: _Rest | None,
+        room: ResponseBudget,
+        rest: _BatchRemainder | None,
     ) -> None:
         self._message = message
         self._asked = asked
         self._result = result
         self._room = room
         self._before = rest
-        self.rest: _Rest | None = None
+        self.rest: _BatchRemainder | None = None
         self.size = 0
 
     def run(self) -> None:
-        """Until there is no room, or nothing more."""
+        """Add records until the response is full or there are no more."""
         message, batches = self._message, self._result.batches
         message.next_offset = self._asked.offset
         for position, header in iter_headers(batches):
@@ -123,7 +122,7 @@ class _Unpacking:
                 continue
             try:
                 whole = header.is_control or self._add(header, batches[position:])
-            except RecordTooLargeError:
+            except RecordExceedsFetchLimitError:
                 raise
             except OttlaError as error:
                 if not message.records:
@@ -135,7 +134,7 @@ class _Unpacking:
         message.next_offset = self._result.next_offset
 
     def _add(self, header: BatchHeader, data: memoryview) -> bool:
-        """Whether all of a batch had room."""
+        """Add a batch's records. Returns whether all of them fitted."""
         found = self._opened(header, data)
         for record in chain(found.first, found.records):
             if record.offset < self._asked.offset:
@@ -152,27 +151,27 @@ class _Unpacking:
             self._message.next_offset = record.offset + 1
         return True
 
-    def _opened(self, header: BatchHeader, data: memoryview) -> _Rest:
+    def _opened(self, header: BatchHeader, data: memoryview) -> _BatchRemainder:
         before, self._before = self._before, None
         if before is not None and before.header == header:
             return before
         packed = data[HEADER_BYTES : header.size]
         unpacked = decompress(codec(header.compression), packed)
-        return _Rest(header, (), decode_records(header, unpacked), len(unpacked))
+        return _BatchRemainder(header, (), decode_records(header, unpacked), len(unpacked))
 
     def _tell(self, error: OttlaError, header: BatchHeader) -> None:
         asked = self._asked
         self._message.next_offset = header.next_offset
         told = InvalidRecordError(
             f"{asked.topic}-{asked.partition} cannot be read from offset {asked.offset} to {header.last_offset}: "
-            f"{error}; go on at next_offset"
+            f"{error}; continue at next_offset"
         )
         self._message.error.CopyFrom(to_proto(told))
 
-    def _too_large(self, record: Record, size: int) -> RecordTooLargeError:
-        return RecordTooLargeError(
-            f"the record at offset {record.offset} of {self._asked.topic}-{self._asked.partition} takes {size} bytes, "
-            f"and this client {self._room.record_bytes}: set max_bytes to {size} or more, and let its gRPC channel "
+    def _too_large(self, record: Record, size: int) -> RecordExceedsFetchLimitError:
+        return RecordExceedsFetchLimitError(
+            f"the record at offset {record.offset} of {self._asked.topic}-{self._asked.partition} has {size} bytes; "
+            f"the client accepts {self._room.record_bytes}: set max_bytes to {size} or more, and let its gRPC channel "
             f"receive messages of {size + 1024} bytes (grpc.max_receive_message_length, MaxCallRecvMsgSize, "
             f"maxInboundMessageSize)"
         )
@@ -187,13 +186,13 @@ def _is_small(batches: memoryview) -> bool:
 def _weight(record: Record) -> int:
     size = RECORD_OVERHEAD + len(record.key or b"") + len(record.value or b"")
     for key, value in record.headers:
-        # A character takes four bytes at most.
+        # A character has at most four bytes.
         size += HEADER_OVERHEAD + (len(key) if key.isascii() else 4 * len(key)) + len(value or b"")
     return size
 
 
 def put(message: pb.Record, record: Record, *, text: bool = False) -> None:
-    """Write a record into an answer. text: keys and values as text; those that are none stay bytes."""
+    """Write a record into a response. text: keys and values as strings, if they are valid UTF-8."""
     message.offset = record.offset
     message.timestamp_ms = record.timestamp_ms
     if record.key is not None:

@@ -1,4 +1,4 @@
-"""Records of MessagingService, each request's on their way into its partitions, and the offsets on their way back."""
+"""Publish over gRPC: splits a request's records by partition, and collects their offsets."""
 
 import asyncio
 from collections.abc import Sequence
@@ -7,36 +7,37 @@ from typing import NamedTuple
 from uuid import uuid4
 
 from ottla.clock import Clock
-from ottla.cluster.delays.due import Due
-from ottla.cluster.delays.handler import Delayed, DelayHandler
-from ottla.cluster.handlers.lane import PATIENCE_S
-from ottla.cluster.handlers.publish import Published, PublishHandler
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc import packing
 from ottla.cluster.listeners.grpc.bounds import check_entries
 from ottla.cluster.listeners.grpc.due import due_of
-from ottla.cluster.measures.counters import Requests
+from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.messaging.delays.delay_service import DelayedRequest, DelayService
+from ottla.cluster.messaging.delays.due_time import DueTime
+from ottla.cluster.messaging.publishing.ordered_sender import MAX_WAIT_S
+from ottla.cluster.messaging.publishing.publish_service import Published, PublishService
 from ottla.cluster.security.caller import Caller
+from ottla.cpu_threads import run_in_cpu_thread
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import BatchBuilder
 from ottla.storage.producers.request_ids import id_of
 from ottla.v1 import messaging_pb2 as pb
 
-LONGEST_PATIENCE_S = 60.0
+LONGEST_MAX_WAIT_S = 60.0
 OF_TIME_LEFT = 0.9
-"""So much of a call's deadline is used: its client shall still hear why there is no answer."""
+"""The part of a call's remaining time that may be used. The rest is reserved for reporting a failure to the client."""
 REQUEST_ID_MAX = 255
 
 AT_ONCE_RECORDS = 500
 AT_ONCE_BYTES = 256 << 10
-"""Requests up to here are packed at once, larger ones in a thread: the loop is everybody's."""
-PACKED_AT_A_TIME = 2
+"""Above these limits, requests are encoded in a thread instead of on the event loop."""
 
 
-class Parcel(NamedTuple):
-    """A request's records for one partition. places: theirs in the request. due: None for now.
+class PartitionPublish(NamedTuple):
+    """A request's records for one partition. places: their positions in the request. due: None for immediate delivery.
 
-    partitions: how many the topic has; 0 when the client has chosen this one.
+    partitions: the topic's number of partitions; 0 if the client has chosen this partition.
     """
 
     topic: str
@@ -44,62 +45,64 @@ class Parcel(NamedTuple):
     places: Sequence[int]
     batch: bytes
     partitions: int = 0
-    due: Due | None = None
+    due: DueTime | None = None
 
 
 class GrpcPublish:
-    """Packs requests for the handler, and answers them."""
+    """Encodes publish requests, passes them to the service and answers them."""
 
     def __init__(
-        self, handler: PublishHandler, clock: Clock, requests: Requests, delays: DelayHandler
+        self,
+        handler: PublishService,
+        clock: Clock,
+        requests: RequestDurations,
+        delays: DelayService,
+        memory: RequestMemory | None = None,
     ) -> None:
+        """memory: limits the memory of all requests on this node."""
+        self.memory = memory or RequestMemory()
         self._handler = handler
         self._delays = delays
         self._now_wall_ms = clock.wall_ms
         self._requests = requests
-        self._packing = asyncio.Semaphore(PACKED_AT_A_TIME)
 
-    async def one(
-        self, caller: Caller, request: pb.PublishRequest, time_left_s: float | None
-    ) -> pb.PublishResponse:
-        """Raises what is wrong with the request, and NotPublishedError when it may be sent again."""
+    async def one(self, caller: Caller, request: pb.PublishRequest, time_left_s: float | None) -> pb.PublishResponse:
+        """Publish one request. Raises the errors of `parcels`, the permanent errors of the leaders, and
+        PublishNotConfirmedError if the client may retry.
+        """
         began_ns = perf_counter_ns()
         parcels = await self.parcels(caller, request)
-        patience_s = _patience_s(time_left_s)
+        max_wait_s = _max_wait_s(time_left_s)
         if len(parcels) == 1:
-            found = [await self._send(caller, parcels[0], patience_s)]
+            found = [await self._send(caller, parcels[0], max_wait_s)]
         else:
             async with asyncio.TaskGroup() as tasks:
-                sent = [
-                    tasks.create_task(self._send(caller, parcel, patience_s)) for parcel in parcels
-                ]
+                sent = [tasks.create_task(self._send(caller, parcel, max_wait_s)) for parcel in parcels]
             found = [task.result() for task in sent]
         refusals = [each.error for each in found if each.error is not None]
         if refusals:
-            # Who is told to send it again should not hear only then what is wrong for good.
+            # A fatal error takes precedence: the client should not learn of it only after a retry.
             raise min(refusals, key=lambda error: error.retriable)
         offsets = [each.offsets[0] for each in found]
         return self.answer(parcels, offsets, began_ns)
 
-    async def _send(self, caller: Caller, parcel: Parcel, patience_s: float) -> Published:
-        return await self.send(caller, (parcel,), patience_s)
+    async def _send(self, caller: Caller, parcel: PartitionPublish, max_wait_s: float) -> Published:
+        return await self.send(caller, (parcel,), max_wait_s)
 
-    async def send(self, caller: Caller, parcels: Sequence[Parcel], patience_s: float) -> Published:
-        """Parcels of one partition, all of them for now or all for later: see `PublishHandler.publish`."""
+    async def send(self, caller: Caller, parcels: Sequence[PartitionPublish], max_wait_s: float) -> Published:
+        """Publish batches of one partition, all with a due time or all without. Returns the result of
+        `PublishService.publish`.
+        """
         topic, partition = parcels[0].topic, parcels[0].partition
-        delayed = [
-            Delayed(each.batch, each.partitions, each.due)
-            for each in parcels
-            if each.due is not None
-        ]
+        delayed = [DelayedRequest(each.batch, each.partitions, each.due) for each in parcels if each.due is not None]
         if delayed:
-            return await self._delays.keep(topic, partition, delayed, patience_s)
+            return await self._delays.keep(topic, partition, delayed, max_wait_s)
         batches = [each.batch for each in parcels]
-        return await self._handler.publish(caller, topic, partition, batches, patience_s)
+        return await self._handler.publish(caller, topic, partition, batches, max_wait_s)
 
-    async def parcels(self, caller: Caller, request: pb.PublishRequest) -> list[Parcel]:
-        """What goes to each partition. Raises AuthorizationError, UnknownTopicError, InvalidRequestError, and for
-        records that are due later what their topic does not take.
+    async def parcels(self, caller: Caller, request: pb.PublishRequest) -> list[PartitionPublish]:
+        """Encode a request's records, one batch per partition. Raises AuthorizationError, UnknownTopicError,
+        InvalidRequestError and BatchTooLargeError; for delayed records also the errors of `DelayService.check`.
         """
         _check(request)
         now_ms = self._now_wall_ms()
@@ -108,17 +111,18 @@ class GrpcPublish:
         if len(request.records) <= AT_ONCE_RECORDS and request.ByteSize() <= AT_ONCE_BYTES:
             found = _packed(request, partitions, now_ms, due)
         else:
-            async with self._packing:
-                found = await asyncio.to_thread(_packed, request, partitions, now_ms, due)
-        if due is not None:
-            for each in found:
+            found = await run_in_cpu_thread(_packed, request, partitions, now_ms, due)
+        for each in found:
+            if due is None:
+                await self._handler.check_size(each.topic, each.batch)
+            else:
                 await self._delays.check(each.topic, each.batch, due)
         return found
 
-    def answer(
-        self, parcels: Sequence[Parcel], offsets: Sequence[int], began_ns: int
-    ) -> pb.PublishResponse:
-        """offsets: of each parcel's first record, or -1. began_ns: when the request came, of `perf_counter_ns`."""
+    def answer(self, parcels: Sequence[PartitionPublish], offsets: Sequence[int], began_ns: int) -> pb.PublishResponse:
+        """Return the response. offsets: that of each batch's first record, or -1. began_ns: when the request arrived,
+        from `perf_counter_ns`.
+        """
         count = sum(len(each.places) for each in parcels)
         records = [pb.PublishedRecord()] * count
         for parcel, first in zip(parcels, offsets, strict=True):
@@ -132,26 +136,22 @@ class GrpcPublish:
 def _check(request: pb.PublishRequest) -> None:
     check_entries(request)
     if not request.topic:
-        raise InvalidRequestError("the request names no topic")
+        raise InvalidRequestError("the request has no topic")
     if not request.records:
         raise InvalidRequestError("the request has no records")
     if len(request.request_id) > REQUEST_ID_MAX:
         raise InvalidRequestError(
-            f"the request id has {len(request.request_id)} characters, and may have {REQUEST_ID_MAX}: a UUID will do"
+            f"the request id has {len(request.request_id)} characters; the maximum is {REQUEST_ID_MAX}: use a UUID"
         )
 
 
-def _packed(
-    request: pb.PublishRequest, partitions: int, now_ms: int, due: Due | None
-) -> list[Parcel]:
-    """One batch for each partition: sent again, all of it is known, or nothing."""
+def _packed(request: pb.PublishRequest, partitions: int, now_ms: int, due: DueTime | None) -> list[PartitionPublish]:
+    """Encode one batch for each partition: a retry is then recognized as a duplicate as a whole or not at all."""
     stamp_ms = now_ms if due is None else due.wall_ms
     producer_id = id_of(request.request_id or uuid4().hex)
     fixed = request.partition if request.HasField("partition") else None
     if fixed is not None and not 0 <= fixed < partitions:
-        raise UnknownTopicError(
-            f"{request.topic} has partitions 0 to {partitions - 1}; there is no partition {fixed}"
-        )
+        raise UnknownTopicError(f"{request.topic} has partitions 0 to {partitions - 1}; there is no partition {fixed}")
     builders: dict[int, tuple[BatchBuilder, list[int]]] = {}
     for place, record in enumerate(request.records):
         key = packing.key_of(record)
@@ -167,7 +167,7 @@ def _packed(
         packing.add(found[0], record, key, stamp_ms)
         found[1].append(place)
     return [
-        Parcel(
+        PartitionPublish(
             request.topic,
             partition,
             places,
@@ -179,7 +179,7 @@ def _packed(
     ]
 
 
-def _patience_s(time_left_s: float | None) -> float:
+def _max_wait_s(time_left_s: float | None) -> float:
     if time_left_s is None:
-        return PATIENCE_S
-    return min(OF_TIME_LEFT * time_left_s, LONGEST_PATIENCE_S)
+        return MAX_WAIT_S
+    return min(OF_TIME_LEFT * time_left_s, LONGEST_MAX_WAIT_S)

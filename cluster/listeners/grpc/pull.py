@@ -1,46 +1,48 @@
-"""Pull and Acknowledge: calls of one question each, for who is no member of a group."""
+"""Pull and Acknowledge: unary calls for clients that do not join the group."""
 
-from ottla.cluster.deliveries.pulled_group import TooManyPullsError
-from ottla.cluster.deliveries.pulls import Pulls, Refuse, Settle, Take
-from ottla.cluster.event_loop.turns import Turns
-from ottla.cluster.handlers.admin import AdminHandler
+from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.grpc.received import put
 from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
-from ottla.cluster.security.authorizer import Authorizer, Kind, Operation, Resource
+from ottla.cluster.messaging.consumers.pull_service import Acknowledge, NegativeAck, PullService, Receive, ReturnRecords
+from ottla.cluster.messaging.consumers.pulled_group import TooManyPullsError
+from ottla.cluster.security.authorizer import Authorizer, Operation, Resource, ResourceKind
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.admin import AdminService
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
 
 USUAL_RECORDS, RECORDS_MAX = 100, 10_000
 USUAL_WAIT_MS, WAIT_MS_MAX = 20_000, 50_000
 USUAL_DEADLINE_MS, DEADLINE_MS_MAX = 30_000, 12 * 60 * 60 * 1000
-RESPONSE_BYTES = 4_000_000
-"""What every gRPC client takes that does not say otherwise. A longer record comes alone."""
+USUAL_RESPONSE_BYTES, RESPONSE_BYTES_MAX = 4_000_000, 18 << 20
+"""Every gRPC client accepts messages of the default size. The maximum is larger than the largest record and fits into a
+frame between nodes.
+"""
 WAITING_MAX = 1000
-"""Polls that a door has at a time, most of which wait for records."""
+"""Number of pulls that one listener serves at a time; most of them wait for records."""
 SETTLE_S = 15.0
 OF_TIME_LEFT = 0.9
 
 
 class GrpcPull:
-    """Checks what clients ask, and answers them."""
+    """Validates the requests of clients and passes them to the service."""
 
-    def __init__(self, pulls: Pulls, admin: AdminHandler, authorizer: Authorizer) -> None:
+    def __init__(self, pulls: PullService, admin: AdminService, authorizer: Authorizer) -> None:
         self._pulls = pulls
         self._admin = admin
         self._authorizer = authorizer
-        self._turns = Turns()
+        self._turns = RoundLimiter()
         self._waiting = 0
 
-    async def pull(
-        self, caller: Caller, request: pb.PullRequest, time_left_s: float | None
-    ) -> pb.PullResponse:
-        """Raises what is wrong with it; TooManyPullsError and CoordinatorAwayError when it may be sent again."""
-        # A hundred thousand may come at once, and others want to be served, too.
-        await self._turns.mine()
+    async def pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
+        """Lease records to the client. Raises TooManyPullsError, NotServingError and PeerGoneError if the client may
+        retry, and other errors if the request is invalid.
+        """
+        # A hundred thousand pulls may arrive at once, and other requests must run in between.
+        await self._turns.acquire()
         if self._waiting >= WAITING_MAX:
             raise TooManyPullsError(
-                f"{self._waiting} polls wait at this node already: come later, or open a stream with Consume"
+                f"{self._waiting} pulls are already waiting on this node: retry later, or open a stream with Consume"
             )
         self._waiting += 1
         try:
@@ -48,61 +50,64 @@ class GrpcPull:
         finally:
             self._waiting -= 1
 
-    async def _pull(
-        self, caller: Caller, request: pb.PullRequest, time_left_s: float | None
-    ) -> pb.PullResponse:
+    async def _pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
         self._check(caller, request.group)
         if request.topics:
             for topic in request.topics:
-                self._authorizer.authorize(caller, Operation.READ, Resource(Kind.TOPIC, topic))
+                self._authorizer.authorize(caller, Operation.READ, Resource(ResourceKind.TOPIC, topic))
             await check_topics(self._admin, request.topics, "")
         wait_ms = _within("max_wait_ms", request.max_wait_ms, USUAL_WAIT_MS, WAIT_MS_MAX)
-        deadline_ms = _within(
-            "ack_deadline_ms", request.ack_deadline_ms, USUAL_DEADLINE_MS, DEADLINE_MS_MAX
-        )
-        take = Take(
+        deadline_ms = _within("ack_deadline_ms", request.ack_deadline_ms, USUAL_DEADLINE_MS, DEADLINE_MS_MAX)
+        take = Receive(
             caller,
             request.group,
+            self._pulls.new_id(),
             tuple(dict.fromkeys(request.topics)),
             _within("max_records", request.max_records, USUAL_RECORDS, RECORDS_MAX),
-            RESPONSE_BYTES,
+            _within("max_response_bytes", request.max_response_bytes, USUAL_RESPONSE_BYTES, RESPONSE_BYTES_MAX),
             wait_ms,
             deadline_ms,
         )
-        found = await self._pulls.ask(take, _patience_s(wait_ms / 1000, time_left_s))
+        found = await self._pulls.take(take, _max_wait_s(wait_ms / 1000, time_left_s))
         response = pb.PullResponse()
         for each in found.records:
             put(response.records.add(), each, text=request.text)
         return response
 
+    def undelivered(self, caller: Caller, request: pb.PullRequest, response: pb.PullResponse) -> None:
+        """Return the records of a response that did not reach the client, so that other consumers get them."""
+        if response.records:
+            ack_ids = [each.ack_id for each in response.records]
+            self._pulls.return_unprocessed(ReturnRecords(caller, request.group, "", ack_ids))
+
     async def acknowledge(
         self, caller: Caller, request: pb.AcknowledgeRequest, time_left_s: float | None
     ) -> pb.AcknowledgeResponse:
-        """Answered when what it says is kept. Raises as `pull`."""
+        """Process acknowledgements; this returns when they are durable. Raises the same errors as `pull`."""
         self._check(caller, request.group)
         for each in request.nack:
             check_delay(each.delay_ms)
-        settle = Settle(
+        settle = Acknowledge(
             caller,
             request.group,
             list(request.ack),
-            [Refuse(each.ack_id, each.delay_ms, each.reject) for each in request.nack],
+            [NegativeAck(each.ack_id, each.delay_ms, each.reject) for each in request.nack],
             list(request.extend),
         )
-        found = await self._pulls.ask(settle, _patience_s(SETTLE_S, time_left_s))
-        return pb.AcknowledgeResponse(ack_lost=found.lost)
+        lost = await self._pulls.settle(settle, _max_wait_s(SETTLE_S, time_left_s))
+        return pb.AcknowledgeResponse(ack_lost=lost)
 
     def _check(self, caller: Caller, group: str) -> None:
         check_group(group)
-        self._authorizer.authorize(caller, Operation.READ, Resource(Kind.GROUP, group))
+        self._authorizer.authorize(caller, Operation.READ, Resource(ResourceKind.GROUP, group))
 
 
 def _within(name: str, value: int, usual: int, most: int) -> int:
     if not 0 <= value <= most:
-        raise InvalidRequestError(f"{name} is {value}: it may be 1 to {most}, or 0 for {usual}")
+        raise InvalidRequestError(f"{name} is {value}: use 1 to {most}, or 0 for the default of {usual}")
     return value or usual
 
 
-def _patience_s(wanted_s: float, time_left_s: float | None) -> float:
-    """Less than the caller's, who shall still get the answer."""
+def _max_wait_s(wanted_s: float, time_left_s: float | None) -> float:
+    """Return the wait time: less than the caller's remaining time, so that the caller still gets the answer."""
     return wanted_s if time_left_s is None else min(wanted_s, OF_TIME_LEFT * time_left_s)

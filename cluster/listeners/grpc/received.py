@@ -1,12 +1,12 @@
-"""Records on their way to consumers without an SDK."""
+"""Encodes records for consumers without an SDK."""
 
-from ottla.cluster.deliveries.outlet import Delivery
 from ottla.cluster.listeners.grpc import plain_records
+from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.v1 import messaging_pb2 as pb
 
 
-def put(message: pb.ReceivedRecord, delivery: Delivery, *, text: bool) -> None:
-    """Write a record into an answer, with what its consumer needs to acknowledge it. text: see `plain_records.put`."""
+def put(message: pb.ReceivedRecord, delivery: DeliveredRecord, *, text: bool) -> None:
+    """Write a record into a response, with the fields for acknowledging it. text: as for `plain_records.put`."""
     message.topic = delivery.source.topic
     message.partition = delivery.source.partition
     message.ack_id = delivery.ack_id

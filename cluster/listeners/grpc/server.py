@@ -1,4 +1,4 @@
-"""The gRPC doors: one server a listener, each with log, admin, group, messaging, health and reflection services."""
+"""The gRPC listeners: each has its own server with the log, admin, group, messaging, health and reflection services."""
 
 from typing import Any
 
@@ -11,9 +11,10 @@ from ottla.cluster.listeners.grpc.bounds import bounded
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
 from ottla.cluster.listeners.grpc.log import GrpcLog
 from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
-from ottla.cluster.listeners.grpc.reading import CarefulServer
+from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.request_reader import ValidatingServer
 from ottla.cluster.peers.ports import bind_grpc
-from ottla.cluster.security.credentials import IN_THE_CLEAR, Credentials
+from ottla.cluster.security.credentials import PLAINTEXT, Credentials
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import (
     admin_pb2,
@@ -26,22 +27,24 @@ from ottla.v1 import (
     messaging_pb2_grpc,
 )
 
-# A request carries at most this much: a batch, the slack around it, several partitions.
+# Maximum request size: enough for a batch with its envelope and for several partitions.
 MAX_MESSAGE_BYTES = 32 << 20
 
 OPTIONS = [
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
-    # Answers are cut to what their readers take (grpc_fetch); a long record goes to who asks for it.
+    # Responses are already limited to what their readers accept, and a long record only goes to a client that asks for
+    # it.
     ("grpc.max_send_message_length", -1),
     ("grpc.so_reuseport", 0),
-    # Calls that wait to be taken up. Beyond the first number gRPC refuses some by chance, beyond the second all.
+    # Calls that wait to be accepted. Above the first number gRPC refuses some at random, above the second all.
     ("grpc.server.max_pending_requests", 40_000),
     ("grpc.server.max_pending_requests_hard_limit", 80_000),
-    # Who has waited for half a minute would get CANCELLED, on which no client tries again.
+    # With the default, a call that has waited for half a minute gets CANCELLED, which no client retries.
     ("grpc.server_max_unrequested_time_in_server", 300),
-    # Without it a stream has 64 KiB on its way at most, and a batch several round trips.
+    # Without it at most 64 KiB of a stream are in flight, and a batch takes several round trips.
     ("grpc.http2.lookahead_bytes", 4 << 20),
-    # How often a client may ping that has nothing to say. gRPC's own five minutes would throw out who watches a node.
+    # Minimum interval between the pings of idle clients. gRPC's default of five minutes would disconnect clients that
+    # monitor a node.
     ("grpc.http2.min_ping_interval_without_data_ms", 5000),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.max_connection_age_grace_ms", 1000),
@@ -55,11 +58,27 @@ SERVICES = (
 )
 
 
-class GrpcDoor:
-    """One listener. Health says what `serving` was told, until `stopping`."""
+def register_services(
+    server: Any, memory: RequestMemory, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging
+) -> None:
+    """Register the services, with checks of the request size. memory: limits the memory of all requests."""
+    careful: Any = ValidatingServer(server)
+    log_pb2_grpc.add_LogServiceServicer_to_server(bounded(log, memory), careful)
+    admin_pb2_grpc.add_AdminServiceServicer_to_server(bounded(admin, memory), careful)
+    groups_pb2_grpc.add_GroupServiceServicer_to_server(bounded(groups, memory), careful)
+    messaging_pb2_grpc.add_MessagingServiceServicer_to_server(bounded(messaging, memory), careful)
 
-    def __init__(self, endpoint: Endpoint, credentials: Credentials | None = IN_THE_CLEAR) -> None:
-        """Bind; nobody is served before `start`. Raises ListenerError."""
+
+class GrpcListener:
+    """One gRPC listener. `serving` and `stopping` set its health status."""
+
+    def __init__(
+        self, endpoint: Endpoint, credentials: Credentials | None = PLAINTEXT, memory: RequestMemory | None = None
+    ) -> None:
+        """Bind the port; calls are served after `start`. memory: limits the requests of all listeners. Raises
+        ListenerError.
+        """
+        self._memory = memory or RequestMemory()
         self.endpoint = endpoint
         self._server = grpc.aio.server(options=OPTIONS)
         what = f"the listener {endpoint.name}"
@@ -67,16 +86,10 @@ class GrpcDoor:
         self._health = health.aio.HealthServicer()
         self._messaging: GrpcMessaging | None = None
 
-    async def start(
-        self, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging
-    ) -> None:
-        """Open the door."""
+    async def start(self, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging) -> None:
+        """Register the services and start serving."""
         self._messaging = messaging
-        careful: Any = CarefulServer(self._server)
-        log_pb2_grpc.add_LogServiceServicer_to_server(bounded(log), careful)
-        admin_pb2_grpc.add_AdminServiceServicer_to_server(bounded(admin), careful)
-        groups_pb2_grpc.add_GroupServiceServicer_to_server(bounded(groups), careful)
-        messaging_pb2_grpc.add_MessagingServiceServicer_to_server(bounded(messaging), careful)
+        register_services(self._server, self._memory, log, admin, groups, messaging)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
         names = (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
         reflection.enable_server_reflection(names, self._server)
@@ -84,12 +97,12 @@ class GrpcDoor:
         await self._server.start()
 
     async def serving(self, ready: bool) -> None:
-        """Whether this node serves clients from now on."""
+        """Set whether this node serves clients from now on."""
         status = health_pb2.HealthCheckResponse
         await self._say(status.SERVING if ready else status.NOT_SERVING)
 
     async def stopping(self) -> None:
-        """This broker is about to leave: who can choose should go elsewhere."""
+        """Report NOT_SERVING before a shutdown, so that clients use other nodes."""
         await self._health.enter_graceful_shutdown()
 
     async def close(self) -> None:

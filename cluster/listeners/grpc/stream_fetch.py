@@ -1,11 +1,10 @@
-"""StreamFetch: subscriptions that spend the client's credit."""
+"""StreamFetch: sends the records of subscriptions within the client's credit."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
 
 import grpc.aio
 
-from ottla.cluster.handlers.subscriptions import Subscriptions
 from ottla.cluster.listeners.grpc.bounds import check_entries
 from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.fetch import (
@@ -17,29 +16,32 @@ from ottla.cluster.listeners.grpc.fetch import (
     check_not_negative,
     fetch_from,
 )
-from ottla.cluster.listeners.grpc.plain_records import RecordTooLargeError
+from ottla.cluster.listeners.grpc.plain_records import RecordExceedsFetchLimitError
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.subscriptions import FetchSubscriptions
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import log_pb2 as pb
 
 MAX_CREDIT_BYTES = 64 << 20
-"""The most that is honoured, whatever the client says."""
-SIGN_OF_LIFE_S = 10.0
-"""The longest silence. Proxies end a call on which they hear nothing for a minute; HTTP/2 pings do not count there."""
+"""Upper limit for a client's credit."""
+KEEPALIVE_S = 10.0
+"""Maximum idle time. Proxies end calls that are idle for a minute, even if there are HTTP/2 pings."""
 LINGER_S = 1.0
-"""How long a client whose subscriptions have all ended gets to subscribe to something else."""
+"""How long a call without subscriptions stays open, so that the client can add one."""
 PARTITIONS_MAX = 100
-"""In one answer, or taken up in one round of the event loop."""
+"""Maximum number of partitions in one response, or subscribed in one iteration of the event loop."""
 NO_CREDIT = (
-    "the first message of StreamFetch gives no credit_bytes, so nothing may be sent: give as many bytes as the client "
-    "can take, and what it has read again later"
+    "the first message of StreamFetch has no credit_bytes, so nothing may be sent: grant as many bytes as the client "
+    "can buffer, and grant them again when it has read them"
 )
 
 Context = grpc.aio.ServicerContext[pb.StreamFetchRequest, pb.StreamFetchResponse]
 
 
 async def serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
-    """Serve subscriptions until the client leaves, has used up its credit and gives no more, or reads nothing more."""
+    """Serve subscriptions until the client disconnects, half-closes the stream and has no credit left, or has no
+    subscriptions.
+    """
     async with fetch.places.place(context, "StreamFetch"):
         await _serve(fetch, caller, context)
 
@@ -48,7 +50,7 @@ async def _serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
     first: object = await context.read()
     if not isinstance(first, pb.StreamFetchRequest):
         return
-    session = _Session(fetch, caller, context)
+    session = _FetchStream(fetch, caller, context)
     await session.take_first(first)
     try:
         async with asyncio.TaskGroup() as tasks:
@@ -61,8 +63,8 @@ async def _serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
         await abort(context, session.refusal)
 
 
-class _Session:
-    """One client's subscriptions. Each answer is paid from its credit, so a slow client holds back itself only."""
+class _FetchStream:
+    """One client's subscriptions. Each response is deducted from its credit, so a slow client only delays itself."""
 
     def __init__(self, fetch: GrpcFetch, caller: Caller, context: Context) -> None:
         self._fetch = fetch
@@ -72,17 +74,17 @@ class _Session:
         self._form: pb.RecordForm.ValueType = pb.RECORD_FORM_UNSPECIFIED
         self._max_bytes = DEFAULT_PARTITION_BYTES
         self._record_bytes = USUAL_MESSAGE_BYTES
-        self._subscriptions = Subscriptions(caller, fetch.handler, self._news)
+        self._subscriptions = FetchSubscriptions(caller, fetch.handler, self._news)
         self._turn = asyncio.Event()
         self._asked = False
         self._loop = asyncio.get_running_loop()
         self._spoke_s = self._loop.time()
-        self._reminder = self._loop.call_later(SIGN_OF_LIFE_S, self._remind)
-        self.refusal: InvalidRequestError | RecordTooLargeError | None = None
-        """What the call ends with: the client has said what makes no sense, or does not take the next record."""
+        self._reminder = self._loop.call_later(KEEPALIVE_S, self._remind)
+        self.refusal: InvalidRequestError | RecordExceedsFetchLimitError | None = None
+        """The error that ends the call: an invalid request, or a record that is too large for the client."""
 
     async def read(self) -> None:
-        """Take subscriptions and credit until the client ends its side, or says what makes no sense."""
+        """Process subscriptions and credit until the client half-closes the stream or sends an invalid request."""
         while self.refusal is None:
             message: object = await self._context.read()
             if not isinstance(message, pb.StreamFetchRequest):
@@ -92,13 +94,11 @@ class _Session:
         self._ask()
 
     async def take_first(self, first: pb.StreamFetchRequest) -> None:
-        """It also says how the records are to come."""
+        """Process the first request, which also has the options for the stream."""
         await self._try(self._begin, first)
 
     async def _try(
-        self,
-        take: Callable[[pb.StreamFetchRequest], Awaitable[None]],
-        message: pb.StreamFetchRequest,
+        self, take: Callable[[pb.StreamFetchRequest], Awaitable[None]], message: pb.StreamFetchRequest
     ) -> None:
         try:
             await take(message)
@@ -129,7 +129,7 @@ class _Session:
         self._news()
 
     def close(self) -> None:
-        """Forget all subscriptions."""
+        """End all subscriptions."""
         self._reminder.cancel()
         self._subscriptions.close()
 
@@ -146,14 +146,14 @@ class _Session:
             self._ask()
 
     def _ask(self) -> None:
-        """There is something to do: in its turn."""
+        """Request a slot in which `send` sends a response or ends the call."""
         if not self._asked:
             self._asked = True
             self._fetch.places.turns.ask(self._turn.set)
 
     async def send(self) -> None:
-        """Send what there is while there is credit, one answer a turn, and signs of life in between. Never ends within
-        a write: gRPC would take the end of the call for a bug.
+        """Send responses while there is credit, one per slot, with keepalives in between. This never ends during a
+        write: gRPC would report the end of the call as a bug.
         """
         while True:
             await self._turn.wait()
@@ -164,12 +164,12 @@ class _Session:
             if self._may_send:
                 try:
                     response = await self._next_response()
-                except RecordTooLargeError as error:
+                except RecordExceedsFetchLimitError as error:
                     self.refusal = error
                     return
                 if response.partitions:
                     await self._write(response)
-            elif self._quiet_s >= SIGN_OF_LIFE_S:
+            elif self._quiet_s >= KEEPALIVE_S:
                 await self._write(pb.StreamFetchResponse())
             if self._is_over or self._may_send:
                 self._ask()
@@ -186,20 +186,24 @@ class _Session:
         return self._loop.time() - self._spoke_s
 
     def _remind(self) -> None:
-        """One timer a call, which goes on by itself: thousands of calls cost next to nothing while nothing happens."""
-        left_s = (LINGER_S if self._subscriptions.over else SIGN_OF_LIFE_S) - self._quiet_s
+        """Check for idleness. Each call has one timer that restarts itself, so thousands of idle calls cost almost
+        nothing.
+        """
+        left_s = (LINGER_S if self._subscriptions.over else KEEPALIVE_S) - self._quiet_s
         if left_s <= 0:
             self._ask()
-            left_s = SIGN_OF_LIFE_S
+            left_s = KEEPALIVE_S
         self._reminder = self._loop.call_later(left_s, self._remind)
 
     async def _next_response(self) -> pb.StreamFetchResponse:
-        """Every partition at most once: what is left of the room would hold a part of a batch, and get a whole one."""
+        """Return the next response. It contains each partition at most once: a second read would return a whole batch
+        where only part of one fits.
+        """
         response = pb.StreamFetchResponse()
         answer = FetchAnswer(self._form, min(self._max_bytes, self._credit), self._record_bytes)
         for _ in range(min(self._subscriptions.ready, PARTITIONS_MAX)):
             if not self._subscriptions.ready:
-                # The client has left some meanwhile.
+                # The client has unsubscribed from the rest.
                 break
             news = self._subscriptions.take(self._max_bytes - answer.spent)
             if news is None:
@@ -209,9 +213,9 @@ class _Session:
             if message.HasField("error"):
                 self._subscriptions.end(news)
             elif message.next_offset != news.result.next_offset:
-                self._subscriptions.go_on(news, message.next_offset)
+                self._subscriptions.continue_at(news, message.next_offset)
                 if message.next_offset == news.asked.offset:
-                    # No room for its first record: it comes first in the next answer.
+                    # The partition's first record does not fit, so the partition comes first in the next response.
                     del response.partitions[-1]
                     break
             if answer.spent >= answer.max_bytes:

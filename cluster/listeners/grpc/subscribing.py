@@ -1,30 +1,29 @@
-"""What a group may be asked to read, and how long a record may wait."""
+"""Checks group names, subscribed topics and delays."""
 
 from collections.abc import Sequence
 
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.groups.topics import compiled
-from ottla.cluster.handlers.admin import AdminHandler
-from ottla.cluster.handlers.internal_topics import check_not_internal
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 
 GROUP_MAX = 200
-"""Characters of a group's name: topics beside it begin with it."""
+"""Maximum length of a group's name: the names of its retry and dead-letter topics begin with it."""
 DELAY_MS_MAX = 7 * 24 * 60 * 60 * 1000
-"""What a group has not committed is forgotten after a week."""
+"""A group's uncommitted state expires after a week."""
 
 
 def check_group(group: str) -> None:
-    """Raises InvalidRequestError."""
+    """Raise InvalidRequestError if a group's name is empty or too long."""
     if not 0 < len(group) <= GROUP_MAX:
         raise InvalidRequestError(
-            f"a group's name has 1 to {GROUP_MAX} characters, this one {len(group)}: those who share the work give the "
-            "same name"
+            f"a group's name needs 1 to {GROUP_MAX} characters, this one has {len(group)}: members use the same name"
         )
 
 
-async def check_topics(admin: AdminHandler, topics: Sequence[str], pattern: str) -> None:
-    """Whether there is something to read: who has mistyped a name would wait for ever.
+async def check_topics(admin: AdminService, topics: Sequence[str], pattern: str) -> None:
+    """Check that the topics exist: with a mistyped name a client would wait forever.
 
     Raises InternalTopicError, UnknownTopicError, InvalidRegularExpressionError, NotCaughtUpError.
     """
@@ -37,19 +36,17 @@ async def check_topics(admin: AdminHandler, topics: Sequence[str], pattern: str)
         found = compiled(pattern)
         if not any(found.fullmatch(name) for name in known):
             raise UnknownTopicError(
-                f"no topic matches {pattern[:100]!r}, as a whole, at the moment: create one first"
+                f"no topic matches {pattern[:100]!r}: the pattern must match the whole name; create a topic first"
             )
     if missing and not certain:
         raise NotCaughtUpError(
-            f"this node knows of no topic {missing[0]!r}, and reaches no controller to ask: try another node"
+            f"this node does not know the topic {missing[0]!r}, and no controller is available: try another node"
         )
     if missing:
         raise UnknownTopicError(f"there is no topic {missing[0]!r}: create it first")
 
 
 def check_delay(delay_ms: int) -> None:
-    """Raises InvalidRequestError."""
+    """Raise InvalidRequestError if a delay is negative or longer than a week."""
     if not 0 <= delay_ms <= DELAY_MS_MAX:
-        raise InvalidRequestError(
-            f"a delay of {delay_ms} ms: it may be 0 to {DELAY_MS_MAX}, which is a week"
-        )
+        raise InvalidRequestError(f"a delay of {delay_ms} ms is invalid: use 0 to {DELAY_MS_MAX} (one week)")

@@ -1,1 +1,1 @@
-"""The HTTP door: health and measurements, for programs that watch a node."""
+"""The HTTP listener: health, metrics, and the calls of ottla.v1 without gRPC."""

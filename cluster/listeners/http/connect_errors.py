@@ -1,4 +1,4 @@
-"""Refusals as Connect's clients read them: https://connectrpc.com/docs/protocol#error-codes."""
+"""Errors in the format of Connect's clients: https://connectrpc.com/docs/protocol#error-codes."""
 
 from base64 import b64encode
 from collections.abc import Iterable, Sequence
@@ -10,10 +10,10 @@ from google.protobuf import json_format
 from google.protobuf.any_pb2 import Any as AnyMessage
 
 from ottla.cluster.listeners.grpc.errors import status_code, status_of
-from ottla.cluster.listeners.http.site import HttpResponse
+from ottla.cluster.listeners.http.router import HttpResponse
 from ottla.errors import OttlaError
 
-# There is none for CANCELLED: who has left is told nothing.
+# There is no entry for CANCELLED: a client that has disconnected gets no answer.
 HTTP_STATUS = {
     grpc.StatusCode.UNKNOWN: 500,
     grpc.StatusCode.INVALID_ARGUMENT: 400,
@@ -34,7 +34,7 @@ HTTP_STATUS = {
 
 
 def refused(error: OttlaError) -> HttpResponse:
-    """What gRPC would say, with the same details."""
+    """Return the response for an error, with the same status and details as over gRPC."""
     status, code = status_of(error), status_code(error)
     return failure(code, status.message, HTTP_STATUS[code], details=status.details)
 
@@ -46,17 +46,15 @@ def failure(
     headers: Sequence[tuple[str, str]] = (),
     details: Iterable[AnyMessage] = (),
 ) -> HttpResponse:
-    """An error that Connect's clients understand, whatever `http_status` is."""
+    """Return an error response for Connect's clients, with any `http_status`."""
     told: dict[str, Any] = {"code": code.name.lower(), "message": message}
     if found := [_detail(each) for each in details]:
         told["details"] = found
-    return HttpResponse(
-        http_status, "application/json", [msgspec.json.encode(told) + b"\n"], headers
-    )
+    return HttpResponse(http_status, "application/json", [msgspec.json.encode(told) + b"\n"], headers)
 
 
 def _detail(packed: AnyMessage) -> dict[str, Any]:
-    """debug: the same for people."""
+    """Encode one detail. `debug` has the same content in readable form."""
     debug = json_format.MessageToDict(packed)
     del debug["@type"]
     value = b64encode(packed.value).decode().rstrip("=")

@@ -1,17 +1,17 @@
-"""Why a call over HTTP is not taken, though nothing may be wrong with it."""
+"""Retriable errors of calls over HTTP."""
 
 from ottla.errors import ErrorCode, OttlaError
 
 
 class BusyError(OttlaError):
-    """Not now, and not here: the same may be sent again, to any node."""
+    """The node is too busy or not ready. The request may be sent again to any node."""
 
     code = ErrorCode.BROKER_NOT_AVAILABLE
     retriable = True
 
 
 class LateError(OttlaError):
-    """The caller's own time is over. Whether it has got what it wanted is unknown."""
+    """The caller's timeout has expired. The call may or may not have been processed."""
 
     code = ErrorCode.REQUEST_TIMED_OUT
     retriable = True

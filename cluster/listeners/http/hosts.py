@@ -1,7 +1,7 @@
-"""Which names a node answers to over HTTP.
+"""Checks the host names of HTTP requests.
 
-A page of a stranger can have its own name point to 127.0.0.1 and then read our answers in somebody's browser (DNS
-rebinding). Such a request has the stranger's name as its Host; a name without a dot, or an address, is no stranger's.
+A foreign web page can let its own name resolve to 127.0.0.1 and then read this node's responses in a visitor's browser
+(DNS rebinding). Such a request has the foreign name as its Host. Addresses and names without a dot cannot be foreign.
 """
 
 import ipaddress
@@ -9,14 +9,14 @@ from collections.abc import Iterable
 
 
 class AllowedHosts:
-    """Tells requests that were meant for this node from those that were led here by a foreign name."""
+    """Accepts requests to this node's names, and rejects those with a foreign name."""
 
     def __init__(self, names: Iterable[str]) -> None:
-        """names: those that pass beside addresses, `localhost` and names without a dot."""
+        """names: allowed besides addresses, `localhost` and names without a dot."""
         self._names = frozenset(_plain(name) for name in names if name.strip())
 
     def passes(self, host: str) -> bool:
-        """Whether a `Host` header names this node. "" is what HTTP/1.0 sends, and no browser."""
+        """Whether a `Host` header names this node. A missing one ("") is accepted: browsers always send it."""
         name = _plain(_without_port(host))
         return "." not in name or name in self._names or _is_address(name)
 

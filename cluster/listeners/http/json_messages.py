@@ -1,8 +1,8 @@
-"""Messages out of JSON, as protobuf maps them: https://protobuf.dev/programming-guides/json.
+"""Decodes messages from JSON with protobuf's mapping: https://protobuf.dev/programming-guides/json.
 
-Protobuf's own reader does the rare things. It looks at each letter of a text with a regular expression, which holds the
-event loop for half a second when the text is long; and for bytes it takes any text whatever, so that who writes `value`
-for `valueText` would publish rubbish.
+Protobuf's own decoder is only used for rare types. It checks each character of a string with a regular expression,
+which blocks the event loop for half a second if the string is long. It also accepts any string for bytes, so a client
+that writes `value` instead of `valueText` would publish garbage.
 """
 
 import json
@@ -15,24 +15,24 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from ottla.cluster.listeners.grpc.things import Body
+from ottla.cluster.listeners.grpc.item_limits import Body
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 SHOWN = 60
-"""Characters of what a client has sent, in a sentence about it."""
+"""Maximum number of characters of a client's input in an error message."""
 WELL_KNOWN = "google.protobuf."
-"""Types whose JSON is none of their fields."""
+"""Prefix of the types whose JSON differs from their fields."""
 
 M = TypeVar("M", bound=Message)
 
 
 def read_json(kind: type[M], body: Body) -> M:
-    """Raises InvalidRequestError, which names what is wrong: an unknown field is a mistake, and no new version's."""
+    """Decode a message. Raises InvalidRequestError with the position, also for unknown fields."""
     try:
-        # Given bytes, it would take UTF-16, too, in which nobody has counted what is there.
+        # `json.loads` would also accept bytes in UTF-16, which the size check does not understand.
         found = json.loads(str(body, "utf-8"), object_pairs_hook=_once)
     except (ValueError, RecursionError) as error:
-        raise InvalidRequestError(f"the body is no JSON: {_shown(str(error))}") from None
+        raise InvalidRequestError(f"the body is not valid JSON: {_shown(str(error))}") from None
     message = kind()
     _fill(message, found, cast("Descriptor", kind.DESCRIPTOR).name)
     return message
@@ -41,20 +41,20 @@ def read_json(kind: type[M], body: Body) -> M:
 def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
     if len(found) < len(pairs):
-        raise ValueError(f"a field is there twice, of {_shown(', '.join(found))}")
+        raise ValueError(f"duplicate field among {_shown(', '.join(found))}")
     return found
 
 
 def _fill(message: Message, found: object, path: str) -> None:
-    """path: where we are, for people."""
+    """Set the fields of a message. path: the position for error messages."""
     if not isinstance(found, dict):
-        raise InvalidRequestError(f"{path} is an object with fields, and no {_shown(found)}")
+        raise InvalidRequestError(f"{path} must be an object, not {_shown(found)}")
     fields = _fields(cast("Descriptor", message.DESCRIPTOR))
     for name, value in found.items():
         field = fields.get(name)
         if field is None:
             there = ", ".join(dict.fromkeys(each.json_name for each in fields.values()))
-            raise InvalidRequestError(f"{path} has no field {_shown(name)}; it may have {there}")
+            raise InvalidRequestError(f"{path} has no field {_shown(name)}; its fields are {there}")
         if value is None:
             continue
         where = f"{path}.{name}"
@@ -70,11 +70,11 @@ def _set(message: Message, field: FieldDescriptor, value: Any, where: str) -> No
     is_text = field.type in (field.TYPE_STRING, field.TYPE_BYTES)
     if not is_text and (kind is None or kind.full_name.startswith(WELL_KNOWN)):
         if isinstance(value, str) and len(value) > SHOWN:
-            raise ValueError("it is shorter")
+            raise ValueError("it is too long")
         json_format.ParseDict({field.json_name: value}, message)
         return
     if field.is_repeated and not isinstance(value, list):
-        raise TypeError("it is a list")
+        raise TypeError("a list is needed")
     target = getattr(message, field.name)
     if is_text and field.is_repeated:
         target.extend(_text(field, each) for each in value)
@@ -89,30 +89,28 @@ def _set(message: Message, field: FieldDescriptor, value: Any, where: str) -> No
 
 
 def _text(field: FieldDescriptor, value: object) -> str | bytes:
-    """Raises TypeError, ValueError."""
+    """Return a string or decoded bytes. Raises TypeError, ValueError."""
     if not isinstance(value, str):
-        raise TypeError("it is a text")
+        raise TypeError("a string is needed")
     if field.type == field.TYPE_STRING:
         return value
-    # With or without padding, in either alphabet.
+    # Padding is optional, and both alphabets are accepted.
     plain = value.rstrip("=").replace("-", "+").replace("_", "/")
     try:
         return a2b_base64(plain + "=" * (-len(plain) % 4), strict_mode=True)
     except ValueError:
-        raise ValueError(
-            "it is bytes, written in base64; for texts there are other fields"
-        ) from None
+        raise ValueError("bytes must be in base64; there are other fields for text") from None
 
 
 @cache
 def _fields(kind: Descriptor) -> Mapping[str, FieldDescriptor]:
-    """By both names that they may have in JSON."""
+    """Return the fields by both names that JSON allows."""
     fields: Iterable[FieldDescriptor] = kind.fields
     return {name: each for each in fields for name in (each.json_name, each.name)}
 
 
 def _shown(value: object) -> str:
-    """A piece of it, without half characters, which JSON can have and no answer."""
+    """Shorten a value for an error message, without unpaired surrogates, which JSON allows but a response does not."""
     if isinstance(value, dict | list):
         return "an object" if isinstance(value, dict) else "a list"
     text = value if isinstance(value, str) else json.dumps(value)

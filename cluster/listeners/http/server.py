@@ -1,51 +1,51 @@
-"""The HTTP listener: accepts, counts, sends away."""
+"""The HTTP listener: accepts connections and closes idle ones when there are too many."""
 
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ottla.cluster.listeners.http.body_budget import BodyBudget
-from ottla.cluster.listeners.http.site import Site
+from ottla.cluster.listeners.http.router import HttpRouter
 from ottla.cluster.peers.ports import bind_socket, taken
-from ottla.cluster.security.credentials import IN_THE_CLEAR, Credentials
+from ottla.cluster.security.credentials import PLAINTEXT, Credentials
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.node_log import get_logger
 
 if TYPE_CHECKING:
-    from ottla.cluster.listeners.http.exchange import Exchange
+    from ottla.cluster.listeners.http.connection import HttpConnection
 
 log = get_logger("http")
 
 CONNECTIONS_MAX = 1024
-"""Some more than there may be calls at a time: for Prometheus, a balancer's probe and a few browsers."""
+"""Slightly more than the maximum number of calls, to leave room for Prometheus, health checks and a few browsers."""
 BACKLOG = 1024
 BUFFER_BYTES = 16 << 10
-"""Twice as much is read ahead of a connection."""
+"""Up to twice this size is read ahead from a connection."""
 
 
-class HttpDoor:
-    """One listener. Bound at once, open from `run` on: until then connections are refused."""
+class HttpListener:
+    """One HTTP listener. The constructor binds its port; connections are refused until `run`."""
 
-    def __init__(self, endpoint: Endpoint, credentials: Credentials | None = IN_THE_CLEAR) -> None:
-        """Raises ListenerError."""
+    def __init__(self, endpoint: Endpoint, credentials: Credentials | None = PLAINTEXT) -> None:
+        """Bind the port. Raises ListenerError."""
         self.endpoint = endpoint
         self._tls = credentials.sockets if credentials else None
         self._socket = bind_socket(endpoint)
         self.port: int = self._socket.getsockname()[1]
         self._budget = BodyBudget()
-        self._exchanges: dict[Exchange, asyncio.WriteTransport] = {}
+        self._exchanges: dict[HttpConnection, asyncio.WriteTransport] = {}
         self.opened = asyncio.Event()
-        """Set once connections are taken."""
+        """Set when the listener accepts connections."""
 
-    async def run(self, site: Site) -> None:
-        """Serve until cancelled. Raises ListenerError when somebody else has begun to listen here meanwhile."""
-        # With h11, which only nodes with such a door need.
-        from ottla.cluster.listeners.http.exchange import Exchange
+    async def run(self, site: HttpRouter) -> None:
+        """Serve until cancelled. Raises ListenerError if another process now listens on the port."""
+        # This imports h11, which only nodes with an HTTP listener need.
+        from ottla.cluster.listeners.http.connection import HttpConnection
 
         async with asyncio.TaskGroup() as tasks:
 
             def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-                exchange = Exchange(reader, writer, site, self.endpoint.name, self._budget)
+                exchange = HttpConnection(reader, writer, site, self.endpoint.name, self._budget)
                 tasks.create_task(self._serve(exchange, writer))
 
             try:
@@ -61,22 +61,22 @@ class HttpDoor:
             finally:
                 server.close()
 
-    async def _serve(self, exchange: "Exchange", writer: asyncio.StreamWriter) -> None:
+    async def _serve(self, exchange: "HttpConnection", writer: asyncio.StreamWriter) -> None:
         try:
             if self._has_room():
                 self._exchanges[exchange] = writer.transport
                 with suppress(OSError):
                     await exchange.run()
         except Exception:
-            # Our bug costs this client its connection, and nobody else anything.
+            # A bug must only cost this client its connection.
             log.exception("request failed")
         finally:
             self._exchanges.pop(exchange, None)
             writer.close()
 
     def _has_room(self) -> bool:
-        """Silent connections make room for new ones: a crowd of them must not hide a node's health. First those that
-        have never asked anything: the others may be about to ask again.
+        """Return whether there is room for a new connection. At the limit, the idle connection with the fewest requests
+        is closed for it: idle connections must not block health checks.
         """
         if len(self._exchanges) < CONNECTIONS_MAX:
             return True

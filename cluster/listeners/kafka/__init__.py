@@ -1,1 +1,1 @@
-"""The Kafka door: frames in, answers out, in the order in which a client asked."""
+"""The Kafka listener: reads requests and sends the answers in request order."""

@@ -1,33 +1,37 @@
-"""How much memory all connections together may hold: for requests that are still being received, and for answers that
-their clients have not taken yet.
+"""Limits the memory of all connections together: for requests that are still being received, and for responses that
+clients have not read yet.
 """
 
 from collections.abc import Hashable
 from typing import Protocol
 
 
-class Receiver(Protocol):
-    """A connection."""
+class ReceivingConnection(Protocol):
+    """A connection that receives requests."""
 
-    def go_on(self) -> None:
-        """There is room again: read on."""
+    def resume_reading(self) -> None:
+        """Continue to read: there is memory again."""
         ...
 
 
 class ReceiveBudget:
-    """Above the limit only one connection reads on, until its request is whole: if nobody did, all would hold what they
-    have for ever. Bytes for the others wait in their sockets.
+    """Limits the memory of incomplete requests.
+
+    Above the limit only one connection may continue to read until its request is complete. If none could, all would
+    keep their incomplete requests forever. Data of the other connections stays in their sockets.
     """
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
-        self._held: dict[Receiver, int] = {}
-        self._starved: dict[Receiver, None] = {}
-        self._favoured: Receiver | None = None
+        self._held: dict[ReceivingConnection, int] = {}
+        self._starved: dict[ReceivingConnection, None] = {}
+        self._favoured: ReceivingConnection | None = None
         self.held_bytes = 0
 
-    def update(self, receiver: Receiver, held_bytes: int) -> bool:
-        """A connection holds so many bytes now, none once its request is whole. Returns whether it may read on."""
+    def update(self, receiver: ReceivingConnection, held_bytes: int) -> bool:
+        """Set how many bytes a connection holds; 0 when its request is complete. Returns whether it may continue to
+        read.
+        """
         self.held_bytes += held_bytes - self._held.pop(receiver, 0)
         if held_bytes:
             self._held[receiver] = held_bytes
@@ -52,18 +56,20 @@ class ReceiveBudget:
         if self._favoured is None and self._starved:
             self._favoured = next(iter(self._starved))
             del self._starved[self._favoured]
-            self._favoured.go_on()
+            self._favoured.resume_reading()
 
     def _let_all(self) -> None:
         self._favoured = None
         starved, self._starved = self._starved, {}
         for receiver in starved:
-            receiver.go_on()
+            receiver.resume_reading()
 
 
 class SendBudget:
-    """A client that asks for much and reads slowly leaves its answers here. Where they fill the limit, whoever fetches
-    is given no more than it must be: one batch.
+    """Limits the memory of unsent responses.
+
+    A client that fetches a lot and reads slowly accumulates responses here. When the limit is reached, each fetch gets
+    only the minimum: one batch.
     """
 
     def __init__(self, limit_bytes: int) -> None:
@@ -73,11 +79,11 @@ class SendBudget:
 
     @property
     def room_bytes(self) -> int:
-        """What may be given now."""
+        """Return how many bytes the next response may have."""
         return max(0, self._limit_bytes - self._held_bytes)
 
     def update(self, connection: Hashable, held_bytes: int) -> None:
-        """So many bytes wait for a connection's client now."""
+        """Set how many bytes are waiting to be sent over a connection."""
         self._held_bytes += held_bytes - self._held.pop(connection, 0)
         if held_bytes:
             self._held[connection] = held_bytes

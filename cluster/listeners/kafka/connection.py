@@ -1,7 +1,7 @@
-"""One client's connection: requests are answered in their order, and a slow one holds back only this connection.
+"""One client's connection: it answers requests in order, and a slow request delays only this connection.
 
-Produce requests are begun as they come, before earlier ones are acknowledged: the log sees them in order, and a
-pipelining producer does not wait for one fsync after the other. Of everything else one is worked on at a time.
+Produce requests begin as they arrive, before earlier ones are acknowledged: they are appended in order, and a
+pipelining producer does not wait for one fsync after the other. All other requests run one at a time.
 """
 
 import asyncio
@@ -12,14 +12,14 @@ from functools import partial
 from time import perf_counter_ns
 from typing import Any, Protocol, cast
 
-from ottla.cluster.event_loop.turns import Turns
-from ottla.cluster.listeners.kafka.answering import Answering
+from ottla.cluster.counters import RequestDurations
+from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.kafka.budget import ReceiveBudget, SendBudget
-from ottla.cluster.listeners.kafka.complaints import Complaints
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace, is_librdkafka
-from ottla.cluster.listeners.kafka.quiet_polls import QuietPoll, QuietWait
+from ottla.cluster.listeners.kafka.idle_polls import IdlePoll, IdlePollWait
+from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.measures.counters import Requests
+from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.node_log import get_logger
@@ -32,54 +32,52 @@ from ottla.wire.headers import RequestHeader
 log = get_logger("kafka")
 
 _LENGTH = struct.Struct(">i")
-# Answers that may be outstanding on one connection; then nothing more is read from it.
+# Maximum number of unanswered requests on one connection. Above it, nothing more is read.
 MAX_IN_FLIGHT = 256
-# The longest request that carries no records: taking it apart holds up everybody else.
+# Maximum size of requests without records: decoding them blocks the event loop.
 OTHERS_MAX_BYTES = 8 << 20
-# Bytes that may wait to be written before nothing more is begun, and they count for all connections.
+# Size of unsent responses above which no new request begins. Above it, they also count towards the shared limit.
 WRITE_HIGH_WATER = 256 << 10
 # Requests that wait for other members of a group.
 WAITING = (ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP)
-NAMES = {int(key): key.name.title().replace("_", "") for key in ApiKey} | {
-    int(ApiKey.FETCH): "FetchConsumer"
-}
-"""By which requests are known in measurements."""
+NAMES = {int(key): key.name.title().replace("_", "") for key in ApiKey} | {int(ApiKey.FETCH): "FetchConsumer"}
+"""The names of requests in metrics."""
 LEAVE_GROUP = ApiKey.LEAVE_GROUP.to_bytes(2)
 
 
-class Door(Protocol):
-    """The listener that a connection has come through, and what all its connections share."""
+class ListenerContext(Protocol):
+    """The listener of a connection, with the state that all its connections share."""
 
     endpoint: Endpoint
     scratch: bytearray
     max_request_bytes: int
-    dispatcher: Answering
+    dispatcher: RequestResponder
     budget: ReceiveBudget
     unsent: SendBudget
     pace: FetchPace
-    complaints: Complaints
-    requests: Requests
-    turns: Turns
+    error_log: ProtocolErrorLog
+    requests: RequestDurations
+    turns: RoundLimiter
 
     def now_s(self) -> float:
-        """The loop's time."""
+        """Return the event loop's time."""
         ...
 
     def admit(self, connection: "KafkaConnection") -> str | None:
-        """Count a new connection. Returns why it cannot stay, or None."""
+        """Register a new connection. Returns the reason if it must be refused, or None."""
         ...
 
     def left(self, connection: "KafkaConnection") -> None:
-        """A connection is gone."""
+        """Unregister a closed connection."""
         ...
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """Work for one request."""
+        """Run a request's coroutine in a task."""
         ...
 
 
-class OrderedSlot:
-    """Keeps an answer until all before it are sent: see Slot."""
+class OrderedResponseSlot:
+    """Holds a response until all earlier ones on the connection are sent."""
 
     __slots__ = ("_api_key", "_began_ns", "_connection", "pieces")
 
@@ -90,86 +88,103 @@ class OrderedSlot:
         self.pieces: Sequence[Buffer] | None = None
 
     def answer(self, pieces: Sequence[Buffer]) -> None:
-        """Send it when its turn comes."""
+        """Pass the response on; it is sent after all earlier ones."""
         assert self.pieces is None, "answered twice"
         self.pieces = pieces
         self._connection.took(self._api_key, perf_counter_ns() - self._began_ns)
         self._connection.answered()
 
     def mute(self, seconds: float) -> None:
-        """Take no more from this client for so long: it has used more than its quota."""
+        """Stop reading from this client for this time, since it has exceeded its quota."""
         self._connection.mute(seconds)
 
 
 class KafkaConnection(asyncio.BufferedProtocol):
-    """Holds no buffer and no queue while it is idle."""
+    """Handles one client's connection. An idle connection has no buffer and no queue."""
 
     __slots__ = (
-        "_busy", "_door", "_fetch_due_s", "_frames", "_held", "_inbox", "_muted", "_paced", "_paused", "_pumping",
-        "_sending", "_slots", "_starved", "_transport", "_waits", "_write_paused", "active_s", "caller", "quiet",
+        "_busy",
+        "_fetch_due_s",
+        "_frames",
+        "_held",
+        "_inbox",
+        "_listener",
+        "_muted",
+        "_paced",
+        "_paused",
+        "_pumping",
+        "_sending",
+        "_slots",
+        "_starved",
+        "_transport",
+        "_waits",
+        "_write_paused",
+        "active_s",
+        "caller",
+        "quiet",
     )  # fmt: skip
 
-    def __init__(self, door: Door) -> None:
-        self._door = door
-        self._frames = FrameAssembler(door.scratch, door.max_request_bytes)
+    def __init__(self, listener: ListenerContext) -> None:
+        self._listener = listener
+        self._frames = FrameAssembler(listener.scratch, listener.max_request_bytes)
         self._transport: asyncio.Transport | None = None
         self._inbox: deque[memoryview] | None = None
-        self._slots: deque[OrderedSlot] | None = None
+        self._slots: deque[OrderedResponseSlot] | None = None
         self._busy = 0
         self._waits = self._paused = self._pumping = self._write_paused = False
         self._held = self._starved = self._paced = self._sending = False
         self._muted: asyncio.TimerHandle | None = None
         self.active_s = 0.0
         self._fetch_due_s = 0.0
-        self.quiet: QuietPoll | None = None
-        self.caller = Caller(ANONYMOUS, "", "", door.endpoint.name)
-        """Who asks over this connection, as far as it has said; the same for all requests to come."""
+        self.quiet: IdlePoll | None = None
+        self.caller = Caller(ANONYMOUS, "", "", listener.endpoint.name)
+        """The client's identity, as far as it is known. All later requests share it."""
 
     @property
     def host(self) -> str:
-        """Where the client is."""
+        """The client's address."""
         return self.caller.host
 
     @property
     def working(self) -> bool:
-        """Whether a request waits for its answer, or the client has been told to wait."""
+        """Whether a request is unanswered or the client is throttled."""
         return self._busy > 0 or bool(self._slots) or self._muted is not None
 
     @property
     def gone(self) -> bool:
-        """Whether nobody is there any more."""
+        """Whether the connection is closed."""
         return self._transport is None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """A client has come."""
+        """Register the connection, or refuse it."""
         self._transport = cast("asyncio.Transport", transport)
         peer = transport.get_extra_info("peername")
         host = peer[0] if isinstance(peer, tuple) else "local"
         self.caller = self.caller._replace(host=host)
-        self.active_s = self._door.now_s()
-        refusal = self._door.admit(self)
+        self.active_s = self._listener.now_s()
+        refusal = self._listener.admit(self)
         if refusal is not None:
-            if self._door.complaints.due(self.host, self.active_s) is not None:
+            if self._listener.error_log.due(self.host, self.active_s) is not None:
                 log.warning("connection refused", peer=self.host, reason=refusal)
             self.close()
             return
         self._transport.set_write_buffer_limits(high=WRITE_HIGH_WATER)
 
     def connection_lost(self, _exc: Exception | None) -> None:
-        """The client is gone; what it asked is answered into the void."""
+        """Drop the remaining requests. Answers to running ones are discarded."""
         self._transport = None
         self._inbox = None
         if self._muted is not None:
             self._muted.cancel()
-        self._door.left(self)
+        self._listener.left(self)
 
     def get_buffer(self, _sizehint: int) -> memoryview:
-        """Where the next bytes go."""
+        """Return the buffer for the next bytes."""
         return self._frames.buffer()
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Bytes have come."""
-        self.active_s = self._door.now_s()
+        """Take the received bytes and begin complete requests."""
+        self.active_s = self._listener.now_s()
         try:
             frames = self._frames.received(nbytes)
         except WireError as error:
@@ -178,7 +193,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         held_bytes = self._frames.held_bytes
         if held_bytes or self._held:
             self._held = bool(held_bytes)
-            self._starved = not self._door.budget.update(self, held_bytes)
+            self._starved = not self._listener.budget.update(self, held_bytes)
         if not frames:
             self._throttle()
             return
@@ -189,14 +204,14 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._inbox.extend(frames)
         self._pump()
 
-    def go_on(self) -> None:
-        """There is room for what this connection receives."""
+    def resume_reading(self) -> None:
+        """Continue to read: there is memory for this connection's requests again."""
         self._starved = False
         self._throttle()
 
     def mute(self, seconds: float) -> None:
-        """Answers go out, nothing comes in (KIP-219)."""
-        until_s = self._door.now_s() + seconds
+        """Throttle the client: responses are sent, but nothing is read (KIP-219)."""
+        until_s = self._listener.now_s() + seconds
         if self._muted is not None:
             if self._muted.when() >= until_s:
                 return
@@ -209,24 +224,24 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._pump()
 
     def eof_received(self) -> bool:
-        """The client says no more: there is nobody to answer."""
+        """Close the connection when the client closes its side."""
         return False
 
     def pause_writing(self) -> None:
-        """The client reads too slowly: begin nothing more."""
+        """Stop beginning requests: the client reads too slowly."""
         self._write_paused = True
         assert self._transport is not None
-        self._door.unsent.update(self, self._transport.get_write_buffer_size())
+        self._listener.unsent.update(self, self._transport.get_write_buffer_size())
 
     def resume_writing(self) -> None:
-        """Go on."""
+        """Begin requests again: the client has caught up."""
         self._write_paused = False
-        self._door.unsent.update(self, 0)
+        self._listener.unsent.update(self, 0)
         self._pump()
 
     def refuse(self, reason: str) -> None:
-        """The client sent no request: after that nothing that follows can be trusted."""
-        kept_back = self._door.complaints.due(self.host, self._door.now_s())
+        """Log the error and close the connection: after an invalid request the rest of the stream cannot be trusted."""
+        kept_back = self._listener.error_log.due(self.host, self._listener.now_s())
         if kept_back is not None:
             log.warning(
                 "connection closed: bad request",
@@ -238,17 +253,17 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self.close()
 
     def close(self) -> None:
-        """End the connection."""
+        """Close the connection."""
         if self._transport is not None:
             self._transport.close()
 
     def took(self, api_key: int, duration_ns: int) -> None:
-        """Count how long a request took."""
-        self._door.requests.took(NAMES[api_key], duration_ns)
+        """Record the duration of a request."""
+        self._listener.requests.took(NAMES[api_key], duration_ns)
 
     def answered(self) -> None:
-        """An answer is there. Those that come at once, while requests are being begun or because one commit
-        acknowledges many, are sent together: a system call costs more than an answer.
+        """Send available responses. Those that become available together are sent with one system call, because the
+        call takes longer than creating a response.
         """
         if self._pumping or self._sending:
             return
@@ -265,14 +280,14 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._pump()
 
     def _send(self) -> None:
-        """Send every answer whose turn it is."""
+        """Send all available responses in order."""
         slots = self._slots
         pieces: list[Buffer] = []
         while slots and slots[0].pieces is not None:
             body = slots.popleft().pieces
             if body:
                 pieces.append(_LENGTH.pack(sum(map(len, body))))
-                # `writelines` of CPython 3.12 and later tries for ever to send an empty piece at the end.
+                # `writelines` of CPython 3.12 and later tries forever to send an empty last piece.
                 pieces += filter(len, body)
         if not slots:
             self._slots = None
@@ -280,11 +295,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._transport.writelines(pieces)
             unsent = 0 if self._write_paused else self._transport.get_write_buffer_size()
             if unsent > WRITE_HIGH_WATER:
-                # `writelines` of CPython 3.12.0 to 3.13.1 tells nobody that the buffer is full (CVE-2024-12254).
+                # `writelines` of CPython 3.12.0 to 3.13.1 does not report a full buffer (CVE-2024-12254).
                 self._transport.set_write_buffer_limits(high=WRITE_HIGH_WATER)
 
     def _pump(self) -> None:
-        """Begin what may begin, and read no further than can be worked on."""
+        """Begin as many requests as allowed, and pause reading if some are left."""
         self._pumping = True
         try:
             while self._inbox and self._may_begin():
@@ -316,8 +331,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         )
 
     def _overtakes(self) -> bool:
-        """Whether the next request says what ends the wait of the one before: who leaves while it joins would stay a
-        member until all others have joined, and they would wait for it after that.
+        """Whether the next request ends the wait of the current one. A member that leaves while it joins would
+        otherwise stay in the group until all other members have joined, and they would then wait for it.
         """
         inbox = self._inbox
         return self._waits and inbox is not None and len(inbox) > 0 and inbox[0][:2] == LEAVE_GROUP
@@ -333,8 +348,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._transport.resume_reading()
 
     def _begin(self, frame: memoryview) -> None:
-        door = self._door
-        header = door.dispatcher.header(frame)
+        listener = self._listener
+        header = listener.dispatcher.header(frame)
         if len(frame) > OTHERS_MAX_BYTES and header.api_key != ApiKey.PRODUCE:
             raise WireError(
                 f"a {ApiKey(header.api_key).name} request of {len(frame)} bytes; only Produce may be longer than "
@@ -342,17 +357,15 @@ class KafkaConnection(asyncio.BufferedProtocol):
             )
         client = self._client(header)
         if header.api_key == ApiKey.PRODUCE:
-            rest = door.dispatcher.produce.begin(
-                client, header, frame, self._slot(header.api_key), self.close
-            )
+            rest = listener.dispatcher.produce.begin(client, header, frame, self._slot(header.api_key), self.close)
             if rest is not None:
                 self._busy += 1
                 self._waits = False
-                door.spawn(self._begin_rest(rest))
+                listener.spawn(self._begin_rest(rest))
         else:
             self._busy += 1
             self._waits = header.api_key in WAITING
-            door.spawn(self._serve(client, header, frame, self._slot(header.api_key)))
+            listener.spawn(self._serve(client, header, frame, self._slot(header.api_key)))
 
     def _client(self, header: RequestHeader) -> Client:
         if header.client_id != self.caller.client_id:
@@ -360,23 +373,23 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return Client(self.caller, header.api_version, self)
 
     def _begin_quietly(self, frame: memoryview) -> bool:
-        """Whether this is the poll that found nothing last time, and waits now. It is the only request under way."""
+        """Wait for new records if this repeats the last poll, which found none. Returns False for any other request."""
         if self._slots or self._inbox or not self._may_begin():
             return False
-        if self._paced and self._fetch_due_s > self._door.now_s():
+        if self._paced and self._fetch_due_s > self._listener.now_s():
             return False
         assert self.quiet is not None
-        if self._door.dispatcher.quiet.begin(self.quiet, frame, self) is None:
+        if self._listener.dispatcher.quiet.begin(self.quiet, frame, self) is None:
             return False
         self._busy += 1
         self._waits = False
         return True
 
-    def quiet_over(self, wait: QuietWait, answer: bytes | None) -> None:
-        """A poll has waited long enough, or has to go the usual way."""
+    def idle_poll_ended(self, wait: IdlePollWait, answer: bytes | None) -> None:
+        """Send the answer after the wait, or process the poll as a normal Fetch if there is none."""
         if answer is None:
             slot = self._slot(ApiKey.FETCH)
-            self._door.turns.ask(partial(self._look_anew, wait.frame, slot))
+            self._listener.turns.ask(partial(self._look_anew, wait.frame, slot))
             return
         self._busy -= 1
         self.took(ApiKey.FETCH, perf_counter_ns() - wait.began_ns)
@@ -385,12 +398,12 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if self._inbox:
             self._pump()
 
-    def _look_anew(self, frame: memoryview, slot: OrderedSlot) -> None:
-        header = self._door.dispatcher.header(frame)
-        self._door.spawn(self._serve(self._client(header), header, frame, slot))
+    def _look_anew(self, frame: memoryview, slot: OrderedResponseSlot) -> None:
+        header = self._listener.dispatcher.header(frame)
+        self._listener.spawn(self._serve(self._client(header), header, frame, slot))
 
     async def _begin_rest(self, rest: Coroutine[Any, Any, None]) -> None:
-        """A Produce that takes long: what comes after it waits, so that nothing is appended before it."""
+        """Finish a slow Produce. Later requests wait, so that nothing is appended before it."""
         try:
             await rest
         except Exception:
@@ -399,41 +412,39 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._busy -= 1
         self._pump()
 
-    def _slot(self, api_key: int) -> OrderedSlot:
-        slot = OrderedSlot(self, api_key)
+    def _slot(self, api_key: int) -> OrderedResponseSlot:
+        slot = OrderedResponseSlot(self, api_key)
         if self._slots is None:
             self._slots = deque()
         self._slots.append(slot)
         return slot
 
-    async def _serve(
-        self, client: Client, header: RequestHeader, frame: memoryview, slot: OrderedSlot
-    ) -> None:
+    async def _serve(self, client: Client, header: RequestHeader, frame: memoryview, slot: OrderedResponseSlot) -> None:
         pieces: Sequence[Buffer] = ()
         try:
             if header.api_key == ApiKey.FETCH and self._paced:
                 pieces = await self._paced_fetch(client, header, frame, slot)
             elif header.api_key == ApiKey.API_VERSIONS:
-                pieces, software = self._door.dispatcher.api_versions(header, frame)
+                pieces, software = self._listener.dispatcher.api_versions(header, frame)
                 self._paced = is_librdkafka(software)
             else:
-                pieces = await self._door.dispatcher.serve(client, header, frame, slot.mute)
+                pieces = await self._listener.dispatcher.serve(client, header, frame, slot.mute)
         except WireError as error:
             self.refuse(str(error))
         except Exception:
-            # Our bug costs this client its connection, and nobody else anything.
+            # A bug must only cost this client its connection.
             log.exception("request failed", api=header.api_key, version=header.api_version)
             self.close()
         self._busy -= 1
         slot.answer(pieces)
 
     async def _paced_fetch(
-        self, client: Client, header: RequestHeader, frame: memoryview, slot: OrderedSlot
+        self, client: Client, header: RequestHeader, frame: memoryview, slot: OrderedResponseSlot
     ) -> Sequence[Buffer]:
-        door = self._door
-        wait_s = self._fetch_due_s - door.now_s()
+        listener = self._listener
+        wait_s = self._fetch_due_s - listener.now_s()
         if wait_s > 0:
             await asyncio.sleep(wait_s)
-        pieces = await door.dispatcher.serve(client, header, frame, slot.mute)
-        self._fetch_due_s = door.pace.next_s(pieces, self._fetch_due_s, door.now_s())
+        pieces = await listener.dispatcher.serve(client, header, frame, slot.mute)
+        self._fetch_due_s = listener.pace.next_s(pieces, self._fetch_due_s, listener.now_s())
         return pieces

@@ -1,18 +1,18 @@
-"""From a request's number to what answers it."""
+"""Finds the handler of each request."""
 
 from collections.abc import Callable, Mapping, Sequence
 
-from ottla.cluster.event_loop.breather import freed
+from ottla.cluster.event_loop.yield_budget import clear_in_pieces
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.groups import KafkaGroups
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
 from ottla.cluster.listeners.kafka.features import features
-from ottla.cluster.listeners.kafka.quiet_polls import Asked
+from ottla.cluster.listeners.kafka.idle_polls import PollRequest
 from ottla.cluster.listeners.kafka.request import (
     AT_ONCE_BYTES,
-    Api,
     Client,
-    Software,
+    ClientSoftware,
+    KafkaApi,
     answer_bytes,
     long_lists,
     read,
@@ -25,12 +25,7 @@ from ottla.wire.api_keys import ApiKey
 from ottla.wire.api_versions import ADVERTISED, MESSAGES
 from ottla.wire.codec import decode
 from ottla.wire.errors import UnsupportedVersionError
-from ottla.wire.headers import (
-    RequestHeader,
-    decode_request_header,
-    key_and_version,
-    response_header,
-)
+from ottla.wire.headers import RequestHeader, decode_request_header, key_and_version, response_header
 from ottla.wire.messages.api_versions import ApiVersion, ApiVersionsRequest, ApiVersionsResponse
 from ottla.wire.messages.fetch import FetchRequest
 from ottla.wire.produce import FLEXIBLE as PRODUCE_FLEXIBLE
@@ -38,17 +33,18 @@ from ottla.wire.produce import FLEXIBLE as PRODUCE_FLEXIBLE
 _UNDERSTOOD = dict(MESSAGES)
 
 
-class Dispatcher:
-    """Finds for each request what answers it, and has it read and answered.
+class ApiDispatcher:
+    """Decodes requests and passes them to their handlers.
 
-    `apis`: everything but Produce, Fetch and ApiVersions. groups: hears of connections that are gone.
+    `apis` has the handlers for everything but Produce, Fetch and ApiVersions. `groups` is notified of closed
+    connections.
     """
 
     def __init__(
         self,
         produce: KafkaProduce,
         fetch: KafkaFetch,
-        apis: Mapping[int, Api],
+        apis: Mapping[int, KafkaApi],
         metadata: Metadata,
         groups: KafkaGroups,
     ) -> None:
@@ -64,9 +60,10 @@ class Dispatcher:
         self._flexible[ApiKey.API_VERSIONS] = ApiVersionsRequest.FLEXIBLE
 
     def header(self, frame: memoryview) -> RequestHeader:
-        """Read a request's header. Raises WireError, UnsupportedVersionError.
+        """Decode a request's header. Raises WireError, UnsupportedVersionError.
 
-        An ApiVersions request of a version to come is let through: it gets an answer that says so (KIP-511).
+        An ApiVersions request of an unknown version is accepted, so that its response can report the known versions
+        (KIP-511).
         """
         key, version = key_and_version(frame)
         flexible = self._flexible.get(key)
@@ -76,44 +73,38 @@ class Dispatcher:
         known = first <= version <= last
         if not known and key != ApiKey.API_VERSIONS:
             raise UnsupportedVersionError(
-                f"{ApiKey(key).name} version {version}; versions {first} to {last} are spoken"
+                f"{ApiKey(key).name} version {version} is not supported; use version {first} to {last}"
             )
         return decode_request_header(frame, flexible=known and version >= flexible)
 
     async def serve(
-        self,
-        client: Client,
-        header: RequestHeader,
-        frame: memoryview,
-        mute: Callable[[float], None],
+        self, client: Client, header: RequestHeader, frame: memoryview, mute: Callable[[float], None]
     ) -> Sequence[Buffer]:
-        """The answer to all but Produce and ApiVersions, in pieces. mute: as in KafkaFetch.answer. Raises WireError."""
+        """Return the response to any request but Produce and ApiVersions, in pieces. mute: as in KafkaFetch.answer.
+        Raises WireError.
+        """
         if header.api_key == ApiKey.FETCH:
             request = await read(FetchRequest, header, frame)
             flexible = header.api_version >= FetchRequest.FLEXIBLE
             head = response_header(ApiKey.FETCH, header.correlation_id, flexible=flexible)
-            asked = Asked(frame, header.body_at)
+            asked = PollRequest(frame, header.body_at)
             pieces = await self._fetch.answer(client, request, mute, asked)
             if len(frame) > AT_ONCE_BYTES:
                 lists = [*long_lists(request)]
                 del request
-                await freed(*lists)
+                await clear_in_pieces(*lists)
             return [head, *pieces]
         return [await serve(self._apis[header.api_key], client, header, frame)]
 
-    def api_versions(
-        self, header: RequestHeader, frame: memoryview
-    ) -> tuple[Sequence[Buffer], Software]:
-        """The answer, and what the client says it is. Raises WireError."""
+    def api_versions(self, header: RequestHeader, frame: memoryview) -> tuple[Sequence[Buffer], ClientSoftware]:
+        """Return the response, and the client's software name and version. Raises WireError."""
         first, last = _UNDERSTOOD[ApiKey.API_VERSIONS]
         known = first <= header.api_version <= last
-        software = Software("", "")
+        software = ClientSoftware("", "")
         if known:
             flexible = header.api_version >= ApiVersionsRequest.FLEXIBLE
-            request = decode(
-                ApiVersionsRequest, header.api_version, flexible, frame[header.body_at :]
-            )
-            software = Software(request.client_software_name, request.client_software_version)
+            request = decode(ApiVersionsRequest, header.api_version, flexible, frame[header.body_at :])
+            software = ClientSoftware(request.client_software_name, request.client_software_version)
         keys = ADVERTISED if known else {ApiKey.API_VERSIONS: (first, last)}
         told = features(self._metadata.image)
         response = ApiVersionsResponse(
@@ -127,6 +118,6 @@ class Dispatcher:
                 if key in self._flexible
             ),
         )
-        # A client that asks in a version that we do not know can read version 0.
+        # A client with an unknown version can read a response of version 0.
         spoken = header if known else header._replace(api_version=0)
         return [answer_bytes(response, spoken)], software

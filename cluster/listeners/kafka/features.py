@@ -1,4 +1,4 @@
-"""The features that ApiVersions announces (KIP-584): clients' tools show them, and look for `group.version`."""
+"""The features in ApiVersions responses (KIP-584). Tools show them and check `group.version`."""
 
 from typing import NamedTuple
 
@@ -7,13 +7,13 @@ from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.wire.messages.api_versions import FinalizedFeatureKey, SupportedFeatureKey
 
 GROUP_VERSION = 1
-"""Groups with the protocol of KIP-848 are there."""
+"""The level with KIP-848 groups."""
 
 
 class Features(NamedTuple):
-    """The features that ApiVersions tells (KIP-584).
+    """The features of an ApiVersions response (KIP-584).
 
-    epoch: grows with every change; the offset in the metadata log does.
+    epoch: the offset of the metadata, which increases with every change.
     """
 
     supported: tuple[SupportedFeatureKey, ...]
@@ -22,23 +22,19 @@ class Features(NamedTuple):
 
 
 def features(image: MetadataImage) -> Features:
-    """What this broker can do, and what the cluster has agreed upon. Levels of the metadata are Ottla's own."""
+    """Return the features of this broker and the finalized ones of the cluster. `metadata.version` is Ottla's metadata
+    level, not Kafka's.
+    """
     level = image.metadata_level
     supported = (
         SupportedFeatureKey(name="group.version", max_version=GROUP_VERSION),
-        SupportedFeatureKey(
-            name="metadata.version", min_version=1, max_version=LATEST_METADATA_LEVEL
-        ),
+        SupportedFeatureKey(name="metadata.version", min_version=1, max_version=LATEST_METADATA_LEVEL),
     )
     if not level:
-        # No controller has spoken yet.
+        # There is no metadata from a controller yet.
         return Features(supported, -1, ())
     finalized = (
-        FinalizedFeatureKey(
-            name="group.version", max_version_level=GROUP_VERSION, min_version_level=GROUP_VERSION
-        ),
-        FinalizedFeatureKey(
-            name="metadata.version", max_version_level=level, min_version_level=level
-        ),
+        FinalizedFeatureKey(name="group.version", max_version_level=GROUP_VERSION, min_version_level=GROUP_VERSION),
+        FinalizedFeatureKey(name="metadata.version", max_version_level=level, min_version_level=level),
     )
     return Features(supported, image.offset, finalized)

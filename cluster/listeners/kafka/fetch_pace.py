@@ -1,30 +1,30 @@
-"""How soon a connection of librdkafka may be given records again.
+"""Limits the fetch rate of librdkafka consumers.
 
-librdkafka stops asking for a whole second (`fetch.queue.backoff.ms`) when 64 MB wait in its queue. A broker that gives
-as fast as it can fills that queue before the program has emptied it, and the consumer then idles most of the time; one
-that is given a little less than it can take never stops. Other clients ask when they have room, and are not held back.
+librdkafka stops fetching for a whole second (`fetch.queue.backoff.ms`) when 64 MB wait in its queue. A broker at full
+speed fills that queue before the program has processed it, and the consumer then idles most of the time. At a rate
+slightly below its maximum, the consumer does not stop. Other clients fetch when they have room and are not limited.
 """
 
 from collections.abc import Sequence
 
-from ottla.cluster.listeners.kafka.request import Software
+from ottla.cluster.listeners.kafka.request import ClientSoftware
 from ottla.records.buffer import Buffer
 
-# An answer that is ready so much later than it was due costs the connection nothing.
+# A response may be this late without delaying the next one.
 CREDIT_S = 0.01
 
 
-def is_librdkafka(software: Software) -> bool:
-    """Whether a client is librdkafka, as it says in ApiVersions (KIP-511). Programs that wrap it give their own name,
-    and a version like 2.16.1-librdkafka-2.16.0.
+def is_librdkafka(software: ClientSoftware) -> bool:
+    """Whether a client is librdkafka, according to ApiVersions (KIP-511). Wrappers send their own name, and a version
+    like 2.16.1-librdkafka-2.16.0.
     """
     return "rdkafka" in f"{software.name} {software.version}"
 
 
 class FetchPace:
-    """Spaces the fetches of a connection, so that its client does not stop asking.
+    """Spaces the fetches of a connection, so that its client does not stop fetching.
 
-    byte_rate: bytes a second that a connection is given.
+    byte_rate: bytes per second for one connection.
     """
 
     def __init__(self, byte_rate: int) -> None:
@@ -32,8 +32,8 @@ class FetchPace:
         self._byte_rate = byte_rate
 
     def next_s(self, given: Sequence[Buffer], due_s: float, now_s: float) -> float:
-        """When the connection's next Fetch is due, after it got an answer at `now_s` that was due at `due_s`.
+        """Return when the connection's next Fetch is due, after a response at `now_s` that was due at `due_s`.
 
-        Times are the loop's, in seconds.
+        Times are those of the event loop, in seconds.
         """
         return max(due_s, now_s - CREDIT_S) + sum(map(len, given)) / self._byte_rate

@@ -1,7 +1,7 @@
-"""Incremental fetch sessions (KIP-227): a client names what has changed, and is told what has changed.
+"""Incremental fetch sessions (KIP-227): requests and responses contain only what has changed.
 
-Pure: the time comes in. A session belongs to one client for one broker; an idle one is forgotten when others need its
-place.
+Pure: callers pass the time. A session belongs to one client and one broker. An idle session is evicted when a new one
+needs its place.
 """
 
 import random
@@ -17,31 +17,31 @@ NO_SESSION = 0
 INITIAL_EPOCH = 0
 FINAL_EPOCH = -1
 SESSIONS_MAX = 10_000
-"""One takes a kilobyte, and spares its consumer's polls most of what they cost."""
+"""A session takes a kilobyte and saves most of the cost of its consumer's polls."""
 IDLE_MS = 120_000
-"""Kafka's min.incremental.fetch.session.eviction.ms: what is in use stays. Who lost its place to a newcomer would come
-anew at once, and take another's.
+"""Kafka's min.incremental.fetch.session.eviction.ms: sessions in use are not evicted. An evicted client would come back
+at once and evict another.
 """
 PARTITIONS_MAX = 100_000
-"""Partitions over all sessions, and of one request."""
+"""Maximum number of partitions over all sessions, and in one request."""
 
 
 class FetchSessionIdNotFoundError(OttlaError):
-    """The session is not there any more; the client begins a new one."""
+    """The session no longer exists; the client begins a new one."""
 
     code = ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     retriable = True
 
 
 class InvalidFetchSessionEpochError(OttlaError):
-    """A request of the session was lost or came twice; the client begins a new one."""
+    """A request of the session was lost or duplicated; the client begins a new session."""
 
     code = ErrorCode.INVALID_FETCH_SESSION_EPOCH
     retriable = True
 
 
 class PartitionKey(NamedTuple):
-    """A partition as the client names it: by name, or by id since version 13."""
+    """A partition with its topic's name, or its topic's id since version 13."""
 
     topic: str
     topic_id: UUID | None
@@ -49,15 +49,15 @@ class PartitionKey(NamedTuple):
 
 
 class WantedPartition(NamedTuple):
-    """What a client wants of a partition."""
+    """The fetch parameters of a partition."""
 
     offset: int
     leader_epoch: int
     max_bytes: int
 
 
-class Told(NamedTuple):
-    """What a client was told of a partition last."""
+class SentPartition(NamedTuple):
+    """The state of a partition in the last response to the client."""
 
     high_watermark: int = -1
     log_start_offset: int = -1
@@ -65,41 +65,37 @@ class Told(NamedTuple):
 
 
 class FetchSession:
-    """The partitions of a session, those that have had their turn last."""
+    """One session with its partitions. Those that have returned records most recently are at the end."""
 
     def __init__(self, session_id: int) -> None:
         self.session_id = session_id
         self.epoch = 1
         self.used_ms = 0
         self.wanted: OrderedDict[PartitionKey, WantedPartition] = OrderedDict()
-        self._told: dict[PartitionKey, Told] = {}
+        self._told: dict[PartitionKey, SentPartition] = {}
 
-    def update(
-        self,
-        wanted: Iterable[tuple[PartitionKey, WantedPartition]],
-        forgotten: Iterable[PartitionKey],
-    ) -> None:
-        """Take the changes of one request."""
+    def update(self, wanted: Iterable[tuple[PartitionKey, WantedPartition]], forgotten: Iterable[PartitionKey]) -> None:
+        """Apply the changes of one request."""
         for key, position in wanted:
             self.wanted[key] = position
         for key in forgotten:
             self.wanted.pop(key, None)
             self._told.pop(key, None)
 
-    def news(self, key: PartitionKey, now: Told, records: int) -> bool:
-        """Whether there is something to tell of a partition; notes that it is told."""
+    def news(self, key: PartitionKey, now: SentPartition, records: int) -> bool:
+        """Whether the response must contain a partition. If so, its state is remembered as sent."""
         told = self._told.get(key)
         if told == now and not records and not now.error:
             return False
         self._told[key] = now
         if records:
-            # Those that got nothing come first next time.
+            # Partitions without records come first next time.
             self.wanted.move_to_end(key)
         return True
 
 
 class FetchSessions:
-    """All sessions of a broker, the least recently used first."""
+    """All fetch sessions of a broker, the least recently used first."""
 
     def __init__(self, rng: random.Random, clock: Clock) -> None:
         self._rng = rng
@@ -107,14 +103,9 @@ class FetchSessions:
         self._sessions: OrderedDict[int, FetchSession] = OrderedDict()
         self._partitions = 0
 
-    def begin(
-        self, partitions: Sequence[tuple[PartitionKey, WantedPartition]]
-    ) -> FetchSession | None:
-        """A new session, of PARTITIONS_MAX partitions at most; None when all places are in use."""
-        while (
-            len(self._sessions) >= SESSIONS_MAX
-            or self._partitions + len(partitions) > PARTITIONS_MAX
-        ):
+    def begin(self, partitions: Sequence[tuple[PartitionKey, WantedPartition]]) -> FetchSession | None:
+        """Begin a session with at most PARTITIONS_MAX partitions. Returns None if there is no place for it."""
+        while len(self._sessions) >= SESSIONS_MAX or self._partitions + len(partitions) > PARTITIONS_MAX:
             oldest = next(iter(self._sessions.values()), None)
             if oldest is None or self._now_ms() - oldest.used_ms < IDLE_MS:
                 return None
@@ -127,17 +118,17 @@ class FetchSessions:
         return session
 
     def has(self, session: FetchSession) -> bool:
-        """Whether it has not ended."""
+        """Whether a session still exists."""
         return self._sessions.get(session.session_id) is session
 
-    def go_on(
+    def continue_session(
         self,
         session_id: int,
         epoch: int,
         wanted: Iterable[tuple[PartitionKey, WantedPartition]],
         forgotten: Iterable[PartitionKey],
     ) -> FetchSession:
-        """The next request of a session, and what it changes. Raises FetchSessionIdNotFoundError,
+        """Take the next request of a session with its changes. Raises FetchSessionIdNotFoundError,
         InvalidFetchSessionEpochError.
         """
         session = self._sessions.get(session_id)
@@ -145,7 +136,7 @@ class FetchSessions:
             raise FetchSessionIdNotFoundError(f"there is no fetch session {session_id}")
         if epoch != session.epoch:
             raise InvalidFetchSessionEpochError(
-                f"fetch session {session_id} is at epoch {session.epoch}, the request at {epoch}"
+                f"fetch session {session_id} has epoch {session.epoch}, the request has {epoch}"
             )
         session.epoch = 1 if session.epoch == 2**31 - 1 else session.epoch + 1
         self._sessions.move_to_end(session_id)
@@ -158,8 +149,8 @@ class FetchSessions:
         wanted: Iterable[tuple[PartitionKey, WantedPartition]],
         forgotten: Iterable[PartitionKey],
     ) -> None:
-        """Those that have been quiet for longest make room. One that has grown too large by itself is answered once
-        more, and then not known any more.
+        """Change a session, and evict the least recently used ones if there are too many partitions. A session that is
+        too large by itself still gets this response and is then removed.
         """
         session.used_ms = self._now_ms()
         before = len(session.wanted)
@@ -169,7 +160,7 @@ class FetchSessions:
             self.end(next(iter(self._sessions)))
 
     def end(self, session_id: int) -> None:
-        """Forget a session; no error when there is none."""
+        """Remove a session if it exists."""
         session = self._sessions.pop(session_id, None)
         if session is not None:
             self._partitions -= len(session.wanted)

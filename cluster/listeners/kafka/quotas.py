@@ -1,7 +1,7 @@
-"""How long clients are made to wait that use more than their quota (KIP-13, KIP-219). Pure: the time comes in.
+"""Computes the throttle time of clients that exceed their quota (KIP-13, KIP-219). Pure: callers pass the time.
 
-Each quota is a bucket that fills at its rate and holds what may be used at once. A client that takes more than is in it
-waits until the rest is made good; so over time nobody gets more than the rate.
+Each quota is a token bucket that fills at its rate up to the allowed burst. A client that takes more than the bucket
+contains is throttled until the bucket is back at zero, so in the long run it gets no more than its rate.
 """
 
 import math
@@ -12,22 +12,22 @@ from ottla.kraft.metadata.client_quotas import quota_of
 from ottla.kraft.metadata_cache import Metadata
 
 BURST_S = 10.0
-"""A client may use at once as much as it may use in this time: Kafka's ten full windows of a second."""
+"""The size of a burst, in seconds at the quota's rate: Kafka's ten windows of one second."""
 BUCKETS_MAX = 10_000
 ANONYMOUS = "ANONYMOUS"
-"""Everybody's user, until clients can say who they are."""
+"""The user of all clients, since there is no authentication."""
 
 
 THROTTLE_MAX_MS = 2**31 - 1
 
 
 def throttle_ms(seconds: float) -> int:
-    """As answers tell it: never none when there is some."""
+    """Return the throttle time for a response, rounded up."""
     return min(math.ceil(seconds * 1000), THROTTLE_MAX_MS)
 
 
-class Bucket:
-    """left: bytes that may be used now; below 0: what has been used in advance."""
+class TokenBucket:
+    """A bucket for one quota. left: bytes that may be used now; negative if the client has exceeded its quota."""
 
     __slots__ = ("at_s", "left", "rate")
 
@@ -37,34 +37,30 @@ class Bucket:
         self.at_s = now_s
 
     def take(self, count: int, rate: float, now_s: float) -> float:
-        """Use so many bytes. Returns for how many seconds to use no more."""
+        """Take bytes from the bucket. Returns how many seconds the client must wait."""
         self.left = min(rate * BURST_S, self.left + self.rate * (now_s - self.at_s)) - count
         self.at_s, self.rate = now_s, rate
         return max(0.0, -self.left / rate)
 
 
 class ClientQuotas:
-    """Counts what clients send and receive, and slows those that exceed their quota (KIP-13).
+    """Counts what clients send and receive, and throttles those that exceed their quota (KIP-13).
 
-    One for all Kafka listeners of a node. Nothing is done without any quota.
+    All Kafka listeners of a node share one instance. Without quotas it does nothing.
     """
 
-    def __init__(
-        self,
-        metadata: Metadata,
-        clock: Clock,
-    ) -> None:
+    def __init__(self, metadata: Metadata, clock: Clock) -> None:
         self._metadata = metadata
         self._now_s = clock.now_s
-        self._buckets: OrderedDict[tuple[str, str, str], Bucket] = OrderedDict()
+        self._buckets: OrderedDict[tuple[str, str, str], TokenBucket] = OrderedDict()
 
     @property
     def none(self) -> bool:
-        """Whether nobody has any."""
+        """Whether there are no quotas."""
         return not self._metadata.image.quotas
 
     def take(self, client_id: str, key: str, count: int) -> float:
-        """A client uses bytes of the quota `key`. Returns for how many seconds it is to be kept waiting."""
+        """Count bytes for the quota `key` of a client. Returns how many seconds the client must be throttled."""
         quotas = self._metadata.image.quotas
         if not quotas:
             return 0.0
@@ -75,14 +71,14 @@ class ClientQuotas:
         bucket = self._buckets.get(name)
         if bucket is None:
             if len(self._buckets) >= BUCKETS_MAX:
-                # The client that has been quiet for longest has a full bucket again, or nearly.
+                # The bucket of the client that has been idle longest is full again, or nearly.
                 self._buckets.popitem(last=False)
-            bucket = self._buckets[name] = Bucket(quota.rate, self._now_s())
+            bucket = self._buckets[name] = TokenBucket(quota.rate, self._now_s())
         self._buckets.move_to_end(name)
         return bucket.take(count, quota.rate, self._now_s())
 
     def most(self, client_id: str, key: str, wanted: int) -> int:
-        """How many bytes to give a client at once, of those that it wants: no more than it may use in advance."""
+        """Return how many of the wanted bytes a client may get at once: no more than its burst."""
         quotas = self._metadata.image.quotas
         if not quotas:
             return wanted

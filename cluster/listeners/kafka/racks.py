@@ -1,16 +1,16 @@
-"""Which brokers are near a consumer, when the cluster sends consumers to followers (KIP-392)."""
+"""Finds the brokers in a consumer's rack when consumers may read from followers (KIP-392)."""
 
 from collections.abc import Callable, Mapping
 
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint
-from ottla.kraft.metadata.effective_config import broker_value, floors
+from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata_cache import Metadata
 
 
 class Racks:
     """Finds a replica near a consumer (KIP-392).
 
-    `image`: this node's newest metadata; static: what the node was told at its start, as text by key.
+    static: the node's startup configuration as text by key.
     """
 
     def __init__(self, node_id: int, metadata: Metadata, static: Mapping[str, str]) -> None:
@@ -21,11 +21,13 @@ class Racks:
         self._aware = False
 
     def near(self, rack: str, listener: str) -> Callable[[int], bool] | None:
-        """Whether a node is in that rack, lives and can be reached; None when consumers stay with the leader."""
+        """Return a function that checks whether a node is in the rack, alive and reachable; None if consumers must read
+        from the leader.
+        """
         image = self._metadata.image
         if image.configs is not self._read_from:
             self._read_from = image.configs
-            found = floors(image, node_id=self._node_id, static=self._static)
+            found = config_layers(image, node_id=self._node_id, static=self._static)
             self._aware = broker_value(found, "replica.selector.class") != "none"
         if not self._aware:
             return None

@@ -1,13 +1,13 @@
-"""One request, from the frame it came in to the bytes of its answer."""
+"""Processes one request, from its frame to the bytes of the response."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from ottla.cluster.event_loop.breather import A_PIECE, freed
-from ottla.cluster.listeners.kafka.quiet_polls import QuietPoll
+from ottla.cluster.event_loop.yield_budget import A_PIECE, clear_in_pieces
+from ottla.cluster.listeners.kafka.idle_polls import IdlePoll
 from ottla.cluster.security.caller import Caller
+from ottla.cpu_threads import run_in_cpu_thread
 from ottla.records.buffer import Buffer
 from ottla.wire.codec import decode, encode
 from ottla.wire.headers import RequestHeader, response_header
@@ -17,84 +17,84 @@ RequestT = TypeVar("RequestT", bound=Request)
 T = TypeVar("T")
 
 AT_ONCE_BYTES = 64 << 10
-"""A request of so many bytes may name some thousand things: ten milliseconds to read."""
+"""Longer requests may contain thousands of items and take more than ten milliseconds to decode."""
 
 
 class Connection(Protocol):
-    """What a client asks over; one is not another. quiet: its last poll, if that found nothing."""
+    """A client's connection. quiet: its last poll, if that found no records."""
 
-    quiet: QuietPoll | None
+    quiet: IdlePoll | None
 
     @property
     def gone(self) -> bool:
-        """Whether nobody is there any more."""
+        """Whether the connection is closed."""
 
     def close(self) -> None:
-        """End it."""
+        """Close the connection."""
 
 
 class Client(NamedTuple):
-    """Says who asks, in which version of the protocol, over which connection."""
+    """The sender of a request, with the protocol version and the connection."""
 
     caller: Caller
     api_version: int
     connection: Connection | None = None
 
 
-class Slot(Protocol):
-    """An answer's place in the order of a connection."""
+class ResponseSlot(Protocol):
+    """The place of a response in a connection's order."""
 
     def answer(self, pieces: Sequence[Buffer]) -> None:
-        """Send it when its turn comes; called once, with nothing when there is none (acks=0)."""
+        """Pass the response on; it is sent after all earlier ones. Called once, without pieces if there is no response
+        (acks=0).
+        """
         ...
 
     def mute(self, seconds: float) -> None:
-        """Take no more from this client for so long: it has used more than its quota."""
+        """Stop reading from this client for this time, since it has exceeded its quota."""
         ...
 
 
-class Software(NamedTuple):
-    """What a client says it is, in ApiVersions (KIP-511); empty when it does not say."""
+class ClientSoftware(NamedTuple):
+    """The client's name and version in ApiVersions (KIP-511); empty if it sends none."""
 
     name: str
     version: str
 
 
-class Api(NamedTuple):
-    """How one kind of request is answered."""
+class KafkaApi(NamedTuple):
+    """A request type and its handler."""
 
     request: type[Request]
     answer: Callable[[Client, Request], Awaitable[Response]]
 
 
-def api(
-    request: type[RequestT], answer: Callable[[Client, RequestT], Awaitable[Response]]
-) -> tuple[int, Api]:
-    """An entry of the table of APIs."""
-    return request.API_KEY, Api(request, answer)  # type: ignore[arg-type]  # the table gives each its own request
+def api(request: type[RequestT], answer: Callable[[Client, RequestT], Awaitable[Response]]) -> tuple[int, KafkaApi]:
+    """Return an entry for the table of APIs."""
+    return request.API_KEY, KafkaApi(request, answer)  # type: ignore[arg-type]  # the table gives each its own request
 
 
 async def read(kind: type[RequestT], header: RequestHeader, frame: memoryview) -> RequestT:
-    """The request in a frame. Raises WireError."""
+    """Decode the request in a frame. Raises WireError."""
     flexible = header.api_version >= kind.FLEXIBLE
     body = frame[header.body_at :]
     return await _done(len(frame), partial(decode, kind, header.api_version, flexible, body))
 
 
-async def serve(entry: Api, client: Client, header: RequestHeader, frame: memoryview) -> Buffer:
-    """Read, answer, write. Raises WireError."""
+async def serve(entry: KafkaApi, client: Client, header: RequestHeader, frame: memoryview) -> Buffer:
+    """Decode a request, handle it and encode the response. Raises WireError."""
     request = await read(entry.request, header, frame)
     response = await entry.answer(client, request)
     answer = await _done(len(frame), partial(answer_bytes, response, header))
     if len(frame) > AT_ONCE_BYTES:
         lists = [*long_lists(request), *long_lists(response)]
         del request, response
-        await freed(*lists)
+        await clear_in_pieces(*lists)
     return answer
 
 
 def long_lists(message: Message) -> Iterator[list[Any]]:
-    """The long lists of a message. With them in hand one can let go of the message itself."""
+    """Yield copies of a message's long lists, so that they can be freed in pieces after the message."""
     for name in message.__struct_fields__:
         value = getattr(message, name)
         if not isinstance(value, tuple):
@@ -108,14 +108,14 @@ def long_lists(message: Message) -> Iterator[list[Any]]:
 
 
 async def _done(asked_bytes: int, work: Callable[[], T]) -> T:
-    """In a thread where the request is long, and its answer therefore, too: the loop is everybody's."""
+    """Run work for a long request in a thread; its response may be long, too. Short work runs at once."""
     if asked_bytes <= AT_ONCE_BYTES:
         return work()
-    return await asyncio.to_thread(work)
+    return await run_in_cpu_thread(work)
 
 
 def answer_bytes(response: Response, header: RequestHeader) -> Buffer:
-    """Header and body of an answer, without the length in front."""
+    """Encode header and body of a response, without its length."""
     flexible = header.api_version >= response.FLEXIBLE
     head = response_header(header.api_key, header.correlation_id, flexible=flexible)
     return head + encode(response, header.api_version, flexible)

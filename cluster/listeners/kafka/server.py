@@ -1,19 +1,19 @@
-"""The Kafka listener: accepts, counts, sends away."""
+"""The Kafka listener: accepts connections up to its limits and closes idle ones."""
 
 import asyncio
 from collections.abc import Coroutine
 from typing import Any, NamedTuple
 
 from ottla.cluster.clocks.loop_clock import LoopClock
-from ottla.cluster.event_loop.turns import Turns
-from ottla.cluster.listeners.kafka.answering import Answering
+from ottla.cluster.counters import RequestDurations
+from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.kafka.budget import ReceiveBudget, SendBudget
-from ottla.cluster.listeners.kafka.complaints import Complaints
 from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace
-from ottla.cluster.measures.counters import Requests
+from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
+from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.peers.ports import bind_socket, taken
-from ottla.cluster.security.credentials import IN_THE_CLEAR, Credentials
+from ottla.cluster.security.credentials import PLAINTEXT, Credentials
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.node_log import get_logger
@@ -22,15 +22,15 @@ from ottla.wire.frames import SCRATCH_BYTES
 log = get_logger("kafka")
 
 BACKLOG = 1024
-# Of a container's memory one listener takes so much for requests, and as much for answers. The rest is the node's own
-# (100 MB), the other listeners', and for records on their way to followers and disk.
+# One listener uses up to one sixteenth of a container's memory for requests, and as much for responses. The node itself
+# (100 MB), other listeners, and records on their way to followers and to disk need memory, too.
 SHARES = 16
 SHARE_MIN_BYTES = 2 << 20
 IDLE_CHECK_S = 30.0
 
 
 class KafkaLimits(NamedTuple):
-    """What one listener takes; defaults as in NodeConfig. Sizes in bytes."""
+    """The limits of one listener, with the same defaults as NodeConfig. Sizes are in bytes."""
 
     max_request_bytes: int = 100 << 20
     max_queued_bytes: int = 256 << 20
@@ -42,7 +42,9 @@ class KafkaLimits(NamedTuple):
 
     @classmethod
     def of(cls, config: NodeConfig, memory: int | None) -> "KafkaLimits":
-        """As a node was told, and no more than fits into `memory`: bytes that the process may use, None for any."""
+        """Return the configured limits, reduced to fit into `memory`: the bytes that the process may use, or None for
+        no limit.
+        """
         share = max(SHARE_MIN_BYTES, memory // SHARES) if memory else 1 << 62
         return cls(
             min(config.socket_request_max_bytes, 2 * share),
@@ -55,22 +57,22 @@ class KafkaLimits(NamedTuple):
         )
 
 
-class KafkaDoor:
-    """One listener. Bound at once, open from `run` on: until then connections are refused."""
+class KafkaListener:
+    """One Kafka listener. The constructor binds its port; connections are refused until `run`."""
 
     def __init__(
         self,
         endpoint: Endpoint,
         limits: KafkaLimits,
-        requests: Requests | None = None,
-        credentials: Credentials | None = IN_THE_CLEAR,
+        requests: RequestDurations | None = None,
+        credentials: Credentials | None = PLAINTEXT,
     ) -> None:
-        """requests: where to count how long they take. Raises ListenerError."""
-        self.requests = requests or Requests()
+        """requests: where to record request durations. Raises ListenerError."""
+        self.requests = requests or RequestDurations()
         self.endpoint = endpoint
         self.max_request_bytes = limits.max_request_bytes
         self.scratch = bytearray(SCRATCH_BYTES)
-        self.dispatcher: Answering
+        self.dispatcher: RequestResponder
         self._clock: LoopClock
         self._limits = limits
         self._tls = credentials.sockets if credentials else None
@@ -82,25 +84,25 @@ class KafkaDoor:
         self.budget = ReceiveBudget(limits.max_queued_bytes)
         self.unsent = SendBudget(limits.max_unsent_bytes)
         self.pace = FetchPace(limits.fetch_byte_rate)
-        self.complaints = Complaints()
-        self.turns = Turns()
+        self.error_log = ProtocolErrorLog()
+        self.turns = RoundLimiter()
         self._closed = asyncio.Event()
         self.opened = asyncio.Event()
-        """Set once connections are taken."""
+        """Set when the listener accepts connections."""
 
     @property
     def connections(self) -> int:
-        """How many there are."""
+        """Return the number of connections."""
         return len(self._connections)
 
     def now_s(self) -> float:
-        """The loop's time."""
+        """Return the event loop's time."""
         return self._clock.now_s()
 
-    async def run(self, dispatcher: Answering) -> None:
-        """Serve until `close` or cancelled. Work that is under way then ends with it: nobody is left to answer.
+    async def run(self, dispatcher: RequestResponder) -> None:
+        """Serve until closed or cancelled. Running requests are then cancelled, since all connections are closed.
 
-        Raises ListenerError when somebody else has begun to listen here meanwhile.
+        Raises ListenerError if another process now listens on the port.
         """
         self.dispatcher = dispatcher
         self._clock = LoopClock()
@@ -109,10 +111,7 @@ class KafkaDoor:
             serving = [tasks.create_task(self._close_idle()), tasks.create_task(self._requests())]
             try:
                 server = await loop.create_server(
-                    lambda: KafkaConnection(self),
-                    sock=self._socket,
-                    backlog=BACKLOG,
-                    ssl=self._tls,
+                    lambda: KafkaConnection(self), sock=self._socket, backlog=BACKLOG, ssl=self._tls
                 )
             except OSError as error:
                 raise taken(self.endpoint, error) from None
@@ -128,7 +127,7 @@ class KafkaDoor:
                     task.cancel()
 
     async def _requests(self) -> None:
-        """Where requests are worked on; a task of its own, so that they can be ended before the door is."""
+        """Run the tasks of requests. This is a separate task, so that requests can end before the listener does."""
         async with asyncio.TaskGroup() as tasks:
             self._tasks = tasks
             try:
@@ -137,14 +136,14 @@ class KafkaDoor:
                 self._tasks = None
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """Work for one request."""
+        """Run a request's coroutine in a task."""
         if self._tasks is None:
             work.close()
             return
         self._tasks.create_task(work)
 
     def admit(self, connection: KafkaConnection) -> str | None:
-        """Count a new connection. Returns why it cannot stay, or None."""
+        """Register a new connection. Returns the reason if it must be refused, or None."""
         self._connections[connection] = None
         count = self._by_host[connection.host] = self._by_host.get(connection.host, 0) + 1
         limits = self._limits
@@ -155,7 +154,7 @@ class KafkaDoor:
         return None
 
     def left(self, connection: KafkaConnection) -> None:
-        """A connection is gone."""
+        """Unregister a closed connection."""
         self.budget.update(connection, 0)
         self.unsent.update(connection, 0)
         if self._connections.pop(connection, self) is self:
@@ -171,7 +170,7 @@ class KafkaDoor:
         self._closed.set()
 
     def free_port(self) -> None:
-        """It will not run any more, or never has."""
+        """Release the port. The listener must not be running."""
         self._socket.close()
 
     async def _close_idle(self) -> None:

@@ -1,23 +1,12 @@
-"""The table: which requests are answered by what. Both the advertised versions and the documentation follow from it."""
+"""Assigns a handler to each Kafka API. The advertised versions and the documentation are derived from this table."""
 
 import random
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from ottla.clock import Clock
+from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
-from ottla.cluster.failover.suspicion import Suspicion
-from ottla.cluster.handlers.admin import AdminHandler, ProducerIdManager
-from ottla.cluster.handlers.client_quotas import ClientQuotasHandler
-from ottla.cluster.handlers.delete_records import DeleteRecordsHandler
-from ottla.cluster.handlers.fetch import FetchHandler
-from ottla.cluster.handlers.group_location import GroupLocation
-from ottla.cluster.handlers.groups import GroupHandler
-from ottla.cluster.handlers.log_dirs import LogDirHandler
-from ottla.cluster.handlers.offsets import OffsetsHandler
-from ottla.cluster.handlers.produce import ProduceHandler
-from ottla.cluster.handlers.quorum import QuorumHandler
-from ottla.cluster.handlers.served_partitions import ServedPartitions
 from ottla.cluster.listeners.kafka.apis.client_quotas import KafkaQuotas
 from ottla.cluster.listeners.kafka.apis.cluster_info import KafkaClusterInfo
 from ottla.cluster.listeners.kafka.apis.configs import KafkaConfigs
@@ -30,11 +19,7 @@ from ottla.cluster.listeners.kafka.apis.leadership import KafkaLeadership
 from ottla.cluster.listeners.kafka.apis.metadata import KafkaMetadata
 from ottla.cluster.listeners.kafka.apis.offsets import KafkaOffsets
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
-from ottla.cluster.listeners.kafka.apis.producers import (
-    KafkaProducers,
-    describe_transactions,
-    list_transactions,
-)
+from ottla.cluster.listeners.kafka.apis.producers import KafkaProducers, describe_transactions, list_transactions
 from ottla.cluster.listeners.kafka.apis.security import (
     create_acls,
     delete_acls,
@@ -45,11 +30,22 @@ from ottla.cluster.listeners.kafka.apis.security import (
 )
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.cluster.listeners.kafka.budget import SendBudget
-from ottla.cluster.listeners.kafka.dispatcher import Dispatcher
+from ottla.cluster.listeners.kafka.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.racks import Racks
-from ottla.cluster.listeners.kafka.request import Api, api
+from ottla.cluster.listeners.kafka.request import KafkaApi, api
+from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.services.admin import AdminService, ProducerIdManager
+from ottla.cluster.services.client_quotas import ClientQuotaService
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator
+from ottla.cluster.services.delete_records import DeleteRecordsService
+from ottla.cluster.services.fetch import FetchService
+from ottla.cluster.services.groups import GroupService
+from ottla.cluster.services.log_dirs import LogDirService
+from ottla.cluster.services.offsets import OffsetService
+from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata_cache import Metadata
@@ -99,63 +95,50 @@ from ottla.wire.messages.sync_group import SyncGroupRequest
 from ottla.wire.messages.unregister_broker import UnregisterBrokerRequest
 
 
-class Services(NamedTuple):
-    """What a broker offers to this door."""
+class KafkaServices(NamedTuple):
+    """The services of a broker that the Kafka listener uses."""
 
-    produce: ProduceHandler
-    fetch: FetchHandler
-    offsets: OffsetsHandler
-    delete_records: DeleteRecordsHandler
-    admin: AdminHandler
-    quorum: QuorumHandler
+    produce: ProduceService
+    fetch: FetchService
+    offsets: OffsetService
+    delete_records: DeleteRecordsService
+    admin: AdminService
+    quorum: QuorumService
     producer_ids: ProducerIdManager
-    groups: GroupHandler
-    group_location: GroupLocation
+    groups: GroupService
+    group_location: CoordinatorLocator
     metadata: Metadata
     partitions: ServedPartitions
-    suspicion: Suspicion
+    leader_liveness: LeaderLiveness
     recently_fenced: RecentlyFenced
     clock: Clock
     rng: random.Random
     config: NodeConfig
     advertised: Mapping[str, Endpoint]
-    log_dir: LogDirHandler
+    log_dir: LogDirService
     quotas: ClientQuotas
 
 
-def dispatcher(services: Services, unsent: SendBudget) -> Dispatcher:
-    """Everything a broker answers over the Kafka protocol. unsent: of the listener."""
+def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
+    """Return the handlers of all Kafka APIs. unsent: the listener's budget for responses."""
     produce = KafkaProduce(services.produce, services.metadata, services.quotas)
     racks = Racks(services.config.node_id, services.metadata, services.config.static)
     fetch = KafkaFetch(
-        services.fetch,
-        FetchSessions(services.rng, services.clock),
-        services.metadata,
-        racks,
-        services.quotas,
-        unsent,
+        services.fetch, FetchSessions(services.rng, services.clock), services.metadata, racks, services.quotas, unsent
     )
     groups = KafkaGroups(services.groups, services.clock)
-    return Dispatcher(
-        produce,
-        fetch,
-        _apis(services, groups),
-        services.metadata,
-        groups,
-    )
+    return ApiDispatcher(produce, fetch, _apis(services, groups), services.metadata, groups)
 
 
-def _apis(services: Services, groups: KafkaGroups) -> Mapping[int, Api]:
-    metadata = KafkaMetadata(
-        services.admin, services.quorum, services.suspicion, services.recently_fenced
-    )
+def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi]:
+    metadata = KafkaMetadata(services.admin, services.quorum, services.leader_liveness, services.recently_fenced)
     offsets = KafkaOffsets(services.offsets, services.delete_records, services.partitions)
     topics = KafkaTopics(services.admin)
     producers = KafkaProducers(services.producer_ids, services.partitions)
     configs = KafkaConfigs(services.admin, services.config.node_id, _own_config(services))
     leadership = KafkaLeadership(services.admin)
     info = KafkaClusterInfo(services.admin, services.quorum, services.log_dir)
-    quotas = KafkaQuotas(ClientQuotasHandler(services.admin))
+    quotas = KafkaQuotas(ClientQuotaService(services.admin))
     consumer_describe = KafkaConsumerGroupDescribe(services.groups, services.metadata)
     group_offsets = KafkaGroupOffsets(services.groups, services.metadata)
     group_admin = KafkaGroupAdmin(services.groups, services.group_location, services.metadata)
@@ -209,15 +192,11 @@ def _apis(services: Services, groups: KafkaGroups) -> Mapping[int, Api]:
     )
 
 
-def _own_config(services: Services) -> Mapping[str, str]:
-    """What a node was told at its start, as Kafka names it."""
+def _own_config(services: KafkaServices) -> Mapping[str, str]:
+    """Return the startup configuration with Kafka's keys."""
     config = services.config
-    told = ",".join(
-        f"{each.name}://{each.address}" for each in services.advertised.values() if each.is_kafka
-    )
-    grpc = ",".join(
-        f"{each.name}://{each.address}" for each in services.advertised.values() if each.is_grpc
-    )
+    told = ",".join(f"{each.name}://{each.address}" for each in services.advertised.values() if each.is_kafka)
+    grpc = ",".join(f"{each.name}://{each.address}" for each in services.advertised.values() if each.is_grpc)
     return {
         "ottla.grpc.advertised.listeners": grpc,
         "node.id": str(config.node_id),

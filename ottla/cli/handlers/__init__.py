@@ -1,1 +1,1 @@
-"""Commands for those who write handlers: run an app, begin a new one, look after its dead letters."""
+"""Commands for handlers: run an app, create a new one, manage dead letters."""

@@ -1,4 +1,4 @@
-"""`ottla dead-letters`: what the handlers of a group have given up, looked at, changed, sent again or discarded."""
+"""`ottla dead-letters`: shows, edits, redrives and discards dead letters."""
 
 import asyncio
 import signal
@@ -14,46 +14,37 @@ import typer
 from ottla.cli import common
 from ottla.cli.completion import Group, topic_names
 from ottla.cli.records import milliseconds
+from ottla.durations import DurationError, seconds
 from ottla.errors import OttlaError
-from ottla.parking.book import Status
-from ottla.parking.letters import Verdict
-from ottla.parking.retry import RetryError
-from ottla.parking.retry import milliseconds as duration_ms
+from ottla.retries.core.dead_letter_index import DeadLetterStatus
+from ottla.retries.core.dead_letter_records import DeadLetterVerdict
 
 if TYPE_CHECKING:
-    from ottla.dead_letters.letters import Letters
-    from ottla.parking.book import Entry
+    from ottla.dead_letters.open_dead_letters import OpenDeadLetters
+    from ottla.retries.core.dead_letter_index import DeadLetterEntry
 
 app = typer.Typer(
     no_args_is_help=True,
-    help="Records that the handlers of a group have given up: look at them, mend them, have them handled again.",
+    help="Show, edit, redrive and discard the records that the handlers of a group could not process.",
 )
 
-Number = Annotated[
-    int, typer.Argument(metavar="NUMBER", help="As `ottla dead-letters list` shows it.", min=0)
-]
+Number = Annotated[int, typer.Argument(metavar="NUMBER", help="The number from `ottla dead-letters list`.", min=0)]
 Numbers = Annotated[
     list[int] | None,
-    typer.Argument(
-        metavar="[NUMBER]...", help="None: all that wait, or those that options name.", min=0
-    ),
+    typer.Argument(metavar="[NUMBER]...", help="Default: all open dead letters that match the options.", min=0),
 ]
-Topic = Annotated[
-    str, typer.Option("--topic", help="Only records of this topic.", autocompletion=topic_names)
-]
+Topic = Annotated[str, typer.Option("--topic", help="Only records of this topic.", autocompletion=topic_names)]
 Key = Annotated[str, typer.Option("--key", help="Only records with this key.")]
 Exception_ = Annotated[
-    str,
-    typer.Option("--exception", help="Only those with this in the exception's name or message."),
+    str, typer.Option("--exception", help="Only those whose exception contains this text in its name or message.")
 ]
 Since = Annotated[
     str,
     typer.Option(
-        "--since",
-        help="Only those given up since then: 2h ago, 2026-11-23T12:00:00, or milliseconds since 1970.",
+        "--since", help="Only those given up since then: 2h (ago), 2026-11-23T12:00:00, or milliseconds since 1970."
     ),
 ]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 
 
 @app.command(name="list")
@@ -63,52 +54,47 @@ def list_(
     key: Key = "",
     exception: Exception_ = "",
     since: Since = "",
-    all_: Annotated[
-        bool, typer.Option("--all", help="Also those that were redriven or discarded.")
-    ] = False,
+    all_: Annotated[bool, typer.Option("--all", help="Also show redriven and discarded ones.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Dead letters that wait, the oldest first, and why each was given up.
+    """List the open dead letters, oldest first, with their reasons.
 
     Example: ottla dead-letters list billing --exception Timeout
     """
-    from ottla.cli.handlers import letters_output
+    from ottla.cli.handlers import dead_letters_output
     from ottla.dead_letters.dead_letters import DeadLetters
 
     wanted = _wanted(topic, key, exception, since) | ({"status": None} if all_ else {})
 
-    async def work() -> "list[Entry]":
-        async with DeadLetters(group, bootstrap=bootstrap) as letters:
-            return await letters.find(**wanted)
+    async def work() -> "list[DeadLetterEntry]":
+        async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
+            return await dead_letters.find(**wanted)
 
     found = common.ask(work())
     if json:
-        common.print_json([letters_output.facts(each) for each in found])
+        common.print_json([dead_letters_output.facts(each) for each in found])
     else:
-        letters_output.print_list(found, with_status=all_)
+        dead_letters_output.print_list(found, with_status=all_)
 
 
 @app.command()
 def show(
-    group: Group,
-    number: Number,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    group: Group, number: Number, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False
 ) -> None:
-    """One dead letter: where it comes from, what its handler has raised, and the record itself."""
-    from ottla.cli.handlers import letters_output
+    """Show a dead letter: its origin, the handler's exception, and the record."""
+    from ottla.cli.handlers import dead_letters_output
     from ottla.dead_letters.dead_letters import DeadLetters
 
     async def work() -> Any:
-        async with DeadLetters(group, bootstrap=bootstrap) as letters:
-            return await letters.letter(number)
+        async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
+            return await dead_letters.dead_letter(number)
 
-    entry, letter = common.ask(work())
+    entry, dead_letter = common.ask(work())
     if json:
-        common.print_json(letters_output.facts(entry, letter))
+        common.print_json(dead_letters_output.facts(entry, dead_letter))
     else:
-        typer.echo("\n".join(letters_output.told(entry, letter)))
+        typer.echo("\n".join(dead_letters_output.format_entry(entry, dead_letter)))
 
 
 @app.command()
@@ -117,12 +103,12 @@ def edit(
     number: Number,
     value: Annotated[str | None, typer.Option("--value", help="The new value.")] = None,
     value_file: Annotated[
-        Path | None, typer.Option("--value-file", help="A file with the new value.", exists=True)
+        Path | None, typer.Option("--value-file", help="A file that contains the new value.", exists=True)
     ] = None,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Give a dead letter another value, which its handler gets when it is redriven. Without an option $EDITOR opens.
+    """Change the value of a dead letter, for the next redrive. Opens $EDITOR unless an option gives the value.
 
     Example: ottla dead-letters edit billing 12 --value '{"customer": "anna", "amount": 3}'
     """
@@ -130,25 +116,25 @@ def edit(
     from ottla.dead_letters.dead_letters import DeadLetters
 
     if value is not None and value_file is not None:
-        raise typer.BadParameter("one of --value and --value-file")
+        raise typer.BadParameter("use only one of --value and --value-file")
     given = value_file.read_bytes() if value_file else None if value is None else value.encode()
 
     async def work() -> bool:
-        async with DeadLetters(group, bootstrap=bootstrap) as letters:
-            _, letter = await letters.letter(number)
-            new = by_hand(letter.value) if given is None else given
-            if new == letter.value:
+        async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
+            _, dead_letter = await dead_letters.dead_letter(number)
+            new = by_hand(dead_letter.value) if given is None else given
+            if new == dead_letter.value:
                 return False
-            await letters.edit(number, new)
+            await dead_letters.edit(number, new)
             return True
 
     changed = common.run(work())
     common.report(
         json,
         {"number": number, "changed": changed},
-        f"dead letter {number} is changed; `ottla dead-letters redrive {group} {number}` has it handled"
+        f"dead letter {number} was changed; `ottla dead-letters redrive {group} {number}` processes it again"
         if changed
-        else f"dead letter {number} is as it was",
+        else f"dead letter {number} was not changed",
     )
 
 
@@ -161,30 +147,27 @@ def redrive(
     exception: Exception_ = "",
     since: Since = "",
     every: Annotated[
-        str,
-        typer.Option(
-            "--every", metavar="10m", help="Do it again and again until stopped, and do not ask."
-        ),
+        str, typer.Option("--every", metavar="10m", help="Repeat at this interval until stopped, without confirmation.")
     ] = "",
     yes: Yes = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Have dead letters handled again, each once. Those of a key keep their order, and newer records of it wait.
+    """Process dead letters again, each once. Those of a key stay in order, and newer records of the key wait for them.
 
     Examples: ottla dead-letters redrive billing 12 15; ottla dead-letters redrive billing --exception Timeout
     """
     wanted = _wanted(topic, key, exception, since)
     if every:
         if number or json:
-            raise typer.BadParameter("with --every go filters, no numbers and no --json")
+            raise typer.BadParameter("--every cannot be combined with numbers or --json")
         every_s = common.duration_s(every)
         if every_s < 1:
-            raise typer.BadParameter(f"{every} is less than a second", param_hint="--every")
+            raise typer.BadParameter(f"{every} is shorter than a second", param_hint="--every")
         common.run(_again_and_again(group, bootstrap, wanted, every_s))
         return
-    count = common.run(_decide(Verdict.REDRIVEN, group, bootstrap, number, wanted, yes=yes))
-    common.report(json, {"redriven": count}, f"{_many(count)} of group {group}: back to be handled")
+    count = common.run(_decide(DeadLetterVerdict.REDRIVEN, group, bootstrap, number, wanted, yes=yes))
+    common.report(json, {"redriven": count}, f"{_many(count)} of group {group} redriven")
 
 
 @app.command()
@@ -199,17 +182,17 @@ def discard(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Say that dead letters are not wanted any more. A key that waits for them goes on.
+    """Discard dead letters. Records that wait for them are then processed.
 
     Example: ottla dead-letters discard billing --topic orders --since 2026-11-23
     """
     wanted = _wanted(topic, key, exception, since)
-    count = common.run(_decide(Verdict.DISCARDED, group, bootstrap, number, wanted, yes=yes))
+    count = common.run(_decide(DeadLetterVerdict.DISCARDED, group, bootstrap, number, wanted, yes=yes))
     common.report(json, {"discarded": count}, f"{_many(count)} of group {group} discarded")
 
 
 async def _decide(
-    verdict: Verdict,
+    verdict: DeadLetterVerdict,
     group: str,
     bootstrap: str,
     numbers: Sequence[int] | None,
@@ -217,65 +200,61 @@ async def _decide(
     *,
     yes: bool,
 ) -> int:
-    """Returns how many there were."""
+    """Redrive or discard dead letters, and return their number."""
     from ottla.dead_letters.dead_letters import DeadLetters
 
     if numbers and wanted:
-        raise typer.BadParameter("numbers, or options that choose; not both")
-    async with DeadLetters(group, bootstrap=bootstrap) as letters:
-        found = await _named(letters, numbers) if numbers else await letters.find(**wanted)
+        raise typer.BadParameter("use either numbers or filter options")
+    async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
+        found = await _named(dead_letters, numbers) if numbers else await dead_letters.find(**wanted)
         if len(found) > 1 and not yes:
             _ask(verdict, group, found)
         with common.progress_bar(verdict.value, len(found)) as progress:
-            if verdict is Verdict.REDRIVEN:
-                return await letters.redrive(found, progress)
-            return await letters.discard(found, progress)
+            if verdict is DeadLetterVerdict.REDRIVEN:
+                return await dead_letters.redrive(found, progress)
+            return await dead_letters.discard(found, progress)
 
 
-async def _named(letters: "Letters", numbers: Sequence[int]) -> "list[Entry]":
-    found = [(await letters.letter(each))[0] for each in numbers]
+async def _named(dead_letters: "OpenDeadLetters", numbers: Sequence[int]) -> "list[DeadLetterEntry]":
+    found = [(await dead_letters.dead_letter(each))[0] for each in numbers]
     for each in found:
-        if each.status is not Status.WAITING:
-            typer.echo(f"ottla: dead letter {each.number} is {each.status.value} already", err=True)
-    return [each for each in found if each.status is Status.WAITING]
+        if each.status is not DeadLetterStatus.WAITING:
+            typer.echo(f"ottla: dead letter {each.number} was already {each.status.value}", err=True)
+    return [each for each in found if each.status is DeadLetterStatus.WAITING]
 
 
-def _ask(verdict: Verdict, group: str, found: "Sequence[Entry]") -> None:
+def _ask(verdict: DeadLetterVerdict, group: str, found: "Sequence[DeadLetterEntry]") -> None:
     topics = ", ".join(sorted({each.origin.topic for each in found}))
-    what = "are handled again" if verdict is Verdict.REDRIVEN else "are discarded"
+    what = "will be processed again" if verdict is DeadLetterVerdict.REDRIVEN else "are discarded"
     typer.echo(f"{_many(len(found))} of group {group}, from {topics}, {what}.", err=True)
     if not sys.stdin.isatty():
-        common.fail("not confirmed: standard input is no terminal; give --yes")
-    if not typer.confirm("Go on?", err=True):
+        common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
+    if not typer.confirm("Continue?", err=True):
         common.fail("nothing was changed")
 
 
-async def _again_and_again(
-    group: str, bootstrap: str, wanted: Mapping[str, Any], every_s: float
-) -> None:
-    """Until SIGTERM or Ctrl-C. What the cluster refuses is tried again the next time."""
+async def _again_and_again(group: str, bootstrap: str, wanted: Mapping[str, Any], every_s: float) -> None:
+    """Redrive repeatedly until SIGTERM or Ctrl-C. Errors of the cluster are retried at the next interval."""
     from ottla.dead_letters.dead_letters import DeadLetters
 
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stopped.set)
-    async with DeadLetters(group, bootstrap=bootstrap) as letters:
+    async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
         while not stopped.is_set():
             try:
-                count = await letters.redrive(await letters.find(**wanted))
+                count = await dead_letters.redrive(await dead_letters.find(**wanted))
             except OttlaError as error:
                 typer.echo(f"ottla: {error}", err=True)
             else:
-                typer.echo(
-                    f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {_many(count)} back to be handled"
-                )
+                typer.echo(f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {_many(count)} redriven")
             with suppress(TimeoutError):
                 async with asyncio.timeout(every_s):
                     await stopped.wait()
 
 
 def _wanted(topic: str, key: str, exception: str, since: str) -> dict[str, Any]:
-    """What `Letters.find` is told: nothing of what is not given."""
+    """Return the filter arguments of `OpenDeadLetters.find`, without those that were not given."""
     found: dict[str, Any] = {"topic": topic, "key": key, "exception": exception}
     if since:
         found["since"] = _time(since)
@@ -283,8 +262,8 @@ def _wanted(topic: str, key: str, exception: str, since: str) -> dict[str, Any]:
 
 
 def _time(text: str) -> datetime:
-    with suppress(RetryError):
-        return datetime.now(UTC) - timedelta(milliseconds=duration_ms(text))
+    with suppress(DurationError):
+        return datetime.now(UTC) - timedelta(seconds=seconds(text, "--since"))
     return datetime.fromtimestamp(milliseconds(text, "--since") / 1000, UTC)
 
 

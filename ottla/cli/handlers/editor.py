@@ -1,4 +1,4 @@
-"""Has a person change a value in his own editor."""
+"""Opens a value in the user's editor."""
 
 import os
 import shlex
@@ -13,19 +13,19 @@ from ottla.errors import ErrorCode, OttlaError
 
 
 class EditorError(OttlaError):
-    """A value was not edited."""
+    """The value could not be edited."""
 
     code = ErrorCode.INVALID_REQUEST
 
 
 def by_hand(value: bytes | None) -> bytes:
-    """What he has made of it. JSON stands in lines for him, and must be JSON afterwards. Raises EditorError."""
+    """Return the edited value. JSON is indented for editing, and must still be valid afterwards. Raises EditorError."""
     old = value or b""
     try:
         text, ending = msgspec.json.format(old, indent=2).decode(), ".json"
     except msgspec.DecodeError:
         text, ending = _text(old), ".txt"
-    # Editors end the last line, which the value may not do.
+    # Editors add a newline at the end, which is not part of the value.
     lines = text if text.endswith("\n") else f"{text}\n"
     while True:
         changed = _edited(lines, ending)
@@ -36,9 +36,7 @@ def by_hand(value: bytes | None) -> bytes:
         try:
             return msgspec.json.format(changed, indent=-1).encode()
         except msgspec.DecodeError as error:
-            if not typer.confirm(
-                f"That is no JSON: {error}. Edit it again?", default=True, err=True
-            ):
+            if not typer.confirm(f"That is not valid JSON: {error}. Edit it again?", default=True, err=True):
                 raise EditorError("nothing was changed") from None
             lines = changed
 
@@ -47,21 +45,21 @@ def _text(value: bytes) -> str:
     try:
         return value.decode()
     except UnicodeDecodeError:
-        raise EditorError("its value is no text: give the new one with --value-file") from None
+        raise EditorError("its value is not text; use --value-file to replace it") from None
 
 
 def _edited(text: str, ending: str) -> str:
     editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or "vi"
     with tempfile.TemporaryDirectory() as folder:
-        # Editors know by the ending what it is.
+        # Editors recognise the format by the file extension.
         file = Path(folder) / f"value{ending}"
         file.write_text(text, encoding="utf-8")
         try:
             done = subprocess.run([*shlex.split(editor), str(file)], check=False)
         except OSError as error:
             raise EditorError(
-                f"the editor {editor!r} does not start: {error.strerror}; set EDITOR, or give --value"
+                f"the editor {editor!r} does not start: {error.strerror}; set EDITOR, or use --value"
             ) from None
         if done.returncode:
-            raise EditorError(f"{editor} has ended with {done.returncode}: nothing was changed")
+            raise EditorError(f"{editor} exited with code {done.returncode}; nothing was changed")
         return file.read_text(encoding="utf-8")

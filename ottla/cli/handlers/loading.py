@@ -1,4 +1,4 @@
-"""Finds the app that a command line speaks of."""
+"""Loads the app that the command line names."""
 
 import importlib
 from pathlib import Path
@@ -9,24 +9,24 @@ from ottla.errors import ErrorCode, OttlaError
 
 
 class NoAppError(OttlaError):
-    """What was named is no app."""
+    """The name does not refer to an app."""
 
     code = ErrorCode.INVALID_REQUEST
 
 
 def load(target: str) -> App:
-    """Import what "module:name" says; "module" will do where there is one app, and "module.py" is the same.
+    """Import an app by "module:name". "module" suffices if it has one app, and "module.py" is the same.
 
-    Raises NoAppError, and whatever the module itself raises.
+    Raises NoAppError, and exceptions of the module.
     """
     named, colon, attribute = target.partition(":")
     name = ".".join(Path(named).with_suffix("").parts) if named.endswith(".py") else named
     if not all(part.isidentifier() for part in name.split(".")) or bool(colon) != bool(attribute):
-        raise NoAppError(f"{target!r} is not like orders:app, for the app in orders.py")
+        raise NoAppError(f"{target!r} is invalid; write orders:app for the variable app in orders.py")
     try:
         module = importlib.import_module(name)
     except ModuleNotFoundError as error:
-        # Others are those that the module itself wants.
+        # Otherwise the module itself failed to import another one.
         if error.name is None or not f"{name}.".startswith(f"{error.name}."):
             raise
         raise NoAppError(f"there is no module {error.name} in {Path.cwd()}") from None
@@ -37,9 +37,7 @@ def _named(module: ModuleType, attribute: str) -> App:
     found = getattr(module, attribute, None)
     if isinstance(found, App):
         return found
-    what = (
-        "is not there" if found is None else f"is no ottla.App but of type {type(found).__name__}"
-    )
+    what = "does not exist" if found is None else f"is not an ottla.App but of type {type(found).__name__}"
     apps = ", ".join(f"{module.__name__}:{each}" for each in _apps(module)) or "none"
     raise NoAppError(f"{module.__name__}:{attribute} {what}; apps of this module: {apps}")
 
@@ -49,13 +47,13 @@ def _only(module: ModuleType) -> App:
     if len(apps) == 1:
         return next(iter(apps.values()))
     if not apps:
-        raise NoAppError(f"{module.__name__} has no ottla.App: write app = ottla.App('a-group')")
+        raise NoAppError(f"{module.__name__} has no ottla.App; define one with app = ottla.App('a-group')")
     names = ", ".join(f"{module.__name__}:{each}" for each in apps)
-    raise NoAppError(f"{module.__name__} has several apps, name one of them: {names}")
+    raise NoAppError(f"{module.__name__} has several apps; name one of them: {names}")
 
 
 def _apps(module: ModuleType) -> dict[str, App]:
-    """By name; one that has two names once."""
+    """Return the apps by name. An app with two names is listed once."""
     found: dict[str, App] = {}
     for name, value in vars(module).items():
         if isinstance(value, App) and value not in found.values():

@@ -1,4 +1,4 @@
-"""`ottla new`: a small service to begin with."""
+"""`ottla new`: creates a service from a template."""
 
 import re
 from importlib.resources import files
@@ -11,40 +11,34 @@ from ottla.cli import common
 
 PLACEHOLDER = "SERVICE"
 NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
-"""What compose takes for a service, too."""
+"""Names that docker compose accepts, too."""
 
 
 def new(
     folder: Annotated[
-        Path,
-        typer.Argument(
-            metavar="NAME",
-            help="A folder that is not there yet, or empty. The service is called like it.",
-        ),
+        Path, typer.Argument(metavar="NAME", help="A new or empty directory. The service gets its name.")
     ],
     json: common.Json = False,
 ) -> None:
-    """Write a small service to start from: a handler, its tests, and a compose file with a cluster.
+    """Create a small service: a handler, its tests, and a compose file with a cluster.
 
     Example: ottla new billing && cd billing && pytest
     """
     name = folder.absolute().name
     if not NAME.fullmatch(name):
-        raise typer.BadParameter(
-            f"{name!r} is no name for a service: small letters, digits, - and _ make one"
-        )
+        raise typer.BadParameter(f"{name!r} is not a valid service name; use lower-case letters, digits, - and _")
     written = common.guarded(lambda: _write(folder, name))
     common.report(
         json,
         {"name": name, "files": [str(each) for each in written]},
         *(f"wrote {each}" for each in written),
-        f"{folder / 'README.md'} says how to go on",
+        f"{folder / 'README.md'} describes the next steps",
     )
 
 
 def _write(folder: Path, name: str) -> list[Path]:
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        common.fail(f"{folder} is there and not empty: choose another name")
+        common.fail(f"{folder} exists and is not empty; choose another name")
     folder.mkdir(parents=True, exist_ok=True)
     written = []
     for each in sorted(files(__package__).joinpath("template").iterdir(), key=lambda one: one.name):

@@ -1,23 +1,24 @@
-"""Serves an app anew when its source changes."""
+"""Restarts an app when its source changes."""
 
 import asyncio
 from pathlib import Path
 
 import typer
 
-from ottla.cli.handlers.crew import Crew
-from ottla.cli.handlers.worker import Ended
+from ottla.app.monitoring.metrics import AppReport
+from ottla.cli.handlers.worker import ExitCode
+from ottla.cli.handlers.worker_pool import WorkerPool
 from ottla.errors import ErrorCode, OttlaError
 
 
 class NoWatcherError(OttlaError):
-    """The library is missing that tells of changes."""
+    """The library that watches files is missing."""
 
     code = ErrorCode.INVALID_CONFIG
 
 
 class Reloader:
-    """Has a crew, and another one after each change of a .py file below a folder."""
+    """Runs a worker pool, and replaces it after each change of a .py file below a directory."""
 
     def __init__(self, target: str, count: int, folder: Path) -> None:
         """Raises NoWatcherError."""
@@ -29,29 +30,31 @@ class Reloader:
         self._count = count
         self._folder = folder
         self._stopped = asyncio.Event()
-        self._changes = watchfiles.awatch(
-            folder, watch_filter=watchfiles.PythonFilter(), stop_event=self._stopped
-        )
-        self._crew = Crew(target, count)
+        self._changes = watchfiles.awatch(folder, watch_filter=watchfiles.PythonFilter(), stop_event=self._stopped)
+        self._pool = WorkerPool(target, count)
 
-    async def run(self) -> Ended:
-        """See Served. What cannot be served waits for the next change."""
+    async def run(self) -> ExitCode:
+        """Run until stopped. If the app cannot be loaded, wait for the next change."""
         while True:
-            serving = asyncio.get_running_loop().create_task(self._crew.run())
+            serving = asyncio.get_running_loop().create_task(self._pool.run())
             changes = await anext(self._changes, None)
-            self._crew.stop()
+            self._pool.stop()
             ended = await serving
             if changes is None:
                 return ended
             names = sorted({str(Path(path).relative_to(self._folder)) for _, path in changes})
-            typer.echo(f"ottla: {', '.join(names)} changed: serving anew", err=True)
-            self._crew = Crew(self._target, self._count)
+            typer.echo(f"ottla: {', '.join(names)} changed, restarting", err=True)
+            self._pool = WorkerPool(self._target, self._count)
+
+    async def report(self) -> AppReport:
+        """Return the health and metrics of the current processes."""
+        return await self._pool.report()
 
     def stop(self) -> None:
-        """See Served."""
+        """Stop the current worker pool and the watcher."""
         self._stopped.set()
-        self._crew.stop()
+        self._pool.stop()
 
     def kill(self) -> None:
-        """See Served."""
-        self._crew.kill()
+        """Kill the processes of the current worker pool."""
+        self._pool.kill()

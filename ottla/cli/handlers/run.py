@@ -1,4 +1,4 @@
-"""`ottla run`: serves an app until it is stopped."""
+"""`ottla run`: runs an app until it is stopped."""
 
 import asyncio
 import os
@@ -11,7 +11,7 @@ import typer
 from ottla.cli import common
 
 if TYPE_CHECKING:
-    from ottla.cli.handlers.worker import Ended
+    from ottla.cli.handlers.worker import ExitCode
 
 WORKERS_MAX = 1000
 
@@ -21,41 +21,43 @@ def run(
         str,
         typer.Argument(
             metavar="MODULE:APP",
-            help="Where the app is: billing:app is `app` in billing.py. The module will do where it has one app.",
+            help="The app: billing:app is `app` in billing.py. The module name suffices if it has one app.",
         ),
     ],
     workers: Annotated[
         int,
         typer.Option(
-            "--workers", "-w", min=1, max=WORKERS_MAX, help="Processes that share the partitions."
+            "--workers", "-w", min=1, max=WORKERS_MAX, help="The number of processes that share the partitions."
         ),
     ] = 1,
     reload: Annotated[
-        bool, typer.Option("--reload", help="Start anew when a .py file below this folder changes.")
+        bool, typer.Option("--reload", help="Restart when a .py file below the current directory changes.")
     ] = False,
+    http: Annotated[
+        str,
+        typer.Option(
+            "--http", metavar="HOST:PORT", help="Serve /livez, /readyz and /metrics for all processes together."
+        ),
+    ] = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
 ) -> None:
-    """Serve the handlers of an ottla.App until SIGTERM or Ctrl-C; those that run then come to their end first.
+    """Run an ottla.App until SIGTERM or Ctrl-C, then let running handlers finish.
 
-    Examples: ottla run billing:app; ottla run billing:app --workers 4
+    Examples: ottla run billing:app; ottla run billing:app --workers 4 --http 127.0.0.1:8081
 
-    An app that names a bootstrap itself keeps it. A process that dies is replaced. Exit code 2: the app cannot be
-    served as it is written.
+    --bootstrap does not override an address that the app sets itself. A process that dies is replaced, as is one whose
+    event loop has been blocked for five minutes. Exit code 2: the app is not defined correctly.
     """
-    # Where apps look that name none; so do the processes that this one starts.
+    # Apps without an address of their own read this variable, also in child processes.
     os.environ["OTTLA_BOOTSTRAP"] = bootstrap
-    if workers == 1 and not reload:
-        from ottla.cli.handlers.worker import serve
-
-        raise typer.Exit(serve(app))
-    raise typer.Exit(common.run(_serve_by_others(app, workers, reload=reload)))
+    raise typer.Exit(common.run(_serve_by_others(app, workers, reload=reload, http=http)))
 
 
-async def _serve_by_others(target: str, workers: int, *, reload: bool) -> "Ended":
-    from ottla.cli.handlers.crew import Crew, Served
+async def _serve_by_others(target: str, workers: int, *, reload: bool, http: str) -> "ExitCode":
     from ottla.cli.handlers.reloader import Reloader
+    from ottla.cli.handlers.worker_pool import ServedApp, WorkerPool
 
-    served: Served = Reloader(target, workers, Path.cwd()) if reload else Crew(target, workers)
+    served: ServedApp = Reloader(target, workers, Path.cwd()) if reload else WorkerPool(target, workers)
     loop = asyncio.get_running_loop()
 
     def stop() -> None:
@@ -65,4 +67,14 @@ async def _serve_by_others(target: str, workers: int, *, reload: bool) -> "Ended
 
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop)
-    return await served.run()
+    if not http:
+        return await served.run()
+    # This imports parts of a node.
+    from ottla.cli.handlers.monitoring import Monitoring
+
+    monitoring = Monitoring(http, served)
+    async with asyncio.TaskGroup() as tasks:
+        pages = tasks.create_task(monitoring.run())
+        ended = await served.run()
+        pages.cancel()
+    return ended

@@ -1,4 +1,4 @@
-"""A process that serves an app: `ottla run` itself, or one of several that it has started."""
+"""A process that runs an app: `ottla run` itself, or one of its child processes."""
 
 import logging
 import os
@@ -9,8 +9,10 @@ import threading
 from enum import IntEnum
 from pathlib import Path
 
+import msgspec
 import typer
 
+from ottla.app.app import App
 from ottla.app.errors import AppError
 from ottla.app.user_trace import user_trace
 from ottla.cli.handlers.loading import NoAppError, load
@@ -21,18 +23,18 @@ log = logging.getLogger("ottla")
 LOADED = b"1"
 
 
-class Ended(IntEnum):
+class ExitCode(IntEnum):
     """Exit codes."""
 
     WELL = 0
     FAILED = 1
-    """It may go better the next time."""
+    """A failure that a restart may fix."""
     UNSERVABLE = 2
-    """As the app is written, nobody can serve it."""
+    """The app is not defined correctly."""
 
 
-class Starter:
-    """The process that has started this one. It is at the other end of standard input."""
+class ParentProcess:
+    """The parent process, at the other end of standard input."""
 
     def __init__(self) -> None:
         self._line = socket.socket(fileno=os.dup(0))
@@ -40,50 +42,52 @@ class Starter:
         os.dup2(nothing, 0)
         os.close(nothing)
 
-    def loaded(self) -> None:
-        """Tell it that the app is there. When it ends, however that may be, this process ends in order, too."""
+    def loaded(self, app: App) -> None:
+        """Report that the app is loaded, and then its state whenever the parent process asks for it. When that process
+        ends for any reason, stop this process, too.
+        """
         self._line.send(LOADED)
-        threading.Thread(target=self._wait, name="starter", daemon=True).start()
+        # This thread also answers while a handler blocks the event loop.
+        threading.Thread(target=self._answer, args=[app], name="starter", daemon=True).start()
 
-    def _wait(self) -> None:
-        self._line.recv(1)
+    def _answer(self, app: App) -> None:
+        while self._line.recv(1):
+            self._line.sendall(msgspec.json.encode(app.report()) + b"\n")
         os.kill(os.getpid(), signal.SIGTERM)
 
 
-def serve(target: str, starter: Starter | None = None) -> Ended:
-    """Serve an app until SIGTERM or Ctrl-C. What is wrong is told on standard error."""
+def serve(target: str, starter: ParentProcess | None = None) -> ExitCode:
+    """Run an app until SIGTERM or Ctrl-C. Errors are printed on standard error."""
     sys.path.insert(0, str(Path.cwd()))
     try:
         app = load(target)
     except NoAppError as error:
         typer.echo(f"ottla: {error}", err=True)
-        return Ended.UNSERVABLE
-    except Exception as error:  # noqa: BLE001 - whatever it is, it is the user's
+        return ExitCode.UNSERVABLE
+    except Exception as error:  # noqa: BLE001 - the app's module may raise anything
         print(user_trace(error), end="", file=sys.stderr)
-        return Ended.UNSERVABLE
-    # This does nothing where the module has said how it wants its lines.
-    logging.basicConfig(
-        level=logging.INFO, format="%(asctime)s %(levelname)-7s %(name)s: %(message)s"
-    )
+        return ExitCode.UNSERVABLE
+    # This has no effect if the app's module has configured logging itself.
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)-7s %(name)s: %(message)s")
     if starter is not None:
-        starter.loaded()
-    log.info("process %d begins to serve group %s", os.getpid(), app.group)
+        starter.loaded(app)
+    log.info("process %d serves group %s", os.getpid(), app.group)
     try:
         app.run()
     except Exception as error:  # noqa: BLE001 - as above
         return _told(error)
-    return Ended.WELL
+    return ExitCode.WELL
 
 
-def _told(error: Exception) -> Ended:
+def _told(error: Exception) -> ExitCode:
     while isinstance(error, ExceptionGroup):
         error = error.exceptions[0]
     if not isinstance(error, OttlaError):
         print(user_trace(error), end="", file=sys.stderr)
-        return Ended.FAILED
+        return ExitCode.FAILED
     typer.echo(f"ottla: {error}", err=True)
-    return Ended.UNSERVABLE if isinstance(error, AppError) else Ended.FAILED
+    return ExitCode.UNSERVABLE if isinstance(error, AppError) else ExitCode.FAILED
 
 
 if __name__ == "__main__":
-    sys.exit(serve(sys.argv[1], Starter()))
+    sys.exit(serve(sys.argv[1], ParentProcess()))

@@ -1,4 +1,4 @@
-"""Kafka's command names: `ottla kafka-topics` and the others take Kafka's options, for scripts that people have."""
+"""Commands with the names and options of Kafka's tools, such as `ottla kafka-topics`, for existing scripts."""
 
 from ottla.cli.kafka.api_versions import kafka_broker_api_versions
 from ottla.cli.kafka.configs import kafka_configs

@@ -1,4 +1,4 @@
-"""`ottla kafka-broker-api-versions`: which requests of Kafka's protocol the brokers understand."""
+"""`ottla kafka-broker-api-versions`: lists the API versions that the brokers support."""
 
 import asyncio
 
@@ -31,12 +31,12 @@ _FIRST = (
     "AlterShareGroupOffsets DeleteShareGroupOffsets"
 )
 NAMES = {key: name for key, name in enumerate(_FIRST.split()) if name != "."}
-"""What Kafka's clients may ask a broker, by its number."""
+"""The names of Kafka's APIs by their keys."""
 
 
 def kafka_broker_api_versions(context: typer.Context) -> None:
-    """Kafka's BrokerApiVersionsCommand."""
-    made = parser("kafka-broker-api-versions", "Versions of requests that brokers understand.")
+    """List the API versions that the brokers support."""
+    made = parser("kafka-broker-api-versions", "List the API versions that the brokers support.")
     asked = made.parse_args(context.args)
     common.run(_tell(asked.bootstrap_server))
 
@@ -44,8 +44,8 @@ def kafka_broker_api_versions(context: typer.Context) -> None:
 async def _tell(bootstrap: str) -> None:
     for broker in await _brokers(bootstrap):
         address = f"{broker.host}:{broker.port}"
-        async with asyncio.timeout(TIMEOUT_S), connected(address) as door:
-            found = await door.ask(ApiVersionsRequest(), ApiVersionsResponse, 0)
+        async with asyncio.timeout(TIMEOUT_S), connected(address) as listener:
+            found = await listener.ask(ApiVersionsRequest(), ApiVersionsResponse, 0)
         ranges = {each.api_key: (each.min_version, each.max_version) for each in found.api_keys}
         lines = [_line(key, ranges.get(key)) for key in sorted(NAMES.keys() | ranges.keys())]
         rack = broker.rack or "null"
@@ -54,18 +54,16 @@ async def _tell(bootstrap: str) -> None:
 
 
 async def _brokers(bootstrap: str) -> list[MetadataResponseBroker]:
-    """Of the first address that answers. Raises NoBrokerError."""
+    """Return the brokers, from the first address that responds. Raises NoBrokerError."""
     silent = []
     for address in (each.strip() for each in bootstrap.split(",") if each.strip()):
         try:
-            async with asyncio.timeout(TIMEOUT_S), connected(address) as door:
-                found = await door.ask(
-                    MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION
-                )
+            async with asyncio.timeout(TIMEOUT_S), connected(address) as listener:
+                found = await listener.ask(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
                 return sorted(found.brokers, key=lambda each: each.node_id)
         except (OSError, WireError, EOFError, ValueError) as error:
             silent.append(f"{address}: {str(error) or type(error).__name__}")
-    raise NoBrokerError(f"no Kafka listener answers ({'; '.join(silent)})")
+    raise NoBrokerError(f"no Kafka listener responds ({'; '.join(silent)})")
 
 
 def _line(key: int, versions: tuple[int, int] | None) -> str:

@@ -1,4 +1,6 @@
-"""Kafka's console tools make a topic by asking for it, as `auto.create.topics.enable` says; over gRPC nobody does."""
+"""Creates topics for the console tools. Kafka's tools create a topic by requesting it (`auto.create.topics.enable`);
+the gRPC API does not.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -11,12 +13,12 @@ if TYPE_CHECKING:
 AUTO_CREATE = "auto.create.topics.enable"
 
 
-async def make_missing(doors: str, topic: str) -> None:
-    """Create a topic that is not there, when the brokers would. Raises BrokerError, NoBrokerError."""
+async def make_missing(listeners: str, topic: str) -> None:
+    """Create a missing topic if the brokers allow it. Raises BrokerError, NoBrokerError."""
     from ottla.client.admin import Admin
     from ottla.v1 import admin_pb2 as pb
 
-    async with Admin(doors) as admin:
+    async with Admin(listeners) as admin:
         if await _is_there(admin, topic):
             return
         cluster = await admin.configs(pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER))

@@ -1,11 +1,13 @@
-"""Scripts name Kafka listeners; Ottla's own clients speak gRPC. A node's Kafka door tells where its gRPC door is."""
+"""Finds the gRPC addresses of nodes from their Kafka addresses: scripts use Kafka addresses, but Ottla's clients use
+gRPC.
+"""
 
 import asyncio
 import struct
 
 from ottla.client.errors import NoBrokerError
 from ottla.client.kafka.connection import connected
-from ottla.client.kafka.doors import grpc_address
+from ottla.client.kafka.listeners import grpc_address
 from ottla.wire.errors import WireError
 from ottla.wire.messages.metadata import MetadataRequest, MetadataResponse
 
@@ -13,10 +15,11 @@ TIMEOUT_S = 3.0
 METADATA_VERSION = 1
 
 
-async def grpc_doors(bootstrap: str) -> str:
-    """The gRPC addresses of the nodes behind Kafka addresses; an address that is none is taken for a gRPC door's.
+async def grpc_listeners(bootstrap: str) -> str:
+    """Return the gRPC addresses for Kafka addresses. An address that is not a Kafka listener is taken as a gRPC
+    address.
 
-    Raises NoBrokerError when nobody listens.
+    Raises NoBrokerError if none responds.
     """
     found: list[str] = []
     silent: list[str] = []
@@ -29,16 +32,14 @@ async def grpc_doors(bootstrap: str) -> str:
         except (WireError, TimeoutError, asyncio.IncompleteReadError, struct.error, ValueError):
             found.append(address)
     if not found:
-        raise NoBrokerError(f"no broker answers ({'; '.join(silent)})")
+        raise NoBrokerError(f"no broker responds ({'; '.join(silent)})")
     return ",".join(found)
 
 
 async def _ask(address: str) -> str:
-    async with connected(address) as door:
-        metadata = await door.ask(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
-        found = await grpc_address(door, metadata.brokers)
+    async with connected(address) as listener:
+        metadata = await listener.ask(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
+        found = await grpc_address(listener, metadata.brokers)
     if not found:
-        raise NoBrokerError(
-            f"{address} speaks the Kafka protocol, but is no Ottla node: use Kafka's own tools there"
-        )
+        raise NoBrokerError(f"{address} is a Kafka broker, not an Ottla node: use Kafka's own tools")
     return found

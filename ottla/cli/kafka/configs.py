@@ -1,4 +1,4 @@
-"""`ottla kafka-configs`: settings of topics, brokers, groups and client metrics, and quotas."""
+"""`ottla kafka-configs`: shows and changes settings of topics, brokers, groups and client metrics, and quotas."""
 
 import argparse
 import re
@@ -8,15 +8,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from ottla.cli.kafka import quotas
-from ottla.cli.kafka.entities import (
-    BROKERS,
-    CLIENT_METRICS,
-    GROUPS,
-    TOPICS,
-    Entities,
-    add_options,
-    entities,
-)
+from ottla.cli.kafka.entities import BROKERS, CLIENT_METRICS, GROUPS, TOPICS, Entities, add_options, entities
 from ottla.cli.kafka.options import Parser, one_of, parser, perform
 
 if TYPE_CHECKING:
@@ -38,19 +30,14 @@ SOURCES = {
     "group": "DYNAMIC_GROUP_CONFIG",
     "client_metrics": "DYNAMIC_CLIENT_METRICS_CONFIG",
 }
-OWN_SOURCES = {
-    TOPICS: "topic",
-    BROKERS: "broker",
-    GROUPS: "group",
-    CLIENT_METRICS: "client_metrics",
-}
-# What stands in brackets is not cut: a=b,c=[d,e].
+OWN_SOURCES = {TOPICS: "topic", BROKERS: "broker", GROUPS: "group", CLIENT_METRICS: "client_metrics"}
+# Split at commas, but not within brackets: a=b,c=[d,e].
 _OUTSIDE = r"(?=[^\]]*(?:\[|$))"
 _COMMA, _EQUALS = re.compile("," + _OUTSIDE), re.compile(r"\s*=\s*" + _OUTSIDE)
 
 
 def kafka_configs(context: typer.Context) -> None:
-    """Kafka's ConfigCommand."""
+    """Show and change settings and quotas."""
     made = parser(
         "kafka-configs",
         "Show and change settings of topics, brokers, groups and client metrics, and quotas of clients and users.",
@@ -67,16 +54,14 @@ def kafka_configs(context: typer.Context) -> None:
     if asked.describe and (asked.add_config or asked.delete_config):
         made.error("--describe can't be used with --add-config or --delete-config")
     added = _added(made, asked.add_config or "")
-    perform(asked.bootstrap_server, lambda doors: _work(doors, wanted, asked, added))
+    perform(asked.bootstrap_server, lambda listeners: _work(listeners, wanted, asked, added))
 
 
-async def _work(
-    doors: str, wanted: Entities, asked: argparse.Namespace, added: Mapping[str, str]
-) -> int:
+async def _work(listeners: str, wanted: Entities, asked: argparse.Namespace, added: Mapping[str, str]) -> int:
     from ottla.client.admin import Admin
 
     deleted = [each.strip() for each in (asked.delete_config or "").split(",") if each.strip()]
-    async with Admin(doors) as admin:
+    async with Admin(listeners) as admin:
         if wanted.kind in quotas.KINDS:
             if asked.alter:
                 return await quotas.alter(admin, wanted, added, deleted)
@@ -86,9 +71,7 @@ async def _work(
         return await _describe(admin, wanted, everything=asked.all)
 
 
-async def _alter(
-    admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]
-) -> int:
+async def _alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
     resource = _resource(wanted.kind, wanted.name or "")
     await admin.alter_configs(resource, set_=added, unset=deleted)
     typer.echo(wanted.completed)
@@ -116,7 +99,9 @@ async def _describe(admin: "Admin", wanted: Entities, *, everything: bool) -> in
 
 
 async def _known(admin: "Admin", kind: str) -> list[str]:
-    """All of a kind; groups that are there and groups that have settings, and last the default of brokers."""
+    """Return all entities of a kind. For groups: those that exist or have settings. The default of brokers
+    comes last.
+    """
     names = await admin.config_resources(_resource(kind, "").type)
     if kind == GROUPS:
         return sorted({*names, *(each.group_id for each in await admin.groups())})
@@ -130,9 +115,7 @@ def _resource(kind: str, name: str) -> "pb.ConfigResource":
 
 
 def _line(entry: "pb.ConfigEntry") -> str:
-    places = ", ".join(
-        f"{SOURCES[_source(each.source)]}:{each.name}={each.value}" for each in entry.synonyms
-    )
+    places = ", ".join(f"{SOURCES[_source(each.source)]}:{each.name}={each.value}" for each in entry.synonyms)
     return f"  {entry.name}={entry.value} sensitive=false synonyms={{{places}}}"
 
 

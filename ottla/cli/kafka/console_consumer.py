@@ -1,4 +1,4 @@
-"""`ottla kafka-console-consumer`: lines out."""
+"""`ottla kafka-console-consumer`: prints records."""
 
 import argparse
 import random
@@ -30,10 +30,10 @@ DESERIALIZERS = ("StringDeserializer", "ByteArrayDeserializer", "BytesDeserializ
 
 
 def kafka_console_consumer(context: typer.Context) -> None:
-    """Kafka's ConsoleConsumer."""
+    """Print records."""
     made = parser("kafka-console-consumer", "Print records.", "--consumer.config")
     made.add_argument("--topic")
-    made.add_argument("--include", "--whitelist", help="A pattern of topics.")
+    made.add_argument("--include", "--whitelist", help="A pattern for topic names.")
     made.add_argument("--partition", type=int)
     made.add_argument("--offset", default="latest", help="earliest, latest or a number.")
     made.add_argument("--from-beginning", action="store_true")
@@ -48,9 +48,7 @@ def kafka_console_consumer(context: typer.Context) -> None:
     made.add_argument("--formatter", default=FORMATTERS[0], help=f"One of {', '.join(FORMATTERS)}.")
     made.add_argument("--formatter-config", type=property_file, metavar="FILE", help=FILE)
     for name in ("--key-deserializer", "--value-deserializer"):
-        made.add_argument(
-            name, default=DESERIALIZERS[0], help=f"Bytes are printed: {', '.join(DESERIALIZERS)}."
-        )
+        made.add_argument(name, default=DESERIALIZERS[0], help=f"Bytes are printed: {', '.join(DESERIALIZERS)}.")
     for name in ("--skip-message-on-error", "--enable-systest-events"):
         made.add_argument(name, action="store_true", help=IGNORED)
     asked = made.parse_args(context.args)
@@ -73,11 +71,9 @@ def kafka_console_consumer(context: typer.Context) -> None:
     group = asked.group or given.get("group.id")
     commits = given.get("enable.auto.commit", "true" if group else "false").lower()
     if asked.include and not group:
-        # A pattern needs a group, and nobody asked for its positions to be kept.
+        # A pattern needs a group; do not commit its offsets.
         group = f"console-consumer-{random.randrange(100_000)}"
-    reset = given.get(
-        "auto.offset.reset", "earliest" if asked.from_beginning or not group else "latest"
-    )
+    reset = given.get("auto.offset.reset", "earliest" if asked.from_beginning or not group else "latest")
     if reset not in RESETS:
         made.error(f"auto.offset.reset={reset}: one of {', '.join(RESETS)}")
     asked.allows_new = given.get("allow.auto.create.topics", "true").lower() != "false"
@@ -89,17 +85,17 @@ def kafka_console_consumer(context: typer.Context) -> None:
         "enable_auto_commit": commits == "true",
         "max_block_s": 10.0,
     }
-    perform(asked.bootstrap_server, lambda doors: _consume(doors, asked, settings))
+    perform(asked.bootstrap_server, lambda listeners: _consume(listeners, asked, settings))
 
 
-async def _consume(doors: str, asked: argparse.Namespace, settings: Any) -> int:
+async def _consume(listeners: str, asked: argparse.Namespace, settings: Any) -> int:
     from ottla.client.consumer import Consumer
 
     if asked.topic is not None and asked.allows_new:
-        await make_missing(doors, asked.topic)
+        await make_missing(listeners, asked.topic)
     count = 0
     try:
-        async with Consumer(doors, **settings) as consumer:
+        async with Consumer(listeners, **settings) as consumer:
             await _begin(consumer, asked, settings["group_id"])
             timeout_s = asked.timeout_ms / 1000 if asked.timeout_ms else 3600.0
             while asked.max_messages is None or count < asked.max_messages:
@@ -129,14 +125,12 @@ async def _begin(consumer: Any, asked: argparse.Namespace, group: str | None) ->
         count = len(wanted)
         wanted = [each for each in wanted if each.partition == asked.partition]
         if not wanted:
-            raise ClientError(
-                f"{asked.topic} has partitions 0 to {count - 1}; there is no partition {asked.partition}"
-            )
+            raise ClientError(f"{asked.topic} has partitions 0 to {count - 1}; there is no partition {asked.partition}")
     consumer.assign(wanted, start=start)
 
 
 def formatted(record: ConsumerRecord, said: dict[str, str]) -> bytes:
-    """As Kafka's DefaultMessageFormatter does."""
+    """Format a record like Kafka's DefaultMessageFormatter."""
 
     def on(name: str, default: str = "false") -> bool:
         return said.get(name, default) in TRUE
@@ -151,10 +145,7 @@ def formatted(record: ConsumerRecord, said: dict[str, str]) -> bytes:
     if on("print.offset"):
         parts.append(b"Offset:%d" % record.offset)
     if on("print.headers"):
-        headers = [
-            key.encode() + b":" + (null if value is None else value)
-            for key, value in record.headers
-        ]
+        headers = [key.encode() + b":" + (null if value is None else value) for key, value in record.headers]
         separator = unescaped(said.get("headers.separator", ","))
         parts.append(separator.join(headers) if headers else b"NO_HEADERS")
     if on("print.key"):

@@ -1,4 +1,4 @@
-"""`ottla kafka-console-producer`: lines in."""
+"""`ottla kafka-console-producer`: sends lines as records."""
 
 import argparse
 import asyncio
@@ -28,15 +28,13 @@ READERS = ("LineMessageReader",)
 
 
 def kafka_console_producer(context: typer.Context) -> None:
-    """Kafka's ConsoleProducer."""
-    made = parser(
-        "kafka-console-producer", "Send the lines of standard input.", "--producer.config"
-    )
+    """Send each line of standard input as a record."""
+    made = parser("kafka-console-producer", "Send each line of standard input as a record.", "--producer.config")
     made.add_argument("--topic", required=True)
     made.add_argument("--sync", action="store_true")
     made.add_argument("--compression-codec", nargs="?", const="gzip", default="none")
     made.add_argument("--request-required-acks", default="all")
-    made.add_argument("--timeout", type=float, default=1000, help="Of a batch, in milliseconds.")
+    made.add_argument("--timeout", type=float, default=1000, help="How long to wait for a full batch, in milliseconds.")
     for name in ("--property", "--reader-property"):
         made.add_argument(name, dest="property", action="append", metavar="KEY=VALUE")
     for name in ("--producer-property", "--command-property"):
@@ -47,7 +45,7 @@ def kafka_console_producer(context: typer.Context) -> None:
         *("--retry-backoff-ms", "--socket-buffer-size"),
     ):
         made.add_argument(name, help=IGNORED)
-    made.add_argument("--line-reader", default=READERS[0], help=f"{READERS[0]} is all there is.")
+    made.add_argument("--line-reader", default=READERS[0], help=f"Only {READERS[0]} is supported.")
     made.add_argument("--reader-config", type=property_file, metavar="FILE", help=FILE)
     asked = made.parse_args(context.args)
     last_word(made, "--line-reader", asked.line_reader, READERS)
@@ -59,15 +57,15 @@ def kafka_console_producer(context: typer.Context) -> None:
     if compression not in CODECS:
         made.error(f"compression.type={compression}: one of {', '.join(CODECS)}")
     settings = {"acks": ACKS[acks], "compression": compression, "max_block_s": 10.0}
-    perform(asked.bootstrap_server, lambda doors: _produce(doors, asked, settings))
+    perform(asked.bootstrap_server, lambda listeners: _produce(listeners, asked, settings))
 
 
-async def _produce(doors: str, asked: argparse.Namespace, settings: Any) -> int:
+async def _produce(listeners: str, asked: argparse.Namespace, settings: Any) -> int:
     from ottla.client.producer import Producer
 
     said = properties(asked.property, asked.reader_config)
-    await make_missing(doors, asked.topic)
-    async with Producer(doors, **settings) as producer:
+    await make_missing(listeners, asked.topic)
+    async with Producer(listeners, **settings) as producer:
         pending: list[Any] = []
         while line := await asyncio.to_thread(sys.stdin.buffer.readline):
             key, value, headers = _parsed(line.rstrip(b"\r\n"), said)
@@ -84,10 +82,8 @@ async def _all(pending: list[Any]) -> None:
     pending.clear()
 
 
-def _parsed(
-    line: bytes, said: dict[str, str]
-) -> tuple[bytes | None, bytes | None, list[tuple[str, bytes | None]]]:
-    """[headers\\t][key\\t]value, as far as asked for."""
+def _parsed(line: bytes, said: dict[str, str]) -> tuple[bytes | None, bytes | None, list[tuple[str, bytes | None]]]:
+    """Parse a line of the form [headers\\t][key\\t]value, with the parts that are enabled."""
     headers: list[tuple[str, bytes | None]] = []
     if said.get("parse.headers") in TRUE:
         found, line = _cut(line, said.get("headers.delimiter", "\\t"), "headers")

@@ -1,4 +1,4 @@
-"""`ottla kafka-dump-log`: what stands in the files of a partition, without a node."""
+"""`ottla kafka-dump-log`: prints the contents of a partition's files. Needs no node."""
 
 import argparse
 import mmap
@@ -19,32 +19,26 @@ from ottla.records.record import Record, decode_records
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.indexes.time_index import TimeIndex
 
-ABOUT = "Show what stands in the files of a partition. Needs no node."
+ABOUT = "Print the contents of a partition's files. Needs no node."
 EVERYTHING = 2**31 - 1
 BASE_DIGITS = 20
-"""How every segment's name begins, Kafka's and ours: with its first offset."""
+"""The length of the first offset, with which segment names begin in Kafka and Ottla."""
 DECODERS = ("StringDecoder",)
 
 
 class NotASegmentError(OttlaError):
-    """A file that no partition has."""
+    """The file is not a partition's segment."""
 
 
 def kafka_dump_log(context: typer.Context) -> None:
-    """Kafka's DumpLogSegments."""
+    """Print the contents of a partition's files."""
     made = Parser("ottla kafka-dump-log", description=ABOUT, allow_abbrev=False)
-    made.add_argument(
-        "--files", required=True, metavar="FILE,FILE", help=".log, .index, .timeindex"
-    )
-    made.add_argument("--print-data-log", action="store_true", help="Keys and values, too.")
-    made.add_argument(
-        "--deep-iteration", action="store_true", help="Each record, not only batches."
-    )
+    made.add_argument("--files", required=True, metavar="FILE,FILE", help=".log, .index, .timeindex")
+    made.add_argument("--print-data-log", action="store_true", help="Also print keys and values.")
+    made.add_argument("--deep-iteration", action="store_true", help="Print each record, not only batches.")
     made.add_argument("--skip-record-metadata", action="store_true")
     made.add_argument("--offsets-decoder", action="store_true", help="For __consumer_offsets.")
-    made.add_argument(
-        "--cluster-metadata-decoder", action="store_true", help="For __cluster_metadata."
-    )
+    made.add_argument("--cluster-metadata-decoder", action="store_true", help="For __cluster_metadata.")
     made.add_argument("--max-bytes", type=int, default=EVERYTHING, help="Of each .log file.")
     made.add_argument("--index-sanity-check", action="store_true")
     made.add_argument("--verify-index-only", action="store_true")
@@ -76,18 +70,16 @@ def _dump(asked: argparse.Namespace) -> None:
 
 
 class Dump:
-    """Files one after the other; what is odd about the offsets comes last, as Kafka has it."""
+    """Prints files one by one. Gaps between offsets are reported at the end, as in Kafka."""
 
     def __init__(self, asked: argparse.Namespace) -> None:
         self._asked = asked
-        self._with_data = (
-            asked.print_data_log or asked.offsets_decoder or asked.cluster_metadata_decoder
-        )
+        self._with_data = asked.print_data_log or asked.offsets_decoder or asked.cluster_metadata_decoder
         self._deep = asked.deep_iteration or self._with_data
         self._gaps: dict[Path, list[tuple[int, int]]] = {}
 
     def log(self, path: Path) -> None:
-        """A segment. Raises OSError, ValueError for a name without an offset."""
+        """Print a segment. Raises OSError, or ValueError for a name without an offset."""
         print(f"Log starting offset: {_base(path)}")
         data = _mapped(path)[: self._asked.max_bytes]
         valid, last = 0, -1
@@ -134,7 +126,7 @@ class Dump:
         return told + ("" if value is None else f" payload: {value}")
 
     def index(self, path: Path) -> None:
-        """Where batches lie. Raises OSError, UnreadableFileError."""
+        """Print an offset index. Raises OSError, UnreadableFileError."""
         log = _mapped(path.with_suffix(".log"))
         found = OffsetIndex.decode(_base(path), path.read_bytes(), len(log))
         if self._asked.index_sanity_check:
@@ -152,7 +144,7 @@ class Dump:
             print("\n".join([f"Mismatches in :{path}", *wrong]))
 
     def time_index(self, path: Path) -> None:
-        """The largest timestamps so far. Raises OSError, UnreadableFileError."""
+        """Print a time index. Raises OSError, UnreadableFileError."""
         found = TimeIndex.decode(_base(path), path.read_bytes())
         if self._asked.index_sanity_check:
             print(f"{path} passed sanity check.")
@@ -162,7 +154,7 @@ class Dump:
                 print(f"timestamp: {timestamp} offset: {offset}")
 
     def tell_gaps(self) -> None:
-        """Offsets that do not follow on each other: compaction leaves such."""
+        """Report gaps between offsets, which compaction leaves."""
         for path, pairs in self._gaps.items():
             print(f"Non-consecutive offsets in {path}")
             for before, after in pairs:
@@ -170,7 +162,7 @@ class Dump:
 
 
 def _mapped(path: Path) -> memoryview:
-    """A file's bytes, read when they are looked at: a segment may be larger than the memory. Raises OSError."""
+    """Map a file into memory, because a segment may be larger than the memory. Raises OSError."""
     with path.open("rb") as file:
         if not path.stat().st_size:
             return memoryview(b"")
@@ -181,13 +173,13 @@ def _base(path: Path) -> int:
     digits = path.name[:BASE_DIGITS]
     if not (digits.isdecimal() and len(digits) == BASE_DIGITS):
         raise NotASegmentError(
-            f"{path} does not begin with {BASE_DIGITS} digits, a segment's first offset"
+            f"{path} is not a segment: its name does not begin with an offset of {BASE_DIGITS} digits"
         )
     return int(digits)
 
 
 def _batches(data: memoryview) -> Iterator[tuple[int, BatchHeader]]:
-    """Up to what is none."""
+    """Yield batches up to the first invalid one."""
     try:
         yield from iter_headers(data)
     except OttlaError:

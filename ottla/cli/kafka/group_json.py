@@ -1,4 +1,4 @@
-"""Records of `__consumer_offsets` in words, as Kafka's tools write them."""
+"""Formats records of `__consumer_offsets` as Kafka's tools do."""
 
 import base64
 import json
@@ -8,12 +8,7 @@ from uuid import UUID
 
 from ottla.cluster.groups.classic.records import MemberMetadata
 from ottla.cluster.groups.records import decode_record
-from ottla.wire.consumer_protocol import (
-    ConsumerProtocolAssignment,
-    ConsumerProtocolSubscription,
-    read,
-    version_of,
-)
+from ottla.wire.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription, read, version_of
 from ottla.wire.errors import WireError
 from ottla.wire.schema import Field, Message
 
@@ -24,7 +19,7 @@ _OF_MEMBERS: dict[str, type[Message]] = {
 
 
 def key_and_value(key: bytes, value: bytes | None) -> tuple[str, str] | None:
-    """Each as JSON; None for a kind that is not known. Raises DamagedGroupRecordError."""
+    """Return key and value as JSON, or None for an unknown type. Raises DamagedGroupRecordError."""
     found = decode_record(key, value)
     if found is None:
         return None
@@ -44,6 +39,9 @@ def _fields(message: Message, version: int) -> dict[str, Any]:
     for field in message.FIELDS:
         if field.since <= version <= field.until:
             value = getattr(message, field.name)
+            if field.tag >= 0 and value is None:
+                # Kafka's tool leaves it out, too.
+                continue
             if isinstance(message, MemberMetadata) and field.name in _OF_MEMBERS:
                 found[_camel(field.name)] = _protocol(_OF_MEMBERS[field.name], value)
             else:
@@ -61,7 +59,7 @@ def _value(field: Field, value: Any, version: int) -> Any:
 
 
 def _protocol(kind: type[Message], data: bytes) -> Any:
-    """What members tell each other; other protocols' bytes as they are."""
+    """Decode the members' subscriptions and assignments; return the bytes of other protocols unchanged."""
     try:
         return _fields(read(kind, data), version_of(data)) if data else None
     except WireError:

@@ -1,4 +1,4 @@
-"""`ottla kafka-consumer-groups`."""
+"""`ottla kafka-consumer-groups`: lists, describes and deletes groups, and resets their offsets."""
 
 import argparse
 from collections.abc import Sequence
@@ -14,8 +14,8 @@ SCENARIOS = ("to-earliest", "to-latest", "to-current")
 
 
 def kafka_consumer_groups(context: typer.Context) -> None:
-    """Kafka's ConsumerGroupCommand."""
-    made = parser("kafka-consumer-groups", "List, describe, delete groups; move their positions.")
+    """List, describe and delete groups, and reset their offsets."""
+    made = parser("kafka-consumer-groups", "List, describe and delete groups, and reset their offsets.")
     one_of(made, "list", "describe", "delete", "reset-offsets", "delete-offsets")
     made.add_argument("--group", action="append", default=[])
     made.add_argument("--all-groups", action="store_true")
@@ -33,25 +33,12 @@ def kafka_consumer_groups(context: typer.Context) -> None:
     made.add_argument("--by-duration", default="")
     made.add_argument("--from-file", type=Path)
     asked = made.parse_args(context.args)
-    for name, words, known in (
-        ("state", _words(asked.state), STATES),
-        ("type", _words(asked.type), TYPES),
-    ):
+    for name, words, known in (("state", _words(asked.state), STATES), ("type", _words(asked.type), TYPES)):
         if not {each.lower() for each in words} <= {each.lower() for each in known}:
-            made.error(
-                f"Invalid {name} list '{getattr(asked, name)}'. Valid {name}s are: {', '.join(known)}"
-            )
+            made.error(f"Invalid {name} list '{getattr(asked, name)}'. Valid {name}s are: {', '.join(known)}")
     if not asked.list and not asked.group and not asked.all_groups:
         made.error("--group or --all-groups is needed")
-    work = (
-        _list
-        if asked.list
-        else _describe
-        if asked.describe
-        else _delete
-        if asked.delete
-        else _delete_offsets
-    )
+    work = _list if asked.list else _describe if asked.describe else _delete if asked.delete else _delete_offsets
     if asked.reset_offsets:
         try:
             wanted = _wanted(asked)
@@ -59,13 +46,13 @@ def kafka_consumer_groups(context: typer.Context) -> None:
             made.error(f"{error.param_hint or '--reset-offsets'}: {error.message}")
         _reset(asked, wanted)
     else:
-        perform(asked.bootstrap_server, lambda doors: work(doors, asked))
+        perform(asked.bootstrap_server, lambda listeners: work(listeners, asked))
 
 
-async def _list(doors: str, asked: argparse.Namespace) -> int:
+async def _list(listeners: str, asked: argparse.Namespace) -> int:
     from ottla.client.admin import Admin
 
-    async with Admin(doors) as admin:
+    async with Admin(listeners) as admin:
         found = await admin.groups(_words(asked.state), _words(asked.type))
     if asked.state is None and asked.type is None:
         for each in found:
@@ -86,7 +73,7 @@ async def _list(doors: str, asked: argparse.Namespace) -> int:
     return 0
 
 
-async def _describe(doors: str, asked: argparse.Namespace) -> int:
+async def _describe(listeners: str, asked: argparse.Namespace) -> int:
     from ottla.cli.groups import now_ms
     from ottla.client.admin import Admin
     from ottla.client.errors import BrokerError
@@ -94,7 +81,7 @@ async def _describe(doors: str, asked: argparse.Namespace) -> int:
     from ottla.errors import ErrorCode
 
     code = 0
-    async with Admin(doors) as admin:
+    async with Admin(listeners) as admin:
         for name in asked.group or [each.group_id for each in await admin.groups()]:
             try:
                 facts = await survey(admin, name, now_ms())
@@ -115,15 +102,7 @@ def _show(facts: Any, asked: argparse.Namespace) -> None:
     if asked.state is not None:
         _columns(
             ("GROUP", "COORDINATOR (ID)", "ASSIGNMENT-STRATEGY", "STATE", "#MEMBERS"),
-            [
-                (
-                    facts.group_id,
-                    f"({facts.coordinator})",
-                    facts.assignor or "-",
-                    facts.state,
-                    len(facts.members),
-                )
-            ],
+            [(facts.group_id, f"({facts.coordinator})", facts.assignor or "-", facts.state, len(facts.members))],
         )
     elif asked.members:
         _columns(
@@ -168,13 +147,13 @@ def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
         typer.echo(" ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)))
 
 
-async def _delete(doors: str, asked: argparse.Namespace) -> int:
+async def _delete(listeners: str, asked: argparse.Namespace) -> int:
     from ottla.client.admin import Admin
     from ottla.client.errors import BrokerError
 
     failed: list[str] = []
     done: list[str] = []
-    async with Admin(doors) as admin:
+    async with Admin(listeners) as admin:
         for name in asked.group or [each.group_id for each in await admin.groups()]:
             try:
                 await admin.delete_group(name)
@@ -182,34 +161,28 @@ async def _delete(doors: str, asked: argparse.Namespace) -> int:
             except BrokerError as error:
                 failed.append(f"* Group '{name}' could not be deleted due to: {error}")
     if failed:
-        typer.echo(
-            "\n".join(["Error: Deletion of some consumer groups failed:", *failed]), err=True
-        )
+        typer.echo("\n".join(["Error: Deletion of some consumer groups failed:", *failed]), err=True)
     if done:
         typer.echo(f"Deletion of requested consumer groups ({', '.join(done)}) was successful.")
     return bool(failed)
 
 
-async def _delete_offsets(doors: str, asked: argparse.Namespace) -> int:
+async def _delete_offsets(listeners: str, asked: argparse.Namespace) -> int:
     from ottla.cli.groups import topics_wanted
     from ottla.client.admin import Admin
 
     wanted = topics_wanted(asked.topic)
-    async with Admin(doors) as admin:
+    async with Admin(listeners) as admin:
         known = await admin.group_offsets(asked.group[0])
         partitions = [
             each
             for each in known
-            if each.topic in wanted
-            and (wanted[each.topic] is None or each.partition in (wanted[each.topic] or ()))
+            if each.topic in wanted and (wanted[each.topic] is None or each.partition in (wanted[each.topic] or ()))
         ]
         outcome = await admin.delete_group_offsets(asked.group[0], partitions)
     _columns(
         ("TOPIC", "PARTITION", "STATUS"),
-        [
-            (*where, f"Error: {error}" if error else "Successful")
-            for where, error in outcome.items()
-        ],
+        [(*where, f"Error: {error}" if error else "Successful") for where, error in outcome.items()],
     )
     return any(outcome.values())
 
@@ -219,8 +192,8 @@ def _reset(asked: argparse.Namespace, wanted: Any) -> None:
 
     moves: list[Any] = []
 
-    async def work(doors: str) -> int:
-        moves.extend(await reset_offsets.moves(doors, wanted))
+    async def work(listeners: str) -> int:
+        moves.extend(await reset_offsets.moves(listeners, wanted))
         return 0
 
     perform(asked.bootstrap_server, work)
@@ -231,13 +204,10 @@ def _reset(asked: argparse.Namespace, wanted: Any) -> None:
         typer.echo(exported(moves, with_group=several), nl=False)
         return
     if not asked.execute and not asked.dry_run:
-        typer.echo(
-            "WARN: No action will be performed as the --execute option is missing.", err=True
-        )
+        typer.echo("WARN: No action will be performed as the --execute option is missing.", err=True)
     typer.echo("")
     _columns(
-        ("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"),
-        [(each.group_id, *each.where, each.after) for each in moves],
+        ("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"), [(each.group_id, *each.where, each.after) for each in moves]
     )
 
 

@@ -1,4 +1,4 @@
-"""`ottla kafka-log-dirs`: what lies in the data folders of the nodes."""
+"""`ottla kafka-log-dirs`: shows the sizes of the logs on each broker."""
 
 import json
 from typing import Any
@@ -9,11 +9,11 @@ from ottla.cli.kafka.options import parser, perform
 
 
 def kafka_log_dirs(context: typer.Context) -> None:
-    """Kafka's LogDirsCommand."""
-    made = parser("kafka-log-dirs", "Sizes of the logs on each broker.", old_names=())
+    """Show the sizes of the logs on each broker."""
+    made = parser("kafka-log-dirs", "Show the sizes of the logs on each broker.", old_names=())
     made.add_argument("--describe", action="store_true", required=True)
-    made.add_argument("--broker-list", default="", metavar="1,2,3", help="Without it: all.")
-    made.add_argument("--topic-list", default="", metavar="TOPIC,TOPIC", help="Without it: all.")
+    made.add_argument("--broker-list", default="", metavar="1,2,3", help="Default: all.")
+    made.add_argument("--topic-list", default="", metavar="TOPIC,TOPIC", help="Default: all.")
     asked = made.parse_args(context.args)
     try:
         brokers = {int(each) for each in asked.broker_list.split(",") if each}
@@ -21,10 +21,10 @@ def kafka_log_dirs(context: typer.Context) -> None:
         made.error(f"--broker-list {asked.broker_list}: ids of brokers, like 1,2,3")
     topics = [each for each in asked.topic_list.split(",") if each]
 
-    async def work(doors: str) -> int:
+    async def work(listeners: str) -> int:
         from ottla.client.admin import Admin
 
-        async with Admin(doors) as admin:
+        async with Admin(listeners) as admin:
             there = [
                 each.node_id
                 for each in (await admin.describe_cluster()).brokers

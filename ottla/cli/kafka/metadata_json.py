@@ -1,4 +1,4 @@
-"""Entries of the metadata log in words. They are Ottla's own: Kafka's tools cannot read them."""
+"""Formats entries of the metadata log. The format is Ottla's own: Kafka's tools cannot read it."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -12,7 +12,9 @@ from ottla.kraft.raft.messages import EntryKind
 
 
 def entry(value: bytes) -> str:
-    """As JSON: {"type": "COMMAND", "data": [...]} with each record and its fields. Raises UnreadableMetadataError."""
+    """Return an entry as JSON: {"type": "COMMAND", "data": [...]} with the fields of each record. Raises
+    UnreadableMetadataError.
+    """
     kind = EntryKind(value[0])
     data: object = None
     if kind is EntryKind.COMMAND:
@@ -27,7 +29,7 @@ def _facts(struct: msgspec.Struct) -> dict[str, Any]:
 
 
 def _plain(value: Any) -> Any:
-    """Structs with the names of their fields, which are left out on disk."""
+    """Add field names to structs; the log does not contain them."""
     if isinstance(value, msgspec.Struct):
         return _facts(value)
     if isinstance(value, Mapping):

@@ -1,4 +1,4 @@
-"""Options as Kafka's tools take them, and running what they ask for."""
+"""Options that all of Kafka's tools share, and the execution of their commands."""
 
 import argparse
 from collections.abc import Callable, Coroutine, Mapping, Sequence
@@ -9,32 +9,26 @@ import typer
 
 from ottla.cli import common
 
-PASS_ON: dict[str, Any] = {
-    "allow_extra_args": True,
-    "ignore_unknown_options": True,
-    "help_option_names": [],
-}
-"""For typer: everything after the name goes to `parser`."""
-IGNORED = "Taken, and without effect."
+PASS_ON: dict[str, Any] = {"allow_extra_args": True, "ignore_unknown_options": True, "help_option_names": []}
+"""Makes typer pass all arguments to `parser`."""
+IGNORED = "Accepted, but without effect."
 TRUE = ("true", "1", "yes")
-"""What a property that is switched on may say."""
-FILE = "Settings, a line each: key=value."
+"""Values that enable a property."""
+FILE = "A file of settings, with one key=value per line."
 
 
 class Parser(argparse.ArgumentParser):
-    """Exit code 1 for wrong usage, as Kafka's tools have it."""
+    """Exits with code 1 for wrong usage, as Kafka's tools do."""
 
     def error(self, message: str) -> NoReturn:
-        """Tell, and end."""
+        """Print the error and exit."""
         self.print_usage()
         self.exit(1, f"{self.prog}: {message}\n")
 
 
-def parser(
-    name: str, about: str, *config_names: str, old_names: Sequence[str] = ("--broker-list",)
-) -> Parser:
-    """With what all of Kafka's tools take. config_names: other names of --command-config, for tools that heed it;
-    old_names: of --bootstrap-server.
+def parser(name: str, about: str, *config_names: str, old_names: Sequence[str] = ("--broker-list",)) -> Parser:
+    """Create a parser with the options that all of Kafka's tools share. config_names: other names of --command-config,
+    for tools that use it. old_names: other names of --bootstrap-server.
     """
     made = Parser(f"ottla {name}", description=about, allow_abbrev=False)
     made.add_argument(
@@ -42,7 +36,7 @@ def parser(
         *old_names,
         required=True,
         metavar="HOST:PORT[,HOST:PORT]",
-        help="Kafka or gRPC listeners of nodes.",
+        help="Kafka or gRPC addresses of nodes.",
     )
     names = ("--command-config", *config_names)
     if config_names:
@@ -53,20 +47,20 @@ def parser(
 
 
 def one_of(made: argparse.ArgumentParser, *names: str) -> None:
-    """Exactly one of these actions."""
+    """Require exactly one of these actions."""
     actions = made.add_mutually_exclusive_group(required=True)
     for name in names:
         actions.add_argument(f"--{name}", action="store_true")
 
 
 def properties(given: list[str] | None, config: Mapping[str, str] | None = None) -> dict[str, str]:
-    """`key=value` words, on top of what a file says."""
+    """Combine `key=value` arguments with the settings of a file; the arguments take precedence."""
     cut = (each.partition("=") for each in given or ())
     return {**(config or {}), **{key: value for key, _, value in cut}}
 
 
 def property_file(path: str) -> dict[str, str]:
-    """For argparse: the `key=value` lines of a file. Raises ArgumentTypeError."""
+    """Parse a file of `key=value` lines, for argparse. Raises ArgumentTypeError."""
     try:
         lines = [each.strip() for each in Path(path).read_text("utf-8").splitlines()]
     except (OSError, UnicodeDecodeError) as error:
@@ -76,7 +70,7 @@ def property_file(path: str) -> dict[str, str]:
 
 
 def last_word(made: argparse.ArgumentParser, option: str, given: str, known: Sequence[str]) -> str:
-    """The simple name of one of Kafka's classes, which tools take with its package or without."""
+    """Return the simple name of one of Kafka's classes, which tools accept with or without the package."""
     name = given.rpartition(".")[2]
     if name not in known:
         made.error(f"{option} {given}: one of {', '.join(known)}")
@@ -84,16 +78,16 @@ def last_word(made: argparse.ArgumentParser, option: str, given: str, known: Seq
 
 
 def unescaped(said: str) -> bytes:
-    """A separator as it is typed."""
+    """Interpret escape sequences in a separator."""
     return said.replace("\\t", "\t").replace("\\n", "\n").encode()
 
 
 def perform(bootstrap: str, work: Callable[[str], Coroutine[Any, Any, int]]) -> None:
-    """Find the gRPC doors and work; exits with what `work` returns."""
-    from ottla.cli.kafka.bootstrap import grpc_doors
+    """Find the gRPC addresses, run the work, and exit with its result."""
+    from ottla.cli.kafka.bootstrap import grpc_listeners
 
     async def both() -> int:
-        return await work(await grpc_doors(bootstrap))
+        return await work(await grpc_listeners(bootstrap))
 
     code = common.run(both())
     if code:

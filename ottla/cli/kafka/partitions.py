@@ -1,4 +1,4 @@
-"""`ottla kafka-delete-records` and `ottla kafka-leader-election`: what is done to partitions named in a file."""
+"""`ottla kafka-delete-records` and `ottla kafka-leader-election`, which read partitions from a file."""
 
 import argparse
 import json
@@ -16,7 +16,7 @@ LEADS_ALREADY = "Valid replica already elected for partitions "
 
 
 def partitions_file(path: str) -> list[dict[str, Any]]:
-    """For argparse: the entries of a file like {"partitions": [{"topic": "t", "partition": 0, ...}]}. Raises
+    """Parse a file like {"partitions": [{"topic": "t", "partition": 0, ...}]}, for argparse. Raises
     ArgumentTypeError.
     """
     try:
@@ -25,20 +25,18 @@ def partitions_file(path: str) -> list[dict[str, Any]]:
         for each in entries:
             each["topic"], each["partition"] = str(each["topic"]), int(each["partition"])
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise argparse.ArgumentTypeError(
-            f"{path} cannot be read: {type(error).__name__}: {error}"
-        ) from error
+        raise argparse.ArgumentTypeError(f"{path} cannot be read: {type(error).__name__}: {error}") from error
     return list(entries)
 
 
 def named(partitions: Iterable[tuple[str, int]]) -> str:
-    """As Kafka's tools list them."""
+    """Format partitions as Kafka's tools do."""
     return ", ".join(f"{topic}-{partition}" for topic, partition in partitions)
 
 
 def kafka_delete_records(context: typer.Context) -> None:
-    """Kafka's DeleteRecordsCommand."""
-    made = parser("kafka-delete-records", "Delete the records below an offset.")
+    """Delete the records before an offset."""
+    made = parser("kafka-delete-records", "Delete the records before an offset.")
     made.add_argument(
         "--offset-json-file",
         required=True,
@@ -49,14 +47,14 @@ def kafka_delete_records(context: typer.Context) -> None:
     asked = made.parse_args(context.args)
     entries = asked.offset_json_file
     if not all(isinstance(each.get("offset"), int) for each in entries):
-        made.error("each partition needs an offset: up to there its records go; -1: all")
+        made.error("each partition needs an offset, before which records are deleted; -1: all")
 
-    async def work(doors: str) -> int:
+    async def work(listeners: str) -> int:
         from ottla.client.admin import Admin
         from ottla.errors import OttlaError
 
         typer.echo("Executing records delete operation\nRecords delete operation completed:")
-        async with Admin(doors) as admin:
+        async with Admin(listeners) as admin:
             for each in entries:
                 topic, partition = each["topic"], each["partition"]
                 try:
@@ -71,11 +69,9 @@ def kafka_delete_records(context: typer.Context) -> None:
 
 
 def kafka_leader_election(context: typer.Context) -> None:
-    """Kafka's LeaderElectionCommand."""
+    """Elect preferred or unclean leaders."""
     made = parser("kafka-leader-election", "Elect leaders.", "--admin.config")
-    made.add_argument(
-        "--election-type", required=True, type=str.upper, choices=["PREFERRED", "UNCLEAN"]
-    )
+    made.add_argument("--election-type", required=True, type=str.upper, choices=["PREFERRED", "UNCLEAN"])
     which = made.add_mutually_exclusive_group(required=True)
     which.add_argument("--all-topic-partitions", action="store_true")
     which.add_argument(
@@ -88,16 +84,16 @@ def kafka_leader_election(context: typer.Context) -> None:
     made.add_argument("--partition", type=int)
     asked = made.parse_args(context.args)
     if (asked.topic is None) != (asked.partition is None):
-        made.error("--topic and --partition go together")
+        made.error("--topic and --partition must be used together")
     wanted = [(each["topic"], each["partition"]) for each in asked.path_to_json_file or ()]
     if asked.topic is not None:
         wanted = [(asked.topic, asked.partition)]
 
-    async def work(doors: str) -> int:
+    async def work(listeners: str) -> int:
         from ottla.client.admin import Admin
         from ottla.errors import ErrorCode
 
-        async with Admin(doors) as admin:
+        async with Admin(listeners) as admin:
             found = await admin.elect_leaders(wanted, unclean=asked.election_type == "UNCLEAN")
         done, needless = [], []
         failed = 0
@@ -109,10 +105,7 @@ def kafka_leader_election(context: typer.Context) -> None:
                 needless.append(where)
             else:
                 failed += 1
-                typer.echo(
-                    f"Error completing leader election for {named([where])}: {each.error.message}",
-                    err=True,
-                )
+                typer.echo(f"Error completing leader election for {named([where])}: {each.error.message}", err=True)
         if done:
             typer.echo(ELECTED.format(asked.election_type) + named(done))
         if needless and wanted:

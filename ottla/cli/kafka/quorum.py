@@ -1,4 +1,4 @@
-"""`ottla kafka-metadata-quorum`: who votes on the cluster's metadata, and how far everybody is."""
+"""`ottla kafka-metadata-quorum`: shows and changes the members of the metadata quorum."""
 
 import argparse
 import json
@@ -10,24 +10,16 @@ import typer
 from ottla.cli.kafka.options import IGNORED, parser, perform
 
 NO_DIRECTORY = "A" * 22
-"""Kafka's name for a folder without an id; voters are known by their node here."""
-COLUMNS = (
-    "NodeId",
-    "DirectoryId",
-    "LogEndOffset",
-    "Lag",
-    "LastFetchTimestamp",
-    "LastCaughtUpTimestamp",
-    "Status",
-)
+"""Kafka's value for a missing directory id. Ottla identifies voters by node."""
+COLUMNS = ("NodeId", "DirectoryId", "LogEndOffset", "Lag", "LastFetchTimestamp", "LastCaughtUpTimestamp", "Status")
 LABEL = 24
 
 
 def kafka_metadata_quorum(context: typer.Context) -> None:
-    """Kafka's MetadataQuorumCommand."""
+    """Show the metadata quorum, and add or remove voters."""
     made = parser(
         "kafka-metadata-quorum",
-        "Look at the metadata quorum, and change who votes.",
+        "Show the metadata quorum, and add or remove voters.",
         "--config",
         old_names=("--bootstrap-controller",),
     )
@@ -51,10 +43,10 @@ def kafka_metadata_quorum(context: typer.Context) -> None:
             made.error("add-controller needs --command-config with the node.id of the new voter")
         asked.controller_id = int(said)
 
-    async def work(doors: str) -> int:
+    async def work(listeners: str) -> int:
         from ottla.client.admin import Admin
 
-        async with Admin(doors) as admin:
+        async with Admin(listeners) as admin:
             if asked.verb != "describe":
                 await _change(admin, asked)
             elif asked.status:
@@ -76,9 +68,7 @@ async def _change(admin: Any, asked: argparse.Namespace) -> None:
     if not asked.dry_run:
         await admin.remove_voter(node_id)
     done = "DRY RUN of removing " if asked.dry_run else "Removed "
-    typer.echo(
-        f"{done} KRaft controller {node_id} with directory id {asked.controller_directory_id}"
-    )
+    typer.echo(f"{done} KRaft controller {node_id} with directory id {asked.controller_directory_id}")
 
 
 async def _status(admin: Any) -> None:

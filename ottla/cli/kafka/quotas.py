@@ -1,4 +1,4 @@
-"""Quotas of clients, users and addresses in `kafka-configs`."""
+"""The quota options of `kafka-configs`: clients, users and IP addresses."""
 
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
@@ -14,14 +14,14 @@ if TYPE_CHECKING:
     from ottla.v1 import admin_pb2 as pb
 
 KINDS = {USERS: "user", CLIENTS: "client-id", IPS: "ip"}
-# In the order in which Kafka shows them.
+# In Kafka's order.
 SHOWN = {"user": "user-principal", "client-id": "client-id", "ip": "ip"}
-# From here on Java writes a double with an exponent.
+# Java formats larger doubles with an exponent.
 _EXPONENT_FROM = 10_000_000
 
 
 async def describe(admin: "Admin", wanted: Entities) -> int:
-    """One line an entity that has quotas; entities that have none are not told of, as in Kafka."""
+    """Print one line for each entity that has quotas, as Kafka does."""
     names: dict[str, str | None] = {}
     any_of = []
     for kind, name in zip_longest(wanted.kinds, wanted.names):
@@ -34,19 +34,15 @@ async def describe(admin: "Admin", wanted: Entities) -> int:
     return 0
 
 
-async def alter(
-    admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]
-) -> int:
-    """Returns the exit code."""
+async def alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
+    """Change quotas, and return the exit code."""
     rates = {}
     for key, text in added.items():
         try:
             rates[key] = float(text)
         except ValueError:
             return _refuse(f"Cannot parse quota configuration value for {key}: {text}")
-    entity = {
-        KINDS[kind]: name or None for kind, name in zip(wanted.kinds, wanted.names, strict=True)
-    }
+    entity = {KINDS[kind]: name or None for kind, name in zip(wanted.kinds, wanted.names, strict=True)}
     if deleted:
         found = await admin.client_quotas(entity, strict=True)
         unknown = [key for key in deleted if not found or key not in found[0].rates]
@@ -58,7 +54,7 @@ async def alter(
 
 
 def line_of(found: "pb.ClientQuota") -> str:
-    """Whose quotas, and which, in Kafka's words."""
+    """Format an entity and its quotas as Kafka does."""
     parts = {part.kind: part.name if part.HasField("name") else None for part in found.entity}
     who = ", ".join(
         f"the default {word}" if parts[kind] is None else f"{word} '{parts[kind]}'"
@@ -70,7 +66,7 @@ def line_of(found: "pb.ClientQuota") -> str:
 
 
 def java_double(value: float) -> str:
-    """A number that is at least 0.001, as Java writes it: scripts read it back."""
+    """Format a number of at least 0.001 as Java does, because scripts parse it."""
     if value < _EXPONENT_FROM:
         return repr(value)
     digits = "".join(map(str, Decimal(repr(value)).normalize().as_tuple().digits))

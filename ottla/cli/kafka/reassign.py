@@ -1,4 +1,4 @@
-"""`ottla kafka-reassign-partitions`: moves of partitions that stand in a file."""
+"""`ottla kafka-reassign-partitions`: moves partitions as described in a file."""
 
 import argparse
 import json
@@ -16,7 +16,7 @@ Partition = tuple[str, int]
 
 
 def kafka_reassign_partitions(context: typer.Context) -> None:
-    """Kafka's ReassignPartitionsCommand."""
+    """Move partitions to other brokers."""
     made = parser("kafka-reassign-partitions", "Move partitions to other brokers.", old_names=())
     one_of(made, "execute", "verify", "list", "cancel", "generate")
     made.add_argument("--reassignment-json-file", type=partitions_file, metavar="FILE")
@@ -26,17 +26,17 @@ def kafka_reassign_partitions(context: typer.Context) -> None:
         "--throttle",
         type=int,
         metavar="BYTES",
-        help="With --execute: a second, on each broker. --verify ends it when the moves are done.",
+        help="With --execute: bytes per second on each broker. --verify removes it after the moves.",
     )
     made.add_argument("--additional", action="store_true", help=IGNORED)
     made.add_argument("--disable-rack-aware", action="store_true", help=IGNORED)
-    made.add_argument("--preserve-throttles", action="store_true", help="--verify leaves them.")
+    made.add_argument("--preserve-throttles", action="store_true", help="--verify keeps the throttles.")
     made.add_argument("--timeout", type=int, help=IGNORED)
     asked = made.parse_args(context.args)
     if asked.throttle is not None and (asked.throttle < 1 or not asked.execute):
-        made.error("--throttle is a number of bytes a second, at least 1, and goes with --execute")
+        made.error("--throttle needs --execute and at least 1 byte per second")
     if asked.generate and not (asked.topics_to_move_json_file and asked.brokers):
-        made.error("--generate needs --topics-to-move-json-file and --broker-list")
+        made.error("--generate requires --topics-to-move-json-file and --broker-list")
     if not (asked.list or asked.generate) and asked.reassignment_json_file is None:
         made.error("--reassignment-json-file is needed")
     work = next(
@@ -51,10 +51,10 @@ def kafka_reassign_partitions(context: typer.Context) -> None:
         if getattr(asked, name)
     )
 
-    async def connected(doors: str) -> int:
+    async def connected(listeners: str) -> int:
         from ottla.client.admin import Admin
 
-        async with Admin(doors) as admin:
+        async with Admin(listeners) as admin:
             return await work(admin, asked)
 
     perform(asked.bootstrap_server, connected)
@@ -101,7 +101,7 @@ async def _execute(admin: Any, asked: argparse.Namespace) -> int:
     typer.echo(f"Current partition replica assignment\n\n{_as_file(before)}\n")
     typer.echo("Save this to use as the --reassignment-json-file option during rollback")
     if asked.throttle is not None:
-        typer.echo("Run --verify until the moves are done: it ends the throttle.")
+        typer.echo("Run --verify until the moves are complete, to remove the throttle.")
         await throttle(admin, before, moves, asked.throttle)
     answers = await admin.reassign_many(moves)
     refused = [each for each in answers if each.HasField("error")]
@@ -161,14 +161,12 @@ async def _cancel(admin: Any, asked: argparse.Namespace) -> int:
 
 
 async def _generate(admin: Any, asked: argparse.Namespace) -> int:
-    """Replicas go round the brokers, from one by chance on."""
+    """Propose replicas in round-robin order, starting at a random broker."""
     now = await _replicas(admin, set(asked.topics_to_move_json_file))
     brokers = asked.brokers
     most = max(map(len, now.values()))
     if most > len(brokers):
-        typer.echo(
-            f"{most} replicas need as many brokers; --broker-list has {len(brokers)}", err=True
-        )
+        typer.echo(f"{most} replicas need at least as many brokers; --broker-list has {len(brokers)}", err=True)
         return 1
     first = random.randrange(len(brokers))
     proposed = {

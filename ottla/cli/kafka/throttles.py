@@ -1,4 +1,4 @@
-"""What `ottla kafka-reassign-partitions` sets with --throttle, and takes back with --verify (KIP-73)."""
+"""Sets and removes the replication throttles of `ottla kafka-reassign-partitions` (KIP-73)."""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
@@ -16,11 +16,11 @@ Replicas = Mapping[tuple[str, int], Sequence[int]]
 
 
 async def throttle(admin: "Admin", now: Replicas, moves: Replicas, rate: int) -> None:
-    """Slow moves down to `rate` bytes a second on each broker: whoever has a partition, and whoever is to get it."""
+    """Limit moves to `rate` bytes per second on each broker that has or will get a replica."""
     for topic in sorted({topic for topic, _ in moves}):
-        mine = {number: ids for (name, number), ids in moves.items() if name == topic}
-        have = {number: now.get((topic, number), ()) for number in mine}
-        get = {number: set(ids) - set(have[number]) for number, ids in mine.items()}
+        wanted = {number: ids for (name, number), ids in moves.items() if name == topic}
+        have = {number: now.get((topic, number), ()) for number in wanted}
+        get = {number: set(ids) - set(have[number]) for number, ids in wanted.items()}
         values = dict(zip(REPLICAS, (_listed(have), _listed(get)), strict=True))
         await admin.alter_topic_configs(topic, set_=values)
     brokers = {each for where, ids in moves.items() for each in (*ids, *now.get(where, ()))}
@@ -30,7 +30,7 @@ async def throttle(admin: "Admin", now: Replicas, moves: Replicas, rate: int) ->
 
 
 async def unthrottle(admin: "Admin", topics: Iterable[str]) -> None:
-    """Let replicas of these topics, and all brokers, be as fast as they can."""
+    """Remove the throttles of these topics and of all brokers."""
     brokers = [each.node_id for each in (await admin.describe_cluster()).brokers]
     typer.echo(f"\nClearing broker-level throttles on {_named('broker', brokers)}")
     for broker in brokers:
@@ -48,9 +48,7 @@ def _broker(node_id: int) -> "ConfigResource":
 
 
 def _listed(replicas: Mapping[int, Iterable[int]]) -> str:
-    return ",".join(
-        f"{number}:{broker}" for number, ids in sorted(replicas.items()) for broker in sorted(ids)
-    )
+    return ",".join(f"{number}:{broker}" for number, ids in sorted(replicas.items()) for broker in sorted(ids))
 
 
 def _named(what: str, names: Collection[object]) -> str:

@@ -1,4 +1,4 @@
-"""`ottla kafka-topics` and `ottla kafka-get-offsets`."""
+"""`ottla kafka-topics` and `ottla kafka-get-offsets`: manage topics and look up offsets."""
 
 import argparse
 import base64
@@ -13,10 +13,10 @@ from ottla.cli.kafka.options import one_of, parser, perform, properties
 
 
 def kafka_topics(context: typer.Context) -> None:
-    """Kafka's TopicCommand."""
-    made = parser("kafka-topics", "Make, look at, change and delete topics.")
+    """Create, list, describe, alter and delete topics."""
+    made = parser("kafka-topics", "Create, list, describe, alter and delete topics.")
     one_of(made, "list", "describe", "create", "alter", "delete")
-    made.add_argument("--topic", help="A name; for --list, --describe and --delete a pattern.")
+    made.add_argument("--topic", help="A name, or a pattern with --list, --describe and --delete.")
     made.add_argument("--topic-id")
     made.add_argument("--partitions", type=int)
     made.add_argument("--replication-factor", type=int)
@@ -34,20 +34,20 @@ def kafka_topics(context: typer.Context) -> None:
     if (asked.create or asked.alter or asked.delete) and not asked.topic:
         made.error("--topic is needed")
     if asked.alter and asked.partitions is None:
-        made.error("--alter needs --partitions; settings are changed with kafka-configs")
+        made.error("--alter needs --partitions; use kafka-configs to change settings")
     if asked.partitions is not None and asked.partitions < 1:
         made.error("The partitions must be greater than 0")
     if asked.replication_factor is not None and not 1 <= asked.replication_factor <= 32767:
         made.error("The replication factor must be between 1 and 32767 inclusive")
-    perform(asked.bootstrap_server, lambda doors: _topics(doors, asked))
+    perform(asked.bootstrap_server, lambda listeners: _topics(listeners, asked))
 
 
-async def _topics(doors: str, asked: argparse.Namespace) -> int:
+async def _topics(listeners: str, asked: argparse.Namespace) -> int:
     from ottla.client.admin import Admin
     from ottla.client.errors import BrokerError
     from ottla.errors import ErrorCode
 
-    async with Admin(doors) as admin:
+    async with Admin(listeners) as admin:
         if asked.create:
             try:
                 await admin.create_topic(
@@ -56,9 +56,7 @@ async def _topics(doors: str, asked: argparse.Namespace) -> int:
                     replication_factor=asked.replication_factor or -1,
                     configs=properties(asked.config),
                     assignments=[
-                        [int(node) for node in part.split(":")]
-                        for part in asked.replica_assignment.split(",")
-                        if part
+                        [int(node) for node in part.split(":")] for part in asked.replica_assignment.split(",") if part
                     ],
                 )
             except BrokerError as error:
@@ -98,7 +96,7 @@ def _chosen(topic: Any, asked: argparse.Namespace) -> bool:
 
 
 def _topic_id(topic: Any) -> str:
-    """Kafka's form of a UUID."""
+    """Format a UUID as Kafka does."""
     return base64.urlsafe_b64encode(UUID(topic.topic_id).bytes).decode().rstrip("=")
 
 
@@ -116,9 +114,7 @@ async def _describe(admin: Any, topic: Any, asked: argparse.Namespace) -> None:
         return
     if not filtered:
         replicas = len(topic.partitions[0].replicas) if topic.partitions else 0
-        settings = ",".join(
-            f"{key}={each.value}" for key, each in sorted(configs.items()) if _is_set(each)
-        )
+        settings = ",".join(f"{key}={each.value}" for key, each in sorted(configs.items()) if _is_set(each))
         typer.echo(
             f"Topic: {topic.name}\tTopicId: {_topic_id(topic)}\tPartitionCount: {len(topic.partitions)}\t"
             f"ReplicationFactor: {replicas}\tConfigs: {settings}"
@@ -134,14 +130,10 @@ async def _describe(admin: Any, topic: Any, asked: argparse.Namespace) -> None:
 
 
 def _is_set(entry: Any) -> bool:
-    """Whether somebody has said it while the cluster runs, for the topic or for all."""
+    """Return whether the value was set at runtime, for the topic or the cluster."""
     from ottla.v1 import admin_pb2 as pb
 
-    return entry.source in (
-        pb.CONFIG_SOURCE_TOPIC,
-        pb.CONFIG_SOURCE_BROKER,
-        pb.CONFIG_SOURCE_CLUSTER,
-    )
+    return entry.source in (pb.CONFIG_SOURCE_TOPIC, pb.CONFIG_SOURCE_BROKER, pb.CONFIG_SOURCE_CLUSTER)
 
 
 def _wanted(partition: Any, asked: argparse.Namespace, minimum: int) -> bool:
@@ -163,21 +155,21 @@ def _ids(ids: Iterable[int]) -> str:
 
 
 def kafka_get_offsets(context: typer.Context) -> None:
-    """Kafka's GetOffsetShell: topic:partition:offset."""
-    made = parser("kafka-get-offsets", "Offsets of partitions.")
+    """Show offsets of partitions."""
+    made = parser("kafka-get-offsets", "Show offsets of partitions.")
     made.add_argument("--topic", help="A pattern.")
     made.add_argument("--topic-partitions", help="PATTERN:0,PATTERN:2-5,...")
     made.add_argument("--partitions", help="0,1,2")
-    made.add_argument("--time", default="latest", help="latest, earliest, max-timestamp or ms.")
+    made.add_argument("--time", default="latest", help="latest, earliest, max-timestamp or milliseconds.")
     made.add_argument("--exclude-internal-topics", action="store_true")
     asked = made.parse_args(context.args)
     if asked.topic_partitions and (asked.topic or asked.partitions):
-        made.error("--topic-partitions stands alone")
+        made.error("--topic-partitions cannot be combined with other filters")
     try:
         spec, rules = _spec(asked.time), _rules(asked)
     except ValueError as error:
         made.error(str(error))
-    perform(asked.bootstrap_server, lambda doors: _offsets(doors, asked, spec, rules))
+    perform(asked.bootstrap_server, lambda listeners: _offsets(listeners, asked, spec, rules))
 
 
 Rule = tuple[str, range | None]
@@ -197,7 +189,7 @@ def _rules(asked: argparse.Namespace) -> list[Rule]:
 
 
 def _numbers(text: str) -> range | None:
-    """`3`, or `2-5`, whose end is not in it, as Kafka has it."""
+    """Parse `3`, or `2-5`, which excludes 5 as in Kafka."""
     if not text:
         return None
     low, dash, high = text.partition("-")
@@ -225,10 +217,10 @@ def _spec(text: str) -> Any:
         ) from None
 
 
-async def _offsets(doors: str, asked: argparse.Namespace, spec: Any, rules: list[Rule]) -> int:
+async def _offsets(listeners: str, asked: argparse.Namespace, spec: Any, rules: list[Rule]) -> int:
     from ottla.client.admin import Admin
 
-    async with Admin(doors) as admin:
+    async with Admin(listeners) as admin:
         wanted = [
             (topic.name, each.partition)
             for topic in await admin.topics()
@@ -242,14 +234,11 @@ async def _offsets(doors: str, asked: argparse.Namespace, spec: Any, rules: list
         found = await admin.offsets(dict.fromkeys(wanted, spec))
     for topic_name, partition in sorted(found):
         offset = found[topic_name, partition].offset
-        # As Kafka's: no line for a partition that has no record so late.
+        # Like Kafka, print no line for a partition without a record at or after that time.
         if offset >= 0:
             typer.echo(f"{topic_name}:{partition}:{offset}")
     return 0
 
 
 def _matches(topic: str, partition: int, rules: list[Rule]) -> bool:
-    return any(
-        re.fullmatch(name, topic) and (numbers is None or partition in numbers)
-        for name, numbers in rules
-    )
+    return any(re.fullmatch(name, topic) and (numbers is None or partition in numbers) for name, numbers in rules)

@@ -1,1 +1,1 @@
-"""What `ottla.sync` is made of: threads on one side, an event loop on the other."""
+"""Implements `ottla.sync`: blocking clients that use an event loop in another thread."""

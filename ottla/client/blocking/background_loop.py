@@ -1,4 +1,4 @@
-"""The event loop behind the blocking clients."""
+"""The event loop of the blocking clients."""
 
 import asyncio
 import threading
@@ -7,12 +7,13 @@ from typing import Any, TypeVar
 
 from ottla.client.errors import ClientError
 from ottla.client.forks import process
+from ottla.clock import RealTimeLoop
 
 T = TypeVar("T")
 
 
 class BackgroundLoop:
-    """Runs what blocking clients ask for in one thread, started when first needed."""
+    """Runs coroutines of blocking clients in one thread, which starts on first use."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -21,28 +22,26 @@ class BackgroundLoop:
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
-        """The loop, running. Raises ForkedError."""
+        """Return the running loop. Raises ForkedError."""
         process.check()
         with self._lock:
             if self._loop is None or self._thread is None or not self._thread.is_alive():
-                # Threads stay behind in a fork.
-                self._loop = asyncio.new_event_loop()
-                self._thread = threading.Thread(
-                    target=self._loop.run_forever, name="ottla", daemon=True
-                )
+                # A forked process has no copy of the thread.
+                self._loop = RealTimeLoop()
+                self._thread = threading.Thread(target=self._loop.run_forever, name="ottla", daemon=True)
                 self._thread.start()
             return self._loop
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run in the background and wait for the result; who is interrupted does not want it any more. Raises
-        ForkedError, and ClientError within the background, which would wait for itself.
+        """Run a coroutine in the loop's thread and wait for its result. An interrupt cancels it. Raises ForkedError,
+        and ClientError within that thread, which would wait for itself.
         """
         try:
             loop = self.loop
             if threading.current_thread() is self._thread:
                 raise ClientError(
-                    "a callback or a listener of a blocking client cannot wait for a client: everything else would "
-                    "wait with it for ever; do it in a thread of your own"
+                    "a callback or listener of a blocking client cannot call blocking methods, because this would "
+                    "block all clients forever; use another thread"
                 )
         except ClientError:
             work.close()
@@ -55,7 +54,7 @@ class BackgroundLoop:
             raise
 
     def call(self, what: Callable[[], None]) -> None:
-        """Call in the background, and at once from within it, as a listener does."""
+        """Call a function in the loop's thread. Within that thread, as in a listener, call it directly."""
         if threading.current_thread() is self._thread:
             what()
         else:
@@ -63,9 +62,9 @@ class BackgroundLoop:
 
 
 async def made(make: Callable[[], T]) -> T:
-    """What has to be made where the loop runs."""
+    """Create an object that must be created in the loop's thread."""
     return make()
 
 
 background = BackgroundLoop()
-"""Of all blocking clients of a process: gRPC's asyncio face wants no more than one loop (grpc/grpc#25364)."""
+"""The loop of all blocking clients of the process: gRPC's asyncio API supports only one loop (grpc/grpc#25364)."""

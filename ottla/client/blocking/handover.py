@@ -1,4 +1,4 @@
-"""Records on their way from any thread to the producer of an event loop, in the order in which they were sent."""
+"""Passes records from any thread to the event loop's producer, in order."""
 
 import asyncio
 import threading
@@ -9,18 +9,19 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from ottla.client.batches import RECORD_OVERHEAD, Batch
-from ottla.client.blocking.sent_record import LookedAt, SentRecord
-from ottla.client.delayed.due import Due
+from ottla.client.blocking.sent_record import PendingFutures, SentRecord
+from ottla.client.channels import BrokerChannels, process_channels
+from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import ClosedError
 from ottla.client.producer import Producer
 from ottla.records.record import Header
 
 SLICE = 500
-"""Records that are taken over before the loop may turn to others."""
+"""How many records the loop takes before it runs other tasks."""
 LOOK_AGAIN_S = 0.001
-"""While records come, the loop looks for more by itself: to wake it for each would make the threads take turns."""
+"""While records arrive, the loop polls for more: waking it for each record would make the threads alternate."""
 FUTURE_BYTES = 200
-"""What the future of a record takes, beside the record."""
+"""The overhead of a record's future, in bytes."""
 
 
 class _Handed(NamedTuple):
@@ -32,11 +33,13 @@ class _Handed(NamedTuple):
     partition: int | None
     headers: Sequence[Header]
     timestamp_ms: int | None
-    due: Due | None
+    due: DeliveryTime | None
 
 
 class Handover:
-    """`send` may be called from any thread; what begins with an underscore runs in the producer's loop."""
+    """Queues records for the producer. `send` and `hurry` are thread-safe; `flush` and `stop` run in the producer's
+    loop.
+    """
 
     def __init__(self, producer: Producer, loop: asyncio.AbstractEventLoop) -> None:
         self._producer = producer
@@ -44,13 +47,24 @@ class Handover:
         self._queue: deque[_Handed] = deque()
         self._sent: set[Batch] = set()
         self._room = threading.Condition()
-        self._looked_at = LookedAt(self._room, producer.unheard)
-        # Under the lock of `_room`: bytes of the queue and of all futures that are pending, who waits for room, whether
-        # the loop will look at the queue.
+        self._looked_at = PendingFutures(self._room, producer.unreported)
+        # Guarded by the lock of `_room`: the bytes of the queue and of all pending futures, the threads that wait for
+        # buffer space, and whether the loop will check the queue.
         self._held_bytes = 0
         self._waiting = 0
         self._awake = False
         self._closed = False
+        process_channels.started(self)
+
+    @property
+    def channels(self) -> BrokerChannels | None:
+        """Return what the producer is connected with."""
+        return self._producer.channels
+
+    @property
+    def idle(self) -> bool:
+        """Return whether the producer has taken every record."""
+        return not self._queue
 
     def send(
         self,
@@ -60,10 +74,10 @@ class Handover:
         partition: int | None,
         headers: Sequence[Header],
         timestamp_ms: int | None,
-        due: Due | None = None,
+        due: DeliveryTime | None = None,
     ) -> SentRecord:
-        """Hand a record over; waits for room in the buffer, but not within the loop, which makes it. The topic is
-        known. Raises as `Producer.send`.
+        """Queue a record. Waits for buffer space, but not within the loop, which frees it. The topic must be known.
+        Raises the same errors as `Producer.send`.
         """
         size = self._producer.checked_size(key, value, headers)
         self._producer.check_fits(topic, partition, size)
@@ -84,21 +98,22 @@ class Handover:
         return future
 
     def hurry(self) -> None:
-        """Somebody waits: take what is there now."""
+        """Process the queue at once, because a caller waits."""
         if self._queue:
             self._loop.call_soon_threadsafe(self._take_some)
 
     async def flush(self) -> None:
-        """Wait until every record handed over so far is delivered or has failed. Raises UndeliveredError."""
+        """Wait until every record queued so far is delivered or has failed. Raises UndeliveredError."""
         await self._take_all()
         await self._producer.flush()
 
     async def stop(self) -> None:
-        """Deliver what was sent, and close the producer. Raises UndeliveredError."""
+        """Deliver pending records, and close the producer. Raises UndeliveredError."""
         with self._room:
             self._closed = True
             self._room.notify_all()
         await self._take_all()
+        process_channels.stopped(self)
         await self._producer.stop()
 
     async def _take_all(self) -> None:
@@ -115,8 +130,7 @@ class Handover:
         self._waiting += 1
         try:
             found = self._room.wait_for(
-                lambda: self._closed or not self._is_full(),
-                0 if self._is_in_loop() else producer.max_block_s,
+                lambda: self._closed or not self._is_full(), 0 if self._is_in_loop() else producer.max_block_s
             )
         finally:
             self._waiting -= 1
@@ -124,7 +138,7 @@ class Handover:
             raise producer.buffer_full()
 
     def _is_in_loop(self) -> bool:
-        """Whether a callback of the program is sending."""
+        """Return whether the caller is a callback in the loop's thread."""
         try:
             return asyncio.get_running_loop() is self._loop
         except RuntimeError:
@@ -151,17 +165,17 @@ class Handover:
             if not self._append(record):
                 taken += FUTURE_BYTES
         if count:
-            self._let_go(taken)
+            self._stop_reading(taken)
         return count
 
     def _append(self, record: _Handed) -> bool:
-        """Returns whether the record is on its way."""
+        """Pass a record to the producer. Return whether it was accepted."""
         future = record.future
         if not future.take():
             return False
         try:
             delivery = self._producer.send_now(*record[1:])
-        except Exception as error:  # noqa: BLE001 - the sender's to hear
+        except Exception as error:  # noqa: BLE001 - the future reports it
             future.refused(error)
             return False
         batch = delivery.batch
@@ -174,9 +188,9 @@ class Handover:
     def _settle(self, batch: Batch, _: "asyncio.Future[Any]") -> None:
         self._sent.remove(batch)
         self._looked_at.settle(batch)
-        self._let_go(batch.count * FUTURE_BYTES)
+        self._stop_reading(batch.count * FUTURE_BYTES)
 
-    def _let_go(self, size: int) -> None:
+    def _stop_reading(self, size: int) -> None:
         with self._room:
             self._held_bytes -= size
             if self._waiting:

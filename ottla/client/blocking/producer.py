@@ -1,26 +1,28 @@
-"""`ottla.Producer` without asyncio."""
+"""The blocking version of `ottla.Producer`."""
 
 import random
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from datetime import datetime, timedelta
+from datetime import datetime
 from types import TracebackType
 from typing import Literal, Self
 
 from ottla.client.batches import RecordMetadata
 from ottla.client.blocking.background_loop import background
 from ottla.client.blocking.handover import Handover
-from ottla.client.delayed.due import Due
+from ottla.client.delayed.due import DeliveryTime
 from ottla.client.producer import OUTDATED, CompressionName
 from ottla.client.producer import Producer as AsyncProducer
+from ottla.client.tracing.context import tracing
+from ottla.durations import Duration
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import Header
 
 
 class Producer:
-    """`ottla.Producer`, blocking; takes the same settings.
+    """`ottla.Producer` with blocking methods and the same settings.
 
-    Records of one thread arrive in the order in which it sent them.
+    Records of one thread are delivered in the order in which it sent them.
     """
 
     def __init__(
@@ -62,14 +64,11 @@ class Producer:
         return self
 
     def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if error is not None:
-            # It says what went wrong, and must not be hidden by what went wrong after it.
-            self._producer.unheard.end()
+            # The exception in the block is the cause; an error of `close` must not replace it.
+            self._producer.unreported.end()
         self.close()
 
     def send(
@@ -82,13 +81,16 @@ class Producer:
         headers: Sequence[Header] = (),
         timestamp_ms: int | None = None,
         deliver_at: datetime | None = None,
-        delay: timedelta | float | None = None,
+        delay: Duration | None = None,
     ) -> "Future[RecordMetadata]":
-        """Hand a record over; its future carries partition and offset.
+        """Queue a record. Its future returns the partition and offset.
 
-        Waits and raises as `ottla.Producer.send` does: for the topic's metadata, and for room in the buffer.
+        Waits like `ottla.Producer.send`, for the topic's metadata and for buffer space, and raises the same errors.
         """
-        due = Due.of(deliver_at, delay)
+        due = DeliveryTime.of(deliver_at, delay)
+        if tracing.is_active:
+            self._producer.checked_size(key, value, headers)
+            headers = tracing.headers(topic, headers)
         if not self._producer.knows(topic):
             background.run(self._producer.learn_of(topic))
         try:
@@ -107,7 +109,7 @@ class Producer:
         headers: Sequence[Header] = (),
         timestamp_ms: int | None = None,
         deliver_at: datetime | None = None,
-        delay: timedelta | float | None = None,
+        delay: Duration | None = None,
     ) -> RecordMetadata:
         """Send a record and wait for its acknowledgement."""
         sent = self.send(
@@ -124,15 +126,15 @@ class Producer:
         return sent.result()
 
     def partitions_for(self, topic: str) -> int:
-        """How many partitions a topic has."""
+        """Return the number of partitions of a topic."""
         return background.run(self._producer.partitions_for(topic))
 
     def flush(self) -> None:
-        """Wait until every record sent so far is delivered or has failed. Raises UndeliveredError for those that have
-        failed and whose futures were thrown away.
+        """Wait until every record sent so far is delivered or has failed. Raises UndeliveredError for failed records
+        whose futures were discarded.
         """
         background.run(self._records.flush())
 
     def close(self) -> None:
-        """Deliver what was sent, and close. Raises as `flush`."""
+        """Deliver pending records, and close. Raises the same errors as `flush`."""
         background.run(self._records.stop())

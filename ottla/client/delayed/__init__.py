@@ -1,1 +1,1 @@
-"""Records that are to be seen later."""
+"""Delayed records."""

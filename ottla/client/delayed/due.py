@@ -1,45 +1,50 @@
-"""When a record is to be seen, as programs say it."""
+"""The delivery time of delayed records."""
 
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from ottla.client.errors import ClientError
+from ottla.durations import Duration, seconds
 
 LONGEST_S = 366 * 86_400
-"""As nodes have it."""
+"""The same limit as on the nodes."""
 
 
-class Due(NamedTuple):
-    """One of both: a time, in ms since the epoch, or seconds from when the cluster takes the record."""
+class DeliveryTime(NamedTuple):
+    """Either a time in ms since the epoch, or a delay in seconds from when the cluster accepts the record."""
 
     at_ms: int | None = None
     delay_s: float | None = None
 
     @classmethod
-    def of(cls, deliver_at: datetime | None, delay: timedelta | float | None) -> "Due | None":
-        """None for now. Raises ClientError for what cannot be meant."""
+    def of(cls, deliver_at: datetime | None, delay: Duration | None) -> "DeliveryTime | None":
+        """Create it from the arguments of `send`; None for immediate delivery. Raises ClientError and
+        DurationError for invalid ones.
+        """
         if deliver_at is None and delay is None:
             return None
         if deliver_at is None:
             assert delay is not None
-            delay_s = delay.total_seconds() if isinstance(delay, timedelta) else float(delay)
-            if not 0 <= delay_s <= LONGEST_S:
-                raise ClientError(
-                    f"delay={delay!r} cannot be: records wait from 0 seconds to 366 days"
-                )
+            delay_s = seconds(delay, "delay")
+            if delay_s > LONGEST_S:
+                raise ClientError(f"delay={delay!r} is invalid: the longest delay is 366 days")
             return cls(delay_s=delay_s)
         if delay is not None:
-            raise ClientError("a record has deliver_at and delay: give one of them")
+            raise ClientError("a record has both deliver_at and delay: use only one of them")
         if deliver_at.tzinfo is None:
             raise ClientError(
-                f"deliver_at={deliver_at!r} has no time zone, so it may be any of 24 hours: "
-                f"`deliver_at.astimezone()` takes it for this machine's time"
+                f"deliver_at={deliver_at!r} has no time zone: `deliver_at.astimezone()` adds the local one"
             )
-        # Rounded up: nobody sees a record before its time.
+        # Round up, so that no record is delivered before its time.
         return cls(at_ms=-((_EPOCH - deliver_at) // _MILLISECOND))
 
+    @property
+    def deliver_at(self) -> datetime | None:
+        """The time as an argument of `Producer.send`, None for a delay."""
+        return None if self.at_ms is None else _EPOCH + self.at_ms * _MILLISECOND
+
     def wall_ms(self, now_ms: int) -> int:
-        """In ms since the epoch."""
+        """Return the delivery time in ms since the epoch."""
         if self.at_ms is not None:
             return self.at_ms
         assert self.delay_s is not None

@@ -1,4 +1,4 @@
-"""Records that are to be seen later: any node takes them, and keeps them until they are due."""
+"""Sends delayed records, which any node accepts and the cluster stores until they are due."""
 
 import asyncio
 import time
@@ -15,28 +15,28 @@ from ottla.callbacks import Callbacks
 from ottla.client.background import Background
 from ottla.client.batches import Batch, Delivery
 from ottla.client.cluster_view import ClusterView
-from ottla.client.delayed.due import Due
+from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import BrokerError, ClientError, DeliveryTimeoutError, NoBrokerError
-from ottla.client.unheard import Unheard
+from ottla.client.unreported_failures import UnreportedFailures
 from ottla.records.record import Header
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 
 AT_A_TIME = 100
-"""Requests that are not answered."""
+"""The maximum number of pending requests."""
 WITHOUT_KEY_AT_A_TIME = 20
 REQUEST_RECORDS = 100
 REQUEST_BYTES = 64 << 10
 ATTEMPT_S = 5.0
 RETRY_S = 0.05
 DELAY_MS_MAX = 2**31 - 1
-"""A longer one is sent as a time."""
+"""Longer delays are sent as a time."""
 TASK_BYTES = 4000
-"""What a record takes, beside its bytes, until it is acknowledged."""
+"""The overhead of a record in memory until it is acknowledged."""
 
 
 class NewDelayed(NamedTuple):
-    """A record, as `Producer.send` takes it."""
+    """A delayed record with the arguments of `Producer.send`."""
 
     topic: str
     key: bytes | None
@@ -44,7 +44,7 @@ class NewDelayed(NamedTuple):
     partition: int | None
     headers: Sequence[Header]
     timestamp_ms: int | None
-    due: Due
+    due: DeliveryTime
 
 
 class _Sent(NamedTuple):
@@ -52,12 +52,12 @@ class _Sent(NamedTuple):
     batch: Batch
 
     def goes_with(self, first: NewDelayed) -> bool:
-        """Whether one request can say when and where both are to be."""
+        """Return whether both records fit into one request, with the same topic, partition and time."""
         return self.record.due == first.due and self.record.partition == first.partition
 
 
-class _Lane:
-    """Records of one topic and key that wait to be sent. at_a_time: requests."""
+class _KeyQueue:
+    """Records of one topic and key that wait to be sent. at_a_time: the maximum number of concurrent requests."""
 
     def __init__(self, at_a_time: int) -> None:
         self.waiting: deque[_Sent] = deque()
@@ -66,34 +66,32 @@ class _Lane:
 
 
 class DelayedSender:
-    """Sends them again until they are kept. Those of a key go one request after the other, and stay in order."""
+    """Retries requests until the cluster has stored the records. Requests with the same key are sent one at a time, to
+    keep their order.
+    """
 
     def __init__(
-        self,
-        view: ClusterView,
-        background: Background,
-        unheard: Unheard,
-        delivery_timeout_s: float,
+        self, view: ClusterView, background: Background, unreported: UnreportedFailures, delivery_timeout_s: float
     ) -> None:
         self._view = view
         self._background = background
         self.on_finished = Callbacks[Batch]()
-        """A record needs no further sending."""
-        self._unheard = unheard
+        """Called when a record was delivered or has failed."""
+        self._unreported = unreported
         self._delivery_timeout_s = delivery_timeout_s
         self._sending = asyncio.Semaphore(AT_A_TIME)
         self._under_way: set[Batch] = set()
-        self._lanes: dict[tuple[str, bytes | None], _Lane] = {}
+        self._lanes: dict[tuple[str, bytes | None], _KeyQueue] = {}
 
     @property
     def idle(self) -> bool:
-        """Whether every record is accounted for."""
+        """Return whether all records were delivered or have failed."""
         return not self._under_way
 
     def send(self, record: NewDelayed) -> Delivery:
-        """Begin. Its delivery says where it will be, with the offset -1."""
+        """Send a record. Its delivery returns the partition, with the offset -1."""
         now_s = asyncio.get_running_loop().time()
-        batch = Batch(record.topic, -1, now_s, self._unheard)
+        batch = Batch(record.topic, -1, now_s, self._unreported)
         stamp_ms = record.timestamp_ms
         if stamp_ms is None:
             stamp_ms = record.due.wall_ms(time.time_ns() // 1_000_000)
@@ -103,7 +101,7 @@ class DelayedSender:
         key = record.topic, None if record.key is None else bytes(record.key)
         lane = self._lanes.get(key)
         if lane is None:
-            lane = self._lanes[key] = _Lane(1 if record.key is not None else WITHOUT_KEY_AT_A_TIME)
+            lane = self._lanes[key] = _KeyQueue(1 if record.key is not None else WITHOUT_KEY_AT_A_TIME)
         lane.waiting.append(_Sent(record, batch))
         if lane.at_work < lane.at_a_time:
             lane.at_work += 1
@@ -111,7 +109,7 @@ class DelayedSender:
         return Delivery(batch, 0, stamp_ms)
 
     def abandon(self, error: Exception) -> None:
-        """Fail everything that is not delivered yet."""
+        """Fail all records that are not delivered yet."""
         for batch in tuple(self._under_way):
             batch.failed(error)
             self._forget(batch)
@@ -121,7 +119,7 @@ class DelayedSender:
         self._under_way.discard(batch)
         self.on_finished.run(batch)
 
-    async def _deliver_all(self, key: tuple[str, bytes | None], lane: "_Lane") -> None:
+    async def _deliver_all(self, key: tuple[str, bytes | None], lane: "_KeyQueue") -> None:
         while lane.waiting:
             async with self._sending:
                 if lane.waiting:
@@ -131,7 +129,7 @@ class DelayedSender:
             del self._lanes[key]
 
     async def _deliver(self, waiting: deque[_Sent]) -> None:
-        """The first ones that can go together."""
+        """Send the first records that fit into one request."""
         together = [waiting.popleft()]
         first, batch = together[0]
         size = batch.size
@@ -146,7 +144,7 @@ class DelayedSender:
             if len(together) == 1:
                 self._failed(batch, error)
                 return
-            # One of them may be wrong, or all be more than the topic takes at once.
+            # A single record may be invalid, or the request may be too large for the topic.
             for each in together:
                 await self._deliver_alone(each)
         except ClientError as error:
@@ -164,7 +162,7 @@ class DelayedSender:
         self._forget(batch)
 
     async def _publish(self, together: Sequence[_Sent]) -> None:
-        """One request, until it is answered. Raises BrokerError, DeliveryTimeoutError."""
+        """Retry a request until it succeeds. Raises BrokerError, DeliveryTimeoutError."""
         loop = asyncio.get_running_loop()
         first, since_s = together[0].record, together[0].batch.created_s
         request = pb.PublishRequest(
@@ -177,21 +175,20 @@ class DelayedSender:
         while True:
             try:
                 answer = await self._view.ask_messaging(
-                    lambda stub, timeout: stub.Publish(request, timeout=timeout),
-                    timeout_s=ATTEMPT_S,
+                    lambda stub, timeout: stub.Publish(request, timeout=timeout), timeout_s=ATTEMPT_S
                 )
                 break
             except grpc.aio.AioRpcError as error:
                 if error.code() is not grpc.StatusCode.CANCELLED:
                     raise BrokerError.of_call(error) from error
-                # So says a node that ends to whom it has not taken up.
+                # A node that shuts down returns this for calls that it has not started.
                 cause: Exception = error
             except NoBrokerError as error:
                 cause = error
             if loop.time() - since_s > self._delivery_timeout_s:
                 raise DeliveryTimeoutError(
                     f"a delayed record for {first.topic} was not acknowledged within {self._delivery_timeout_s:g} s; "
-                    f"it may be kept all the same"
+                    f"it may have been stored"
                 ) from cause
             await asyncio.sleep(RETRY_S)
         for (_, batch), where in zip(together, answer.records, strict=True):
@@ -202,7 +199,7 @@ class DelayedSender:
 
 def _plain(record: NewDelayed) -> log_pb2.Record:
     return log_pb2.Record(
-        # The generated code takes no other kind of bytes.
+        # The generated code accepts only bytes.
         key=None if record.key is None else bytes(record.key),
         value=None if record.value is None else bytes(record.value),
         headers=[log_pb2.Header(key=key, value=value) for key, value in record.headers],
@@ -210,8 +207,8 @@ def _plain(record: NewDelayed) -> log_pb2.Record:
     )
 
 
-def _set_due(request: pb.PublishRequest, due: Due) -> None:
-    """A node counts a delay by its own clock, which may be the better one."""
+def _set_due(request: pb.PublishRequest, due: DeliveryTime) -> None:
+    """Set the delay or time. A delay is measured by the node's clock, which may be more accurate."""
     if due.delay_s is not None and due.delay_s * 1000 <= DELAY_MS_MAX:
         request.delay_ms = int(due.delay_s * 1000)
         return

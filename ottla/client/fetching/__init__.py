@@ -1,1 +1,1 @@
-"""Records from their leaders: by subscription, or once."""
+"""Fetches records from partition leaders, by subscription or once."""

@@ -1,4 +1,4 @@
-"""One StreamFetch stream from one broker."""
+"""A StreamFetch stream from one broker."""
 
 import asyncio
 from collections.abc import Callable
@@ -8,7 +8,7 @@ import grpc
 import grpc.aio
 
 from ottla.client.errors import NoBrokerError, plain_reason
-from ottla.together import cancelled_by_us, until_first_ends
+from ottla.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.v1 import common_pb2, log_pb2_grpc
 from ottla.v1 import log_pb2 as pb
 
@@ -17,21 +17,17 @@ Fetched = Callable[["FetchLink", pb.PartitionFetched, int], None]
 Broken = Callable[["FetchLink", Exception], None]
 
 PARTITIONS_AT_ONCE = 5000
-"""Half of what a node takes in one message."""
+"""Half of a node's limit for one message."""
 
 
 class FetchLink:
-    """Subscriptions go out, records come in, no more than there is credit for."""
+    """Sends subscriptions and receives records, limited by the granted credit."""
 
     def __init__(
-        self,
-        node_id: int,
-        channel: grpc.aio.Channel,
-        credit_bytes: int,
-        fetched: Fetched,
-        broken: Broken,
+        self, node_id: int, address: str, channel: grpc.aio.Channel, credit_bytes: int, fetched: Fetched, broken: Broken
     ) -> None:
         self.node_id = node_id
+        self._node = f"node {node_id} at {address}"
         self._stub: log_pb2_grpc.LogServiceAsyncStub = log_pb2_grpc.LogServiceStub(channel)
         self._credit_bytes = credit_bytes
         self._fetched = fetched
@@ -42,43 +38,43 @@ class FetchLink:
         self._wake = asyncio.Event()
         self._call: Call | None = None
 
-    def subscribe(self, topic: str, partition: int, offset: int, leader_epoch: int) -> None:
-        """Begin to read a partition, or begin again at another offset."""
+    def subscribe(self, topic: str, partition: int, offset: int, leader_epoch: int, subscription_id: int) -> None:
+        """Subscribe to a partition, or restart its subscription at another offset. subscription_id: returned with the
+        data.
+        """
         self._subscribe[topic, partition] = pb.FetchPartition(
-            topic=topic, partition=partition, offset=offset, leader_epoch=leader_epoch
+            topic=topic, partition=partition, offset=offset, leader_epoch=leader_epoch, subscription_id=subscription_id
         )
         self._wake.set()
 
     def unsubscribe(self, topic: str, partition: int) -> None:
-        """Read a partition no more."""
+        """End the subscription to a partition."""
         self._subscribe.pop((topic, partition), None)
         self._unsubscribe.append(common_pb2.TopicPartition(topic=topic, partition=partition))
         self._wake.set()
 
     def give_back(self, credit_bytes: int) -> None:
-        """Records of so many bytes were consumed: as many more may come."""
+        """Return credit for consumed records, so that the broker can send more."""
         self._returned_bytes += credit_bytes
-        # Half a window at a time, so that credit does not cost a message per response.
+        # Return half a window at a time, so that credit does not need a message per response.
         if self._returned_bytes * 2 >= self._credit_bytes:
             self._wake.set()
 
     def break_off(self) -> None:
-        """Give the stream up."""
+        """Cancel the stream."""
         if self._call is not None:
             self._call.cancel()
 
     async def run(self) -> None:
-        """Speak until the stream breaks, then say so."""
-        error: Exception = NoBrokerError(f"node {self.node_id} ended the stream")
+        """Run the stream until it breaks, and report that."""
+        error: Exception = NoBrokerError(f"{self._node} ended the stream")
         try:
             self._call = self._stub.StreamFetch()
-            await until_first_ends(self._write(self._call), self._read(self._call))
+            await run_until_first_ends(self._write(self._call), self._read(self._call))
         except grpc.aio.AioRpcError as cause:
-            error = NoBrokerError(
-                f"the connection to node {self.node_id} broke: {plain_reason(cause)}"
-            )
+            error = NoBrokerError(f"the connection to {self._node} broke: {plain_reason(cause)}")
         except (NoBrokerError, asyncio.InvalidStateError) as cause:
-            error = NoBrokerError(f"the connection to node {self.node_id} broke: {cause}")
+            error = NoBrokerError(f"the connection to {self._node} broke: {cause}")
         finally:
             if self._call is not None:
                 self._call.cancel()
@@ -94,11 +90,8 @@ class FetchLink:
             await call.write(message)
 
     def _next_message(self, credit: int) -> pb.StreamFetchRequest:
-        """What is to be said, as much as a node takes at once. Partitions to begin anew with were left before."""
-        left, self._unsubscribe = (
-            self._unsubscribe[:PARTITIONS_AT_ONCE],
-            self._unsubscribe[PARTITIONS_AT_ONCE:],
-        )
+        """Return the next message, up to a node's limit. Ends old subscriptions before it restarts them."""
+        left, self._unsubscribe = (self._unsubscribe[:PARTITIONS_AT_ONCE], self._unsubscribe[PARTITIONS_AT_ONCE:])
         room = 0 if self._unsubscribe else PARTITIONS_AT_ONCE
         message = pb.StreamFetchRequest(
             subscribe=[self._subscribe.pop(each) for each in list(islice(self._subscribe, room))],
@@ -119,6 +112,6 @@ class FetchLink:
                     raise
                 raise NoBrokerError("the call was cancelled") from None
             if not isinstance(message, pb.StreamFetchResponse):
-                raise NoBrokerError(f"node {self.node_id} ended the stream")
+                raise NoBrokerError(f"{self._node} ended the stream")
             for partition in message.partitions:
                 self._fetched(self, partition, len(partition.batches))

@@ -1,4 +1,4 @@
-"""Reads partitions from their leaders, wherever these are, and holds what came until it is taken."""
+"""Fetches partitions from their current leaders, and buffers the records."""
 
 import asyncio
 import random
@@ -11,13 +11,7 @@ import msgspec
 
 from ottla.client.background import Background
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import (
-    BrokerError,
-    ClientError,
-    NoBrokerError,
-    NoOffsetError,
-    UnreadableRecordsError,
-)
+from ottla.client.errors import BrokerError, ClientError, NoBrokerError, NoOffsetError, UnreadableRecordsError
 from ottla.client.fetching.fetch_link import FetchLink
 from ottla.client.offsets import OffsetSpec, find_offsets
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
@@ -31,34 +25,45 @@ REFRESH_PAUSE_MAX_S = 0.3
 
 Reset = Literal["earliest", "latest", "error"]
 Start = Literal["earliest", "latest", "committed"] | int
-Committed = Callable[
-    [Collection[TopicPartition]], Awaitable[Mapping[TopicPartition, OffsetAndMetadata | None]]
-]
+Committed = Callable[[Collection[TopicPartition]], Awaitable[Mapping[TopicPartition, OffsetAndMetadata | None]]]
 
 
-class Position(msgspec.Struct):
-    """A partition being read. next_offset is the next record to hand out, -1 while it must be looked up: by `spec`, or
-    when `committed` is set where the group has left off."""
+PartitionRecords = tuple[TopicPartition, Sequence[Record]]
+
+
+class ReadPosition(msgspec.Struct):
+    """The position in a partition. next_offset is the next record to return, -1 while it must be looked up: by `spec`,
+    or from the group's committed offsets if `committed` is set. subscription_id: that of the present subscription. Data
+    of earlier ones may still arrive, and begin at another offset.
+    """
 
     next_offset: int
     spec: OffsetSpec | None = None
     committed: bool = False
     link: FetchLink | None = None
+    subscription_id: int = 0
     high_watermark: int = -1
     paused: bool = False
 
+    def end_subscription(self) -> None:
+        """Accept no more data until there is a new subscription."""
+        self.link, self.subscription_id = None, 0
+
 
 class _Chunk(NamedTuple):
-    """Batches that came and are not handed out yet."""
+    """Received batches that were not returned yet."""
 
     where: TopicPartition
     link: FetchLink
+    subscription_id: int
     size: int
     records: Iterator[Record]
 
 
 class PartitionReader:
-    """`arrived` is set when there is something to take or to raise. `committed` finds a group's positions."""
+    """Fetches the assigned partitions. `arrived` is set when there are records or errors. `committed` looks up a
+    group's offsets.
+    """
 
     def __init__(
         self,
@@ -78,14 +83,15 @@ class PartitionReader:
         self._committed = committed
         self._links: dict[int, FetchLink] = {}
         self._chunks: deque[_Chunk] = deque()
+        self._subscriptions = 0
         self._lost = asyncio.Event()
-        self.positions: dict[TopicPartition, Position] = {}
+        self.positions: dict[TopicPartition, ReadPosition] = {}
         self.arrived = asyncio.Event()
         self.error: Exception | None = None
         self.last_error: Exception | None = None
 
     def assign(self, wanted: Sequence[TopicPartition], start: Start) -> None:
-        """Read these partitions and no others, from `start` where they are new."""
+        """Fetch these partitions, and no others. New ones start at `start`."""
         for gone in set(self.positions) - set(wanted):
             self._unsubscribe(gone, self.positions.pop(gone))
         for where in wanted:
@@ -94,7 +100,7 @@ class PartitionReader:
         self._lost.set()
 
     def seek(self, where: TopicPartition, start: Start) -> None:
-        """Go on elsewhere."""
+        """Continue a partition at another position."""
         position = self.assigned(where)
         self._unsubscribe(where, position)
         paused = position.paused
@@ -103,18 +109,18 @@ class PartitionReader:
         self._lost.set()
 
     def pause(self, where: TopicPartition) -> None:
-        """Hand out nothing of a partition."""
+        """Return no records of a partition."""
         position = self.assigned(where)
         position.paused = True
         self._unsubscribe(where, position)
 
     def resume(self, where: TopicPartition) -> None:
-        """Go on."""
+        """Return records of the partition again."""
         self.assigned(where).paused = False
         self._lost.set()
 
-    def assigned(self, where: TopicPartition) -> Position:
-        """Raises ClientError when it is not."""
+    def assigned(self, where: TopicPartition) -> ReadPosition:
+        """Return the position of an assigned partition. Raises ClientError for others."""
         position = self.positions.get(where)
         if position is None:
             raise ClientError(
@@ -123,59 +129,71 @@ class PartitionReader:
         return position
 
     def take(self, max_records: int) -> list[ConsumerRecord]:
-        """What has come, in the order of each partition."""
+        """Return received records, in order within each partition."""
         taken: list[ConsumerRecord] = []
-        while self._chunks and len(taken) < max_records:
+        for (topic, partition), records in self.take_partitions(max_records):
+            view = self._view.topics.get(topic)
+            topic_id = "" if view is None else view.topic_id
+            taken += [ConsumerRecord(topic, partition, *each, topic_id) for each in records]
+        return taken
+
+    def take_partitions(self, max_records: int) -> list[PartitionRecords]:
+        """Return received records, in order within each partition. A partition may occur several times."""
+        taken: list[PartitionRecords] = []
+        left = max_records
+        while self._chunks and left > 0:
             chunk = self._chunks[0]
             position = self.positions.get(chunk.where)
-            if position is None or position.link is not chunk.link:
+            if position is None or position.subscription_id != chunk.subscription_id:
                 self._consumed(self._chunks.popleft())
                 continue
-            topic, partition = chunk.where
+            records: list[Record] = []
+            unreadable: UnreadableBatchError | None = None
             try:
                 for record in chunk.records:
                     if record.offset >= position.next_offset:
-                        position.next_offset = record.offset + 1
-                        taken.append(ConsumerRecord(topic, partition, *record))
-                        if len(taken) == max_records:
+                        records.append(record)
+                        if len(records) == left:
                             break
                 else:
                     self._consumed(self._chunks.popleft())
             except UnreadableBatchError as error:
                 self._consumed(self._chunks.popleft())
-                self._unreadable(chunk.where, position, error)
+                unreadable = error
+            if records:
+                left -= len(records)
+                position.next_offset = records[-1].offset + 1
+                taken.append((chunk.where, records))
+            if unreadable is not None:
+                self._unreadable(chunk.where, position, unreadable)
         return taken
 
-    def _unreadable(
-        self, where: TopicPartition, position: Position, error: UnreadableBatchError
-    ) -> None:
-        """Others go on. This one begins again at the same place unless it is sent elsewhere."""
+    def _unreadable(self, where: TopicPartition, position: ReadPosition, error: UnreadableBatchError) -> None:
+        """Report undecodable records. Other partitions continue; this one retries the same position until `seek`."""
         self._unsubscribe(where, position)
         self._lost.set()
         offset = max(error.first_offset, position.next_offset)
         self.fail(UnreadableRecordsError(*where, offset, error.next_offset, str(error)))
 
     def raise_error(self) -> None:
-        """Raise what went wrong, once."""
+        """Raise a pending error once."""
         if self.error is not None:
             error, self.error = self.error, None
             raise error
 
     def fail(self, error: Exception) -> None:
-        """The next poll raises this."""
+        """Let the next poll raise this error."""
         self.error = error
         self.arrived.set()
 
     async def run(self) -> None:
-        """Give every partition without a stream one again, asking who leads it now."""
+        """Subscribe every partition without a stream at its current leader."""
         pause_s = REFRESH_PAUSE_S
         while True:
             await self._lost.wait()
             self._lost.clear()
             lost = [
-                where
-                for where, position in self.positions.items()
-                if position.link is None and not position.paused
+                where for where, position in self.positions.items() if position.link is None and not position.paused
             ]
             if not lost:
                 pause_s = REFRESH_PAUSE_S
@@ -192,12 +210,12 @@ class PartitionReader:
             pause_s = min(pause_s * 1.5, REFRESH_PAUSE_MAX_S)
 
     @staticmethod
-    def _at(start: Start) -> Position:
+    def _at(start: Start) -> ReadPosition:
         if isinstance(start, int):
-            return Position(start)
+            return ReadPosition(start)
         if start == "committed":
-            return Position(-1, committed=True)
-        return Position(-1, OffsetSpec(start))
+            return ReadPosition(-1, committed=True)
+        return ReadPosition(-1, OffsetSpec(start))
 
     def _consumed(self, chunk: _Chunk) -> None:
         chunk.link.give_back(chunk.size)
@@ -205,7 +223,7 @@ class PartitionReader:
     def _fetched(self, link: FetchLink, news: pb.PartitionFetched, size: int) -> None:
         where = TopicPartition(news.topic, news.partition)
         position = self.positions.get(where)
-        if position is None or position.link is not link:
+        if position is None or position.subscription_id != news.subscription_id:
             link.give_back(size)
             return
         if news.HasField("error"):
@@ -214,11 +232,11 @@ class PartitionReader:
         position.high_watermark = news.high_watermark
         if size:
             records = decode_batches(news.batches)
-            self._chunks.append(_Chunk(where, link, size, records))
+            self._chunks.append(_Chunk(where, link, news.subscription_id, size, records))
             self.arrived.set()
 
-    def _failed(self, where: TopicPartition, position: Position, error: BrokerError) -> None:
-        position.link = None
+    def _failed(self, where: TopicPartition, position: ReadPosition, error: BrokerError) -> None:
+        position.end_subscription()
         if error.code == ErrorCode.OFFSET_OUT_OF_RANGE:
             if self._reset == "error":
                 self.fail(error)
@@ -235,13 +253,13 @@ class PartitionReader:
             del self._links[link.node_id]
         for position in self.positions.values():
             if position.link is link:
-                position.link = None
+                position.end_subscription()
         self._lost.set()
 
-    def _unsubscribe(self, where: TopicPartition, position: Position) -> None:
+    def _unsubscribe(self, where: TopicPartition, position: ReadPosition) -> None:
         if position.link is not None:
             position.link.unsubscribe(*where)
-            position.link = None
+            position.end_subscription()
 
     async def _look_up(self, lost: Iterable[TopicPartition]) -> None:
         unknown = {
@@ -270,7 +288,7 @@ class PartitionReader:
             if position.next_offset < 0:
                 position.next_offset = offset.offset
 
-    async def _look_up_committed(self, unknown: Mapping[TopicPartition, Position]) -> None:
+    async def _look_up_committed(self, unknown: Mapping[TopicPartition, ReadPosition]) -> None:
         if not unknown:
             return
         for where, found in (await self._committed(unknown)).items():
@@ -283,8 +301,8 @@ class PartitionReader:
             else:
                 self.fail(
                     NoOffsetError(
-                        f"the group has no position in {where.topic}-{where.partition}, and auto_offset_reset is "
-                        f"'error': seek, commit one, or choose 'earliest' or 'latest'"
+                        f"the group has no committed offset for {where.topic}-{where.partition}, auto_offset_reset is "
+                        f"'error': call seek, commit an offset, or use 'earliest' or 'latest'"
                     )
                 )
 
@@ -293,20 +311,17 @@ class PartitionReader:
         if position is None or position.link is not None or position.paused:
             return
         if position.next_offset < 0 and position.spec is None and not position.committed:
-            # Nothing says where to begin; the next poll tells.
+            # There is no start position; the next poll raises an error.
             return
         leader = self._view.leader(*where)
-        if (
-            leader.node_id < 0
-            or position.next_offset < 0
-            or leader.node_id not in self._view.addresses
-        ):
+        if leader.node_id < 0 or position.next_offset < 0 or leader.node_id not in self._view.addresses:
             self._lost.set()
             return
         link = self._links.get(leader.node_id)
         if link is None:
             link = FetchLink(
                 leader.node_id,
+                self._view.address_of(leader.node_id),
                 self._view.channel_to(leader.node_id),
                 self._max_buffer_bytes,
                 self._fetched,
@@ -314,5 +329,6 @@ class PartitionReader:
             )
             self._links[leader.node_id] = link
             self._background.spawn(link.run())
-        link.subscribe(*where, position.next_offset, leader.epoch)
-        position.link = link
+        self._subscriptions += 1
+        link.subscribe(*where, position.next_offset, leader.epoch, self._subscriptions)
+        position.link, position.subscription_id = link, self._subscriptions

@@ -1,39 +1,31 @@
-"""Reads some records of a partition once, without a subscription."""
+"""Fetches records of a partition once, without a subscription."""
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, NoBrokerError
-from ottla.client.patience import patiently
 from ottla.client.records import TopicPartition
+from ottla.client.retrying import retry_while_unavailable
 from ottla.records.record import Record
 from ottla.records.stream import decode_batches
 from ottla.v1 import log_pb2 as pb
 
 
-async def fetch_once(
-    view: ClusterView, where: TopicPartition, offset: int, max_bytes: int
-) -> list[Record]:
-    """Records from an offset on, as many as there are within `max_bytes`, but one batch at least; none at the end.
+async def fetch_once(view: ClusterView, where: TopicPartition, offset: int, max_bytes: int) -> list[Record]:
+    """Return records from an offset on, up to `max_bytes` but at least one batch; none at the end.
 
-    Raises BrokerError, or NoBrokerError when the leader does not answer for some seconds.
+    Raises BrokerError, or NoBrokerError if the leader does not respond for some seconds.
     """
-    return await patiently(view, [where.topic], lambda: _fetch(view, where, offset, max_bytes))
+    return await retry_while_unavailable(view, [where.topic], lambda: _fetch(view, where, offset, max_bytes))
 
 
-async def _fetch(
-    view: ClusterView, where: TopicPartition, offset: int, max_bytes: int
-) -> list[Record]:
+async def _fetch(view: ClusterView, where: TopicPartition, offset: int, max_bytes: int) -> list[Record]:
     leader = view.leader(*where)
     if leader.node_id < 0:
         raise view.errors.get(where.topic) or NoBrokerError(
             f"{where.topic}-{where.partition} has no leader at the moment"
         )
-    wanted = pb.FetchPartition(
-        topic=where.topic, partition=where.partition, offset=offset, max_bytes=max_bytes
-    )
+    wanted = pb.FetchPartition(topic=where.topic, partition=where.partition, offset=offset, max_bytes=max_bytes)
     request = pb.FetchRequest(partitions=[wanted], max_bytes=max_bytes)
-    reply = await view.ask_log(
-        lambda stub, timeout: stub.Fetch(request, timeout=timeout), node_id=leader.node_id
-    )
+    reply = await view.ask_log(lambda stub, timeout: stub.Fetch(request, timeout=timeout), node_id=leader.node_id)
     found = reply.partitions[0]
     if found.HasField("error"):
         raise BrokerError(found.error)

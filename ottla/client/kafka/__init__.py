@@ -1,1 +1,1 @@
-"""The way into a cluster through its Kafka listeners."""
+"""Connects to clusters through their Kafka listeners."""

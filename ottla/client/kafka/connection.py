@@ -1,4 +1,4 @@
-"""Questions to a broker in the Kafka protocol: of that door itself, or where there is no other."""
+"""Sends Kafka requests to a broker, to find its gRPC address or because it has none."""
 
 import asyncio
 import struct
@@ -20,7 +20,7 @@ R = TypeVar("R", bound=Response)
 
 
 class BrokerConnection:
-    """One question at a time."""
+    """A connection that handles one request at a time."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -28,11 +28,11 @@ class BrokerConnection:
 
     @property
     def is_closed(self) -> bool:
-        """Whether the broker has hung up."""
+        """Return whether the broker has closed the connection."""
         return self._reader.at_eof()
 
     async def ask(self, request: Request, response: type[R], version: int) -> R:
-        """The answer to a request. Raises WireError, IncompleteReadError, ConnectionError."""
+        """Send a request and return the response. Raises WireError, IncompleteReadError, ConnectionError."""
         flexible = version >= request.FLEXIBLE
         head = _HEAD.pack(request.API_KEY, version, _CORRELATION) + b"\x00\x05ottla"
         body = head + (b"\x00" if flexible else b"") + encode(request, version, flexible)
@@ -40,17 +40,17 @@ class BrokerConnection:
         await self._writer.drain()
         (size,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))
         if not _LENGTH.size <= size <= MAX_RESPONSE_BYTES:
-            raise WireError(f"an answer of {size} bytes")
+            raise WireError(f"a response of {size} bytes")
         frame = await self._reader.readexactly(size)
         if _LENGTH.unpack_from(frame)[0] != _CORRELATION:
-            raise WireError("an answer to something else")
+            raise WireError("a response to another request")
         body_at = len(response_header(request.API_KEY, _CORRELATION, flexible=flexible))
         return decode(response, version, flexible, memoryview(frame)[body_at:])
 
 
 @asynccontextmanager
 async def connected(address: str) -> AsyncIterator[BrokerConnection]:
-    """A connection to host:port. Raises OSError."""
+    """Open a connection to host:port. Raises OSError."""
     host, _, port = address.rpartition(":")
     reader, writer = await asyncio.open_connection(host.strip("[]"), int(port))
     try:

@@ -1,1 +1,1 @@
-"""A running cluster of Ottla or Apache Kafka, with the face of one of our own."""
+"""Access to a running cluster of Ottla or Apache Kafka, with the same interface as an embedded one."""

@@ -1,21 +1,24 @@
-"""The brokers of a cluster outside, asked in the Kafka protocol: in versions that Apache Kafka 2.3 to 4 understand."""
+"""Requests to single brokers of an external cluster, where confluent-kafka does not let the caller choose the broker or
+does not know the request. The versions are those that Apache Kafka 2.4 to 4 support.
+"""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar, cast
 
 from ottla.client.errors import BrokerError, ClientError, NoBrokerError
-from ottla.client.kafka.connection import BrokerConnection, connected
-from ottla.client.kafka.doors import address_of
+from ottla.client.kafka.connection import connected
+from ottla.client.kafka.listeners import address_of
+from ottla.client.records import TopicPartition
 from ottla.errors import ErrorCode
+from ottla.lab.nodes import PartitionState
 from ottla.v1 import common_pb2
 from ottla.wire.errors import WireError
 from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from ottla.wire.schema import Request, Response
 
 TIMEOUT_S = 15.0
-PATIENCE_S = 10.0
+MAX_WAIT_S = 10.0
 PAUSE_S = 0.05
 METADATA_VERSION = 5
 PASSING = frozenset(
@@ -33,114 +36,93 @@ PASSING = frozenset(
         ErrorCode.OFFSET_NOT_AVAILABLE,
     }
 )
-"""Refusals of the moment, after which nothing has been done."""
+"""Retriable errors. The broker has not carried out the request."""
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
 
 
 class Brokers:
-    """Knows where each broker is, and keeps one connection to it."""
+    """Sends requests to the brokers one by one. Remembers their addresses."""
 
-    def __init__(self, bootstrap: str, addresses: Mapping[int, str] | None = None) -> None:
-        """bootstrap: host:port,... of Kafka listeners. addresses: of the brokers, where they are known before."""
+    def __init__(self, bootstrap: str) -> None:
+        """bootstrap: host:port,... of Kafka listeners."""
         self._bootstrap = [each.strip() for each in bootstrap.split(",") if each.strip()]
-        self._addresses = dict(addresses or {})
-        self._lines: dict[str, _Line] = {}
+        self._addresses: dict[int, str] = {}
 
-    async def close(self) -> None:
-        """Hang up."""
-        for each in self._lines.values():
-            await each.close()
+    @property
+    def bootstrap(self) -> str:
+        """Return the addresses of all brokers that are known, for Kafka clients."""
+        return ",".join(self._addresses.values() or self._bootstrap)
 
     async def metadata(self, topics: Sequence[str] | None = None) -> MetadataResponse:
-        """Brokers, and the named topics or all, from the first broker that answers. Raises NoBrokerError."""
-        request = _question(topics)
+        """Return the brokers and the named topics, or all topics for None. Raises NoBrokerError if none answers."""
         silent = []
         for address in dict.fromkeys([*self._addresses.values(), *self._bootstrap]):
             try:
-                found = await self._line(address).ask(request, MetadataResponse, METADATA_VERSION)
+                found = await _ask(address, _metadata_request(topics), MetadataResponse, METADATA_VERSION)
             except NoBrokerError as error:
                 silent.append(str(error))
                 continue
             self._addresses = {each.node_id: address_of(each) for each in found.brokers}
             return found
-        raise NoBrokerError(f"no broker answers in the Kafka protocol ({'; '.join(silent)})")
+        raise NoBrokerError(f"no broker responds to Kafka requests ({'; '.join(silent)})")
 
     async def metadata_of(self, node_id: int, topics: Sequence[str] | None) -> MetadataResponse:
-        """As one broker sees it. Raises NoBrokerError."""
-        return await self.ask(node_id, _question(topics), MetadataResponse, METADATA_VERSION)
+        """Return the metadata that one broker has. Raises NoBrokerError."""
+        return await self.ask(node_id, _metadata_request(topics), MetadataResponse, METADATA_VERSION)
 
     async def ask(self, node_id: int, request: Request, response: type[R], version: int) -> R:
-        """The answer of one broker. Raises NoBrokerError."""
+        """Send a request to one broker and return its response. Raises NoBrokerError."""
         address = self._addresses.get(node_id)
         if address is None:
-            raise NoBrokerError(f"the address of node {node_id} is not known")
-        return await self._line(address).ask(request, response, version)
-
-    def _line(self, address: str) -> "_Line":
-        return self._lines.setdefault(address, _Line(address))
+            raise NoBrokerError(f"the address of node {node_id} is unknown")
+        return await _ask(address, request, response, version)
 
 
-class _Line:
-    """The way to one address: a connection when it is needed, and again when it is broken."""
-
-    def __init__(self, address: str) -> None:
-        self._address = address
-        self._door: BrokerConnection | None = None
-        self._ending = AsyncExitStack()
-        self._turn = asyncio.Lock()
-
-    async def ask(self, request: Request, response: type[R], version: int) -> R:
-        async with self._turn:
-            try:
-                async with asyncio.timeout(TIMEOUT_S):
-                    if self._door is None or self._door.is_closed:
-                        await self.close()
-                        self._door = await self._ending.enter_async_context(
-                            connected(self._address)
-                        )
-                    return await self._door.ask(request, response, version)
-            except (OSError, EOFError, ValueError, WireError) as error:
-                await self.close()
-                why = str(error) or type(error).__name__
-                raise NoBrokerError(f"{self._address}: {why}") from error
-            except BaseException:
-                # An answer may still come, and would be taken for that to the next question.
-                await self.close()
-                raise
-
-    async def close(self) -> None:
-        self._door = None
-        await self._ending.aclose()
+async def _ask(address: str, request: Request, response: type[R], version: int) -> R:
+    try:
+        async with asyncio.timeout(TIMEOUT_S), connected(address) as listener:
+            return await listener.ask(request, response, version)
+    except (OSError, EOFError, ValueError, WireError) as error:
+        raise NoBrokerError(f"{address}: {str(error) or type(error).__name__}") from error
 
 
-def _question(topics: Sequence[str] | None) -> MetadataRequest:
+def _metadata_request(topics: Sequence[str] | None) -> MetadataRequest:
     wanted = tuple(MetadataRequestTopic(name=each) for each in topics or ())
-    return MetadataRequest(
-        topics=None if topics is None else wanted, allow_auto_topic_creation=False
-    )
+    return MetadataRequest(topics=None if topics is None else wanted, allow_auto_topic_creation=False)
+
+
+def states(found: MetadataResponse) -> dict[TopicPartition, PartitionState]:
+    """Return the state of all partitions in a Metadata response."""
+    return {
+        TopicPartition(topic.name or "", each.partition_index): PartitionState(
+            each.leader_id, each.isr_nodes, each.replica_nodes
+        )
+        for topic in found.topics
+        for each in topic.partitions
+    }
 
 
 def check(code: int, message: str | None, what: str) -> None:
-    """Raises BrokerError for every code but 0. what: was refused."""
-    if not code:
-        return
+    """Raise BrokerError for every code but 0. what: the subject of the request, for the message."""
+    if code:
+        raise broker_error(code, message, what)
+
+
+def broker_error(code: int, message: str | None, what: str) -> BrokerError:
+    """Return the error for a code of the Kafka protocol."""
     known = code in ErrorCode.__members__.values()
     why = message or ("refused" if known else f"refused with Kafka's error {code}")
-    raise BrokerError(
-        common_pb2.Error(
-            code=cast("Any", code if known else 0),
-            message=f"{what}: {why}",
-            retriable=code in PASSING,
-        )
+    return BrokerError(
+        common_pb2.Error(code=cast("Any", code if known else 0), message=f"{what}: {why}", retriable=code in PASSING)
     )
 
 
-async def patiently(attempt: Callable[[], Awaitable[T]]) -> T:
-    """What it returns, as soon as no refusal of the moment is in the way. Raises the last one after a while."""
+async def retry_while_unavailable(attempt: Callable[[], Awaitable[T]]) -> T:
+    """Repeat an attempt while it fails with a retriable error. Raises the last error after `MAX_WAIT_S`."""
     loop = asyncio.get_running_loop()
-    deadline_s = loop.time() + PATIENCE_S
+    deadline_s = loop.time() + MAX_WAIT_S
     while True:
         try:
             return await attempt()

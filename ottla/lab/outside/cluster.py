@@ -1,44 +1,54 @@
-"""`Outside`: a running cluster with the face of an embedded one, for as long as a block of a program."""
+"""`ExternalCluster`: gives a block of a program access to a running cluster, with the interface of an embedded one."""
 
 import asyncio
 import itertools
 import secrets
 from collections.abc import Sequence
 from types import TracebackType
+from typing import TYPE_CHECKING
 
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError, NoBrokerError
 from ottla.client.kafka.connection import connected
-from ottla.client.kafka.doors import address_of, grpc_address
+from ottla.client.kafka.listeners import address_of, grpc_address
+from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.cluster import Cluster
 from ottla.lab.loop_thread import LoopThread
 from ottla.lab.outside.brokers import Brokers
 from ottla.lab.outside.nodes import OutsideNodes
-from ottla.lab.outside.topics import OutsideTopics
 from ottla.wire.messages.metadata import MetadataResponseBroker
+
+if TYPE_CHECKING:
+    from ottla.lab.outside.topics import OutsideTopics
 
 NAME_BYTES = 3
 
 
-class Outside:
-    """Looks at a cluster that others run: one of Ottla, at either of its doors, or of Apache Kafka.
+class MissingKafkaClientError(OttlaError):
+    """confluent-kafka is not installed."""
 
-    with Outside("127.0.0.1:9092") as cluster:
-        topic = cluster.topic()
+    code = ErrorCode.INVALID_CONFIG
 
-    Its listener must take clients without TLS and password. Topics that are made here are deleted at the end.
+
+class ExternalCluster:
+    """Connects to a cluster that is already running: one of Ottla, at its gRPC or Kafka listener, or of Apache Kafka.
+
+        with Outside("127.0.0.1:9092") as cluster:
+            topic = cluster.topic()
+
+    The listener must accept clients without TLS and without a password. Topics that are created here are deleted at the
+    end.
     """
 
     def __init__(self, bootstrap: str, *, name: str = "outside") -> None:
-        """bootstrap: host:port,... name: what `topic()` and `group()` begin with."""
+        """bootstrap: host:port,... name: prefix of the names that `topic()` and `group()` generate."""
         self._bootstrap = bootstrap
         self._name = name
         self._thread: LoopThread | None = None
-        self._brokers: Brokers | None = None
         self._topics: OutsideTopics | None = None
 
     def __enter__(self) -> Cluster:
-        """Raises NoBrokerError when no cluster is there."""
+        """Connect. Raises NoBrokerError when there is no cluster at the address."""
         thread = self._thread = LoopThread(asyncio.new_event_loop(), "ottla-outside")
         try:
             return thread.run(self._begin(thread))
@@ -47,10 +57,7 @@ class Outside:
             raise
 
     def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self._stop()
 
@@ -62,24 +69,29 @@ class Outside:
             self._thread.close()
 
     async def _begin(self, thread: LoopThread) -> Cluster:
-        brokers = self._brokers = await _brokers(self._bootstrap)
+        try:
+            # Only external clusters need confluent-kafka.
+            from ottla.lab.outside.topics import OutsideTopics
+        except ImportError as error:
+            raise MissingKafkaClientError(
+                f"an external cluster needs confluent-kafka: pip install 'ottla[testing]' ({error})"
+            ) from None
+        brokers = await _brokers(self._bootstrap)
         found = sorted((await brokers.metadata([])).brokers, key=lambda each: each.node_id)
         nodes = OutsideNodes(brokers, [each.node_id for each in found])
         topics = self._topics = OutsideTopics(brokers)
-        grpc, kafka = await _grpc_doors(found), ",".join(address_of(each) for each in found)
-        # Others may have used the same names here, this program a minute ago among them.
+        grpc, kafka = await _grpc_listeners(found), ",".join(address_of(each) for each in found)
+        # The random part avoids names that earlier runs or other programs have used.
         numbers = map(f"{secrets.token_hex(NAME_BYTES)}-{{}}".format, itertools.count(1))
         return Cluster(thread, nodes, topics, grpc, kafka, self._name, numbers)
 
     async def _end(self) -> None:
         if self._topics is not None:
             await self._topics.close()
-        if self._brokers is not None:
-            await self._brokers.close()
 
 
 async def _brokers(bootstrap: str) -> Brokers:
-    """Behind their Kafka listeners, of which the gRPC ones tell, too. Raises NoBrokerError."""
+    """Connect to the Kafka listeners. A gRPC listener in `bootstrap` reports their addresses. Raises NoBrokerError."""
     found = Brokers(bootstrap)
     try:
         await found.metadata([])
@@ -93,14 +105,14 @@ async def _brokers(bootstrap: str) -> Brokers:
         raise NoBrokerError(f"there is no cluster at {bootstrap}: {refusal}; {error}") from None
     told = [each.kafka_address for each in nodes if each.kafka_address]
     if not told:
-        raise NoBrokerError(f"the nodes at {bootstrap} tell of no Kafka listener, which is needed")
+        raise NoBrokerError(f"the nodes at {bootstrap} have no Kafka listener, which is required")
     return Brokers(",".join(told))
 
 
-async def _grpc_doors(brokers: Sequence[MetadataResponseBroker]) -> str:
-    """Bootstrap addresses for Ottla's own clients; "" where the brokers are none of Ottla."""
+async def _grpc_listeners(brokers: Sequence[MetadataResponseBroker]) -> str:
+    """Return bootstrap addresses for Ottla's own clients, or "" when the brokers are not Ottla's."""
     found = []
     for each in brokers:
-        async with connected(address_of(each)) as door:
-            found.append(await grpc_address(door, brokers))
+        async with connected(address_of(each)) as listener:
+            found.append(await grpc_address(listener, brokers))
     return ",".join(filter(None, found))

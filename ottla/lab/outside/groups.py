@@ -1,108 +1,66 @@
-"""What a cluster outside knows of a group: of its members from the coordinator, the rest from the partitions."""
+"""Describes the groups of an external cluster: members and committed offsets, with the offsets of the partitions."""
 
 import time
 from collections.abc import Iterable
 
-from ottla.client.consumer_protocol import read_partitions
-from ottla.client.errors import NoBrokerError
+from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, ConsumerGroupType
+from confluent_kafka.admin import AdminClient, MemberAssignment, MemberDescription  # type: ignore[attr-defined]
+
 from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts
 from ottla.client.records import TopicPartition
-from ottla.errors import ErrorCode
-from ottla.lab.outside.brokers import Brokers, check, patiently
-from ottla.lab.outside.partitions import EARLIEST, LATEST, Partitions
-from ottla.wire.messages import consumer_group_describe as kip_848
-from ottla.wire.messages import describe_groups as classic
-from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from ottla.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchResponse
+from ottla.lab.outside.brokers import retry_while_unavailable
+from ottla.lab.outside.partitions import EARLIEST, LATEST, Partitions, completed
 
-COORDINATOR_VERSION, CLASSIC_VERSION, KIP_848_VERSION, OFFSETS_VERSION = 1, 4, 0, 5
-GONE = "Dead"
-"""The state of a classic group that is not there."""
+ATTEMPT_S = 3.0
+"""How long one attempt may take. While a new cluster has no coordinators yet, librdkafka 2.16 asks for one three times
+within a fraction of a second, and then only waits for its timeout.
+"""
+STATES = {
+    ConsumerGroupState.PREPARING_REBALANCING: "PreparingRebalance",
+    ConsumerGroupState.COMPLETING_REBALANCING: "CompletingRebalance",
+    ConsumerGroupState.STABLE: "Stable",
+    ConsumerGroupState.EMPTY: "Empty",
+    # librdkafka does not know the states that only KIP-848 groups have: this one and, for a moment, "Assigning".
+    ConsumerGroupState.UNKNOWN: "Reconciling",
+}
+"""Kafka's names of the states."""
 
 
 class Groups:
-    """Describes groups of both protocols. What is refused raises BrokerError."""
+    """Describes groups of both protocols. Raises BrokerError if a broker refuses a request."""
 
-    def __init__(self, brokers: Brokers, partitions: Partitions) -> None:
-        self._brokers = brokers
+    def __init__(self, admin: AdminClient, partitions: Partitions) -> None:
+        self._admin = admin
         self._partitions = partitions
 
     async def facts(self, group_id: str) -> GroupFacts | None:
-        """None while there is no such group."""
+        """Describe a group. Returns None when it does not exist. The epochs of KIP-848 groups are unknown."""
 
         async def ask() -> GroupFacts | None:
-            coordinator = await self._coordinator(group_id)
-            found = await self._classic(coordinator, group_id)
-            if found.state == GONE:
-                newer = await self._kip_848(coordinator, group_id)
-                if newer is None:
-                    return None
-                found = newer
-            committed = await self._committed(coordinator, group_id)
-            return found._replace(partitions=await self._facts(committed, found.members))
-
-        return await patiently(ask)
-
-    async def _coordinator(self, group_id: str) -> int:
-        request = FindCoordinatorRequest(key=group_id)
-        (first, *_) = (await self._brokers.metadata([])).brokers
-        found = await self._brokers.ask(
-            first.node_id, request, FindCoordinatorResponse, COORDINATOR_VERSION
-        )
-        check(found.error_code, found.error_message, f"group {group_id}")
-        return found.node_id
-
-    async def _classic(self, coordinator: int, group_id: str) -> GroupFacts:
-        request = classic.DescribeGroupsRequest(groups=(group_id,))
-        answer = await self._brokers.ask(
-            coordinator, request, classic.DescribeGroupsResponse, CLASSIC_VERSION
-        )
-        (found,) = answer.groups
-        check(found.error_code, found.error_message, f"group {group_id}")
-        members = tuple(_member(found.protocol_type, each) for each in found.members)
-        state, assignor = found.group_state, found.protocol_data
-        return _group(group_id, state, "classic", assignor, coordinator, members)
-
-    async def _kip_848(self, coordinator: int, group_id: str) -> GroupFacts | None:
-        request = kip_848.ConsumerGroupDescribeRequest(group_ids=(group_id,))
-        try:
-            answer = await self._brokers.ask(
-                coordinator, request, kip_848.ConsumerGroupDescribeResponse, KIP_848_VERSION
+            subject = f"group {group_id}"
+            groups = self._admin.describe_consumer_groups([group_id], request_timeout=ATTEMPT_S)
+            found = await completed(groups[group_id], subject)
+            if found.state is ConsumerGroupState.DEAD:
+                return None
+            wanted = [ConsumerGroupTopicPartitions(group_id)]
+            offsets = self._admin.list_consumer_group_offsets(wanted, request_timeout=ATTEMPT_S)
+            told = (await completed(offsets[group_id], subject)).topic_partitions
+            committed = {TopicPartition(each.topic, each.partition): each.offset for each in told}
+            kind = "consumer" if found.type is ConsumerGroupType.CONSUMER else "classic"
+            members = tuple(_member(kind, each) for each in found.members)
+            return GroupFacts(
+                group_id,
+                STATES[found.state],
+                kind,
+                found.partition_assignor,
+                found.coordinator.id,
+                members,
+                await self._facts(committed, members),
+                -1,
+                time.time_ns() // 1_000_000,
             )
-        except NoBrokerError:
-            # Brokers hang up when they do not know a question.
-            return None
-        (found,) = answer.groups
-        if found.error_code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION):
-            return None
-        check(found.error_code, found.error_message, f"group {group_id}")
-        members = tuple(
-            MemberFacts(
-                each.member_id,
-                each.instance_id or "",
-                each.client_id,
-                each.client_host,
-                _flat(each.assignment),
-                "consumer",
-                each.member_epoch,
-                _flat(each.target_assignment),
-            )
-            for each in found.members
-        )
-        state, assignor = found.group_state, found.assignor_name
-        return _group(group_id, state, "consumer", assignor, coordinator, members)._replace(
-            epoch=found.group_epoch, assignment_epoch=found.assignment_epoch
-        )
 
-    async def _committed(self, coordinator: int, group_id: str) -> dict[TopicPartition, int]:
-        request = OffsetFetchRequest(group_id=group_id, topics=None)
-        found = await self._brokers.ask(coordinator, request, OffsetFetchResponse, OFFSETS_VERSION)
-        check(found.error_code, None, f"group {group_id}")
-        return {
-            TopicPartition(topic.name, each.partition_index): each.committed_offset
-            for topic in found.topics
-            for each in topic.partitions
-        }
+        return await retry_while_unavailable(ask)
 
     async def _facts(
         self, committed: dict[TopicPartition, int], members: Iterable[MemberFacts]
@@ -128,27 +86,17 @@ class Groups:
         )
 
 
-def _group(
-    group_id: str,
-    state: str,
-    kind: str,
-    assignor: str,
-    coordinator: int,
-    members: tuple[MemberFacts, ...],
-) -> GroupFacts:
-    now_ms = time.time_ns() // 1_000_000
-    return GroupFacts(group_id, state, kind, assignor, coordinator, members, (), -1, now_ms)
-
-
-def _member(protocol_type: str, member: classic.DescribedGroupMember) -> MemberFacts:
-    found = read_partitions(protocol_type, member.member_assignment)
-    instance_id = member.group_instance_id or ""
-    return MemberFacts(member.member_id, instance_id, member.client_id, member.client_host, found)
-
-
-def _flat(assignment: kip_848.Assignment) -> tuple[TopicPartition, ...]:
-    return tuple(
-        TopicPartition(topic.topic_name, each)
-        for topic in assignment.topic_partitions
-        for each in topic.partitions
+def _member(kind: str, member: MemberDescription) -> MemberFacts:
+    return MemberFacts(
+        member.member_id,
+        member.group_instance_id or "",
+        member.client_id,
+        member.host,
+        _assigned(member.assignment),
+        kind,
+        target=_assigned(member.target_assignment) if member.target_assignment else None,
     )
+
+
+def _assigned(assignment: MemberAssignment) -> tuple[TopicPartition, ...]:
+    return tuple(TopicPartition(each.topic, each.partition) for each in assignment.topic_partitions)

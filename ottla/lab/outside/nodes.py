@@ -1,21 +1,18 @@
-"""Nodes that are looked at, and left in peace."""
-# ruff: noqa: ARG002  # What is refused is refused to all of them.
+"""The nodes of an external cluster. They can be observed, but not subjected to faults."""
+# ruff: noqa: ARG002  # All faults are refused, whatever their arguments.
 
 from collections.abc import Sequence
 from typing import NoReturn
 
 from ottla.lab.interception import Interception
 from ottla.lab.nodes import ClusterState, FaultUnavailableError
-from ottla.lab.outside.brokers import Brokers
-from ottla.lab.outside.partitions import states
+from ottla.lab.outside.brokers import Brokers, states
 
 
 class OutsideNodes:
-    """Implements Nodes for a cluster outside. Every fault raises FaultUnavailableError."""
+    """Implements Nodes for an external cluster. Every fault raises FaultUnavailableError."""
 
-    refusal = (
-        "the nodes of a cluster outside are left in peace; those of `ottla.Embedded` can be harmed"
-    )
+    refusal = "an external cluster does not support faults; use `ottla.Embedded`"
 
     def __init__(self, brokers: Brokers, ids: Sequence[int]) -> None:
         self._brokers = brokers
@@ -23,73 +20,73 @@ class OutsideNodes:
 
     @property
     def ids(self) -> Sequence[int]:
-        """See Nodes."""
+        """Return the brokers that were known at the start."""
         return self._ids
 
     @property
     def reachable(self) -> frozenset[int]:
-        """See Nodes."""
+        """Return all nodes."""
         return frozenset(self._ids)
 
     @property
-    def unhindered(self) -> frozenset[int]:
-        """See Nodes."""
+    def without_faults(self) -> frozenset[int]:
+        """Return all nodes."""
         return self.reachable
 
     def note(self, text: str) -> None:
-        """Their lines are somewhere else."""
+        """Do nothing: there is no access to the log of the nodes."""
 
     async def state(self) -> ClusterState:
-        """See Nodes. Apache Kafka names any broker as its controller: the real one is not for clients."""
+        """Return the state from the brokers' metadata. Apache Kafka reports a random broker as the controller."""
         found = await self._brokers.metadata()
         return ClusterState(found.controller_id, states(found))
 
     async def kill(self, *nodes: int) -> None:
-        """See Nodes."""
+        """Refuse to kill nodes."""
         self._refuse()
 
-    async def cut_power(self) -> None:
-        """See Nodes."""
+    async def cut_power(self, *nodes: int) -> None:
+        """Refuse to cut the power."""
         self._refuse()
 
     async def start(self, *nodes: int) -> None:
-        """See Nodes."""
+        """Refuse to start nodes."""
         self._refuse()
 
     def pause(self, node: int) -> None:
-        """See Nodes."""
+        """Refuse to pause a node."""
         self._refuse()
 
     def resume(self, node: int) -> None:
-        """See Nodes."""
+        """Refuse to resume a node."""
         self._refuse()
 
     def cut(self, source: int, target: int) -> None:
-        """See Nodes."""
+        """Refuse to cut a link."""
         self._refuse()
 
     def heal(self, source: int, target: int) -> None:
-        """See Nodes."""
+        """Refuse to heal a link."""
         self._refuse()
 
     def slow_down(self, source: int, target: int, by_s: float) -> None:
-        """See Nodes."""
+        """Refuse to delay a link."""
         self._refuse()
 
     def fill_disk(self, node: int) -> None:
-        """See Nodes."""
+        """Refuse to fill a disk."""
         self._refuse()
 
     def free_disk(self, node: int) -> None:
-        """See Nodes."""
+        """Refuse to free a disk."""
         self._refuse()
 
     def intercept(self, interception: Interception) -> None:
-        """See Nodes."""
+        """Refuse to intercept requests."""
         self._refuse()
 
     def let_through(self, interception: Interception) -> None:
-        """See Nodes."""
+        """Refuse to remove an interception."""
         self._refuse()
 
     def _refuse(self) -> NoReturn:

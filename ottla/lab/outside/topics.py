@@ -1,137 +1,115 @@
-"""Topics and groups of a cluster outside."""
+"""Topics and groups of an external cluster."""
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
+from concurrent.futures import wait
 from contextlib import suppress
+
+import confluent_kafka
+from confluent_kafka import ElectionType, KafkaError
+from confluent_kafka.admin import AdminClient
+from confluent_kafka.cimpl import NewTopic
 
 from ottla.client.errors import NoBrokerError
 from ottla.client.group_diagnosis import diagnose
 from ottla.client.group_facts import GroupFacts
-from ottla.client.json_records import NewRecord
+from ottla.client.json_records import JsonRecord
 from ottla.client.records import ConsumerRecord, TopicPartition
-from ottla.errors import ErrorCode
-from ottla.lab.outside.brokers import Brokers, check, patiently
+from ottla.lab.outside.brokers import TIMEOUT_S, Brokers, check, retry_while_unavailable, states
 from ottla.lab.outside.groups import Groups
-from ottla.lab.outside.partitions import Partitions, named, states
+from ottla.lab.outside.partitions import Partitions, completed, refusal
 from ottla.lab.topics import DIAGNOSIS_S
-from ottla.lab.waiting import Waiting
+from ottla.lab.waiting import ConditionWait
 from ottla.wire.messages import alter_partition_reassignments as moves
-from ottla.wire.messages import elect_leaders as elections
-from ottla.wire.messages.create_topics import (
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreateTopicsRequest,
-    CreateTopicsResponse,
-)
-from ottla.wire.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
 
-CREATE_VERSION, DELETE_VERSION, MOVE_VERSION, ELECT_VERSION = 4, 3, 0, 1
-CHANGE_MS = 10_000
-PREFERRED = 0
+MOVE_VERSION = 0
+CHANGE_S = 10.0
 
 
 class OutsideTopics:
-    """Implements Topics over the Kafka protocol. What is made here is deleted at the end."""
+    """A TopicClient that uses the Kafka protocol. It deletes the topics that it created at the end."""
 
     def __init__(self, brokers: Brokers) -> None:
+        """brokers: with known addresses."""
+        # Calls raise their errors, so librdkafka does not print them, too.
+        settings: dict[str, str | int | float | bool] = {
+            "bootstrap.servers": brokers.bootstrap,
+            "socket.timeout.ms": int(TIMEOUT_S * 1000),
+            "log_level": 0,
+        }
         self._brokers = brokers
-        self._partitions = Partitions(brokers)
-        self._groups = Groups(brokers, self._partitions)
+        self._admin = AdminClient(settings)
+        self._partitions = Partitions(brokers, self._admin, settings)
+        self._groups = Groups(self._admin, self._partitions)
         self._made: set[str] = set()
 
     async def close(self) -> None:
-        """Delete the topics that were made here."""
-        if not self._made:
-            return
-        request = DeleteTopicsRequest(topic_names=tuple(sorted(self._made)), timeout_ms=CHANGE_MS)
-        # Who has ended the cluster meanwhile has ended its topics, too.
+        """Delete the topics that were created here."""
+        # If the cluster has been stopped meanwhile, there is nothing left to delete.
         with suppress(NoBrokerError):
-            controller = (await self._brokers.metadata([])).controller_id
-            await self._brokers.ask(controller, request, DeleteTopicsResponse, DELETE_VERSION)
+            if self._made:
+                await self._brokers.metadata([])
+                await asyncio.to_thread(wait, self._admin.delete_topics(sorted(self._made)).values())
+        await self._partitions.close()
+        await asyncio.to_thread(self._admin.__exit__, None, None, None)
 
-    async def create_topic(
-        self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]
-    ) -> None:
-        """See Topics."""
-        topic = CreatableTopic(
-            name=name,
-            num_partitions=partitions,
-            replication_factor=replicas,
-            configs=tuple(CreatableTopicConfig(name=key, value=configs[key]) for key in configs),
-        )
-        request = CreateTopicsRequest(topics=(topic,), timeout_ms=CHANGE_MS)
-
-        async def ask() -> None:
-            controller = (await self._brokers.metadata([])).controller_id
-            found = await self._brokers.ask(
-                controller, request, CreateTopicsResponse, CREATE_VERSION
-            )
-            check(found.topics[0].error_code, found.topics[0].error_message, f"topic {name}")
-
-        await patiently(ask)
+    async def create_topic(self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]) -> None:
+        """Create a topic, and wait until every broker knows it and its leaders."""
+        topic = NewTopic(name, partitions, replicas, config=dict(configs))
+        await retry_while_unavailable(lambda: completed(self._admin.create_topics([topic])[name], f"topic {name}"))
         self._made.add(name)
-        waiting = Waiting(f"every broker knows topic {name}", CHANGE_MS / 1000)
+        waiting = ConditionWait(f"every broker knows topic {name}", CHANGE_S)
         while not waiting.over:
             waiting.saw(await self._ignorant(name))
             await asyncio.sleep(0 if waiting.over else waiting.pause_s)
 
     async def _ignorant(self, topic: str) -> str:
-        """Who does not know a topic or its leaders yet, and would refuse clients that ask."""
+        """Name a broker that does not know a topic or its leaders yet, and would refuse requests for it."""
         for broker in (await self._brokers.metadata([])).brokers:
             known = states(await self._brokers.metadata_of(broker.node_id, [topic]))
             if not known or any(each.leader < 0 for each in known.values()):
                 return f"broker {broker.node_id} does not"
         return ""
 
-    async def send(self, records: Sequence[NewRecord]) -> None:
-        """See Topics."""
+    async def send(self, records: Sequence[JsonRecord]) -> None:
+        """Send records, and wait until all in-sync replicas have them."""
         await self._partitions.send(records)
 
     async def read(self, topic: str, count: int | None, timeout_s: float) -> list[ConsumerRecord]:
-        """See Topics."""
+        """Return the first `count` records of a topic, or all current ones for None."""
         return await self._partitions.read(topic, count, timeout_s)
 
     async def group(self, group_id: str) -> GroupFacts | None:
-        """See Topics."""
+        """Describe a group. Returns None when it does not exist."""
         return await self._groups.facts(group_id)
 
     async def diagnosis(
         self,
         named: Collection[str],
-        prefix: str,  # noqa: ARG002  # A cluster outside may have thousands of other groups.
+        prefix: str,  # noqa: ARG002  # An external cluster may have thousands of other groups.
     ) -> dict[str, list[str]]:
-        """See Topics; of the named groups alone."""
+        """Describe the named groups only."""
         async with asyncio.timeout(DIAGNOSIS_S):
             facts = [await self.group(each) for each in sorted(named)]
         return {each.group_id: diagnose(each) for each in facts if each is not None}
 
-    async def move_leader(
-        self, where: TopicPartition, node: int, replicas: Collection[int]
-    ) -> None:
-        """See Topics."""
+    async def move_leader(self, where: TopicPartition, node: int, replicas: Collection[int]) -> None:
+        """Make a replica the preferred leader and elect it."""
+        subject = f"{where.topic}-{where.partition}"
         controller = (await self._brokers.metadata([])).controller_id
         order = (node, *(each for each in replicas if each != node))
         partition = moves.ReassignablePartition(partition_index=where.partition, replicas=order)
         topic = moves.ReassignableTopic(name=where.topic, partitions=(partition,))
         moved = await self._brokers.ask(
             controller,
-            moves.AlterPartitionReassignmentsRequest(topics=(topic,), timeout_ms=CHANGE_MS),
+            moves.AlterPartitionReassignmentsRequest(topics=(topic,), timeout_ms=int(CHANGE_S * 1000)),
             moves.AlterPartitionReassignmentsResponse,
             MOVE_VERSION,
         )
-        check(moved.error_code, moved.error_message, named(where))
+        check(moved.error_code, moved.error_message, subject)
         for each in (each for topic in moved.responses for each in topic.partitions):
-            check(each.error_code, each.error_message, named(where))
-        wanted = elections.TopicPartitions(topic=where.topic, partitions=(where.partition,))
-        elected = await self._brokers.ask(
-            controller,
-            elections.ElectLeadersRequest(
-                election_type=PREFERRED, topic_partitions=(wanted,), timeout_ms=CHANGE_MS
-            ),
-            elections.ElectLeadersResponse,
-            ELECT_VERSION,
-        )
-        for result in elected.replica_election_results:
-            for answer in result.partition_result:
-                if answer.error_code != ErrorCode.ELECTION_NOT_NEEDED:
-                    check(answer.error_code, answer.error_message, named(where))
+            check(each.error_code, each.error_message, subject)
+        election = self._admin.elect_leaders(ElectionType.PREFERRED, [confluent_kafka.TopicPartition(*where)])
+        for failure in (await completed(election, subject)).values():
+            if failure is not None and failure.args[0].code() != KafkaError.ELECTION_NOT_NEEDED:
+                raise refusal(failure.args[0], subject)

@@ -7,12 +7,7 @@ from ottla.cluster.coordination.placement import java_hash, partition_for
 
 @pytest.mark.parametrize(
     ("text", "number"),
-    [
-        ("", 0),
-        ("hello", 99162322),
-        ("polygenelubricants", -(2**31)),
-        ("\U0001f642", 0xD83D * 31 + 0xDE42),
-    ],
+    [("", 0), ("hello", 99162322), ("polygenelubricants", -(2**31)), ("\U0001f642", 0xD83D * 31 + 0xDE42)],
 )
 def test_a_text_has_the_number_that_java_gives_it(text: str, number: int) -> None:
     assert java_hash(text) == number

@@ -7,9 +7,9 @@ from typing import NamedTuple
 import pytest
 
 from ottla.cluster.coordination.errors import NotCoordinatorError
-from ottla.cluster.coordination.moment import Moment
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
-from ottla.cluster.coordination.step import Step, Ticket
+from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 from ottla.lab.loop import simulate
@@ -19,7 +19,7 @@ from tests.cluster.replication.replicas import TOPIC_ID, flush, lead, replica
 TOPIC = "__numbers"
 ONE = {0: PartitionRegistration(replicas=(1,), isr=(1,), leader=1)}
 IMAGE = MetadataImage(topics_by_name={TOPIC: TopicImage(TOPIC, TOPIC_ID, ONE)})
-PATIENCE_MS = 10_000
+MAX_WAIT_MS = 10_000
 LOAD_S = 0.1
 
 
@@ -44,24 +44,24 @@ class Numbers:
         self.known: dict[str, int] = {}
         self.until_ms: dict[str, int] = {}
 
-    def read(self, key: bytes, value: bytes | None, _now: Moment) -> None:
+    def read(self, key: bytes, value: bytes | None, _now: Timestamps) -> None:
         self.replay([Kept(key.decode(), int(value or b"0"))])
 
     def read_all(self) -> Iterator[None]:
         return iter(())
 
-    def loaded(self, now: Moment) -> Step[Kept]:
-        self.until_ms = dict.fromkeys(self.known, now.now_ms + PATIENCE_MS)
-        return Step()
+    def loaded(self, now: Timestamps) -> CoordinatorStep[Kept]:
+        self.until_ms = dict.fromkeys(self.known, now.now_ms + MAX_WAIT_MS)
+        return CoordinatorStep()
 
     def replay(self, records: Sequence[Kept]) -> None:
         self.known |= dict(records)
 
-    def expire(self, key: str, now: Moment) -> Step[Kept]:
+    def expire(self, key: str, now: Timestamps) -> CoordinatorStep[Kept]:
         if self.until_ms[key] > now.now_ms:
-            return Step()
+            return CoordinatorStep()
         del self.until_ms[key]
-        return Step(records=[Kept(key, 0)])
+        return CoordinatorStep(records=[Kept(key, 0)])
 
     def next_deadline_ms(self, key: str) -> int | None:
         return self.until_ms.get(key)
@@ -75,10 +75,10 @@ class Add(NamedTuple):
 
     key: str
 
-    def decide(self, machine: Numbers, ticket: Ticket[int], now: Moment) -> Step[Kept]:
-        machine.until_ms[self.key] = now.now_ms + PATIENCE_MS
+    def decide(self, machine: Numbers, pending_reply: PendingReply[int], now: Timestamps) -> CoordinatorStep[Kept]:
+        machine.until_ms[self.key] = now.now_ms + MAX_WAIT_MS
         number = machine.known.get(self.key, 0) + 1
-        return Step(records=[Kept(self.key, number)]).answer(ticket, number)
+        return CoordinatorStep(records=[Kept(self.key, number)]).answer(pending_reply, number)
 
 
 class Node:
@@ -163,11 +163,11 @@ def test_who_waits_when_the_lease_ends_is_sent_to_the_next_coordinator() -> None
 def test_what_time_brings_comes_in_time_and_is_kept() -> None:
     async def work(node: Node) -> None:
         await node.runtime.shard("a").ask(Add("a"))
-        await asyncio.sleep(PATIENCE_MS / 2000)
+        await asyncio.sleep(MAX_WAIT_MS / 2000)
         await node.runtime.shard("a").ask(Add("a"))
-        await asyncio.sleep(PATIENCE_MS / 2000 + 1)
+        await asyncio.sleep(MAX_WAIT_MS / 2000 + 1)
         assert node.known("a") == 2
-        await asyncio.sleep(PATIENCE_MS / 2000)
+        await asyncio.sleep(MAX_WAIT_MS / 2000)
         assert node.known("a") == 0
         assert node.partition.log.log_end_offset == 3
 

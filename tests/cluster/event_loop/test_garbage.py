@@ -1,12 +1,6 @@
 """Full collections that take long do so once."""
 
-from ottla.cluster.event_loop.garbage import (
-    FORGIVE_OBJECTS,
-    FORGIVE_S,
-    FULL,
-    LONG_S,
-    Pauses,
-)
+from ottla.cluster.event_loop.garbage import FORGIVE_OBJECTS, FULL, LONG_S, UNFREEZE_S, CollectionPauses
 
 
 class Process:
@@ -17,7 +11,7 @@ class Process:
         self.did: list[str] = []
         self.frozen = 80_000
         self.new = 0
-        self.pauses = Pauses(self, lambda: self.now_s)
+        self.pauses = CollectionPauses(self, lambda: self.now_s)
 
     def get_objects(self, generation: int) -> list[None]:
         assert generation == FULL
@@ -53,9 +47,9 @@ def test_what_took_long_is_not_looked_at_again() -> None:
 def test_after_a_while_everything_is_looked_at_once() -> None:
     process = Process()
     process.collect(0.1)
-    process.now_s += FORGIVE_S / 2
+    process.now_s += UNFREEZE_S / 2
     process.collect(0.1)
-    process.now_s += FORGIVE_S / 2
+    process.now_s += UNFREEZE_S / 2
     for _ in range(3):
         process.collect(0.1)
     assert process.did == ["freeze", "freeze", "unfreeze", "freeze", "freeze"]

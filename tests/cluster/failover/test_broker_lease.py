@@ -7,21 +7,21 @@ from uuid import UUID
 import pytest
 import structlog.testing
 
-from ottla.cluster.clocks.cluster_clock import ClusterClock, MachineClock
+from ottla.cluster.clocks.cluster_clock import ClusterClock, LocalSystemClock
 from ottla.cluster.failover.broker_lease import ASKING_MAX, BrokerLease
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import (
     DuplicateBrokerRegistrationError,
     InconsistentClusterIdError,
     StaleBrokerEpochError,
-    UnsupportedVersionError,
+    UnsupportedMetadataLevelError,
 )
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.replies import BrokerRegistered, HeartbeatReply, Reply
 from ottla.kraft.metadata.requests import BrokerHeartbeat, RegisterBrokerRequest
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.loop import simulate
-from tests.simulation.cluster import until
+from ottla.lab.sim_cluster import until
 
 SESSION_MS = 600
 HEARTBEAT_MS = 100
@@ -47,7 +47,7 @@ class Controller:
     def registration(self) -> RegisterBrokerRequest:
         """The broker's own: see Incarnation."""
         return RegisterBrokerRequest(
-            node_id=1, cluster_id="c", incarnation=UUID(int=1), listeners={}
+            node_id=1, cluster_id="c", incarnation=UUID(int=1), listeners={}, min_metadata_level=1, max_metadata_level=1
         )
 
     async def ask(self, request: object, timeout_s: float) -> Reply:
@@ -93,7 +93,7 @@ def made(controller: Controller) -> BrokerLease:
         controller,  # type: ignore[arg-type]
         controller,  # type: ignore[arg-type]
         MetadataCache(MetadataImage(offset=7)),
-        ClusterClock(MachineClock()),
+        ClusterClock(LocalSystemClock()),
         heartbeat_interval_ms=HEARTBEAT_MS,
         session_timeout_ms=SESSION_MS,
         suspect_ms=HEARTBEAT_MS,
@@ -268,7 +268,7 @@ def test_without_a_controller_nobody_waits_to_be_released() -> None:
     run(work)
 
 
-@pytest.mark.parametrize("error", [InconsistentClusterIdError, UnsupportedVersionError])
+@pytest.mark.parametrize("error", [InconsistentClusterIdError, UnsupportedMetadataLevelError])
 def test_a_refusal_that_no_time_can_mend_ends_the_broker(error: type[OttlaError]) -> None:
     """I9: to try it for ever would hide it from the operator."""
 

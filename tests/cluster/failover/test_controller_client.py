@@ -2,16 +2,14 @@
 
 import asyncio
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
-from ottla.cluster.failover.controller_client import (
-    ControllerClient,
-    ControllerUnavailableError,
-    decode_answer,
-    encode_answer,
-)
+from ottla.cluster.failover.controller_client import ControllerClient, ControllerUnavailableError
+from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.peers.network import Peer, PeerGoneError
+from ottla.cluster.peers.rpc import PeerRpc
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import NotControllerError, Refusal, UnknownTopicError
 from ottla.kraft.metadata.replies import Done, Refused
@@ -26,43 +24,38 @@ class World:
     """Node 1 asks. `leader` is where it believes the controller; answers are given one after the other."""
 
     def __init__(self, leader: int | None, *answers: ControllerAnswer | Exception) -> None:
-        self.node_id = 1
-        self.leader = leader
         self.answers = list(answers)
         self.asked = 0
         self.waited_for: list[int] = []
-        self.client = ControllerClient(
-            self,  # type: ignore[arg-type]
-            self,  # type: ignore[arg-type]
-            self,  # type: ignore[arg-type]
-            self,  # type: ignore[arg-type]
-            self,  # type: ignore[arg-type]
-            SimpleNamespace(reason="no leader is known"),  # type: ignore[arg-type]
-        )
-
-    @property
-    def node(self) -> SimpleNamespace:
-        """The driver's."""
-        return SimpleNamespace(leader_id=self.leader)
+        node: Any = self
+        membership = SimpleNamespace(voters={1, 2, 3})
+        driver: Any = SimpleNamespace(node_id=1, node=SimpleNamespace(leader_id=leader, membership=membership))
+        links: Any = SimpleNamespace(dead=())
+        self.client = ControllerClient(PeerRpc(1, node, node), ControllerLocator(driver, links), node, node)
+        """The client of node 1."""
+        self._other = PeerRpc(2, node, node)
+        ControllerClient(self._other, ControllerLocator(driver, links), node, node)
 
     def find(self, node_id: int) -> Peer:
         """See AddressBook."""
         return Peer(node_id, f"node{node_id}:9190")
 
     async def submit(self, _request: object) -> ControllerAnswer:
-        """This node is the controller."""
-        return await self._answer()
-
-    async def _answer(self) -> ControllerAnswer:
+        """See QuorumController."""
         self.asked += 1
         answer = self.answers.pop(0)
         if isinstance(answer, Exception):
             raise answer
         return answer
 
-    async def call(self, _peer: Peer, _method: str, _request: bytes, _timeout_s: float) -> bytes:
-        """The seam's: the controller is another node."""
-        return encode_answer(await self._answer())
+    async def call(self, _peer: Peer, method: str, request: bytes, _timeout_s: float, _traffic: object = None) -> bytes:
+        """See PeerNetwork."""
+        first = self.answers[0]
+        if isinstance(first, PeerGoneError):
+            self.asked += 1
+            del self.answers[0]
+            raise first
+        return await self._other.endpoints[method].serve(request)
 
     async def applied(self, offset: int) -> None:
         """See MetadataCache."""
@@ -80,9 +73,7 @@ def test_a_change_is_told_when_it_is_visible_here(leader: int) -> None:
 
 @pytest.mark.parametrize("leader", [1, 2])
 def test_a_refusal_is_raised_as_it_was(leader: int) -> None:
-    world = World(
-        leader, ControllerAnswer(7, Refused(refusal=Refusal.of(UnknownTopicError("no t"))))
-    )
+    world = World(leader, ControllerAnswer(7, Refused(refusal=Refusal.of(UnknownTopicError("no t")))))
     with pytest.raises(OttlaError, match="no t") as raised:
         simulate(world.client.ask(REQUEST, 5.0))
     assert raised.value.code == UnknownTopicError.code
@@ -90,9 +81,7 @@ def test_a_refusal_is_raised_as_it_was(leader: int) -> None:
 
 
 def test_it_is_asked_again_until_somebody_answers() -> None:
-    world = World(
-        2, PeerGoneError("gone"), NotControllerError("not me"), ControllerAnswer(7, Done())
-    )
+    world = World(2, PeerGoneError("gone"), NotControllerError("not me"), ControllerAnswer(7, Done()))
     assert simulate(world.client.ask(REQUEST, 5.0)) == Done()
     assert world.asked == 3
 
@@ -112,10 +101,5 @@ def test_nobody_to_ask_is_said_so_in_time() -> None:
     world = World(None)
     with pytest.raises(ControllerUnavailableError, match="within 2 s"):
         simulate(world.client.ask(REQUEST, 2.0))
-    with pytest.raises(ControllerUnavailableError, match="no leader"):
+    with pytest.raises(ControllerUnavailableError, match="knows no leader"):
         simulate(world.client.ask_once(REQUEST, 2.0))
-
-
-def test_answers_come_through_as_they_were() -> None:
-    for answer in (ControllerAnswer(-1, Done()), ControllerAnswer(2**40, Done())):
-        assert decode_answer(encode_answer(answer)) == answer

@@ -29,9 +29,7 @@ class Controller:
         return PartitionsAltered(
             partitions=tuple(
                 AlteredPartition(
-                    topic_id=each.topic_id,
-                    partition=each.partition,
-                    refusal=refusal if each.topic_id == BAD else None,
+                    topic_id=each.topic_id, partition=each.partition, refusal=refusal if each.topic_id == BAD else None
                 )
                 for each in request.proposals
             )

@@ -17,8 +17,7 @@ T = UUID(int=1)
 
 def image(*topics: TopicImage) -> MetadataImage:
     return MetadataImage(
-        topics_by_id={each.topic_id: each for each in topics},
-        topics_by_name={each.name: each for each in topics},
+        topics_by_id={each.topic_id: each for each in topics}, topics_by_name={each.name: each for each in topics}
     )
 
 
@@ -30,11 +29,7 @@ def part(
     leader: int, epoch: int = 0, *, partition_epoch: int = 0, replicas: tuple[int, ...] = (1, 2, 3)
 ) -> PartitionRegistration:
     return PartitionRegistration(
-        replicas=replicas,
-        isr=replicas,
-        leader=leader,
-        leader_epoch=epoch,
-        partition_epoch=partition_epoch,
+        replicas=replicas, isr=replicas, leader=leader, leader_epoch=epoch, partition_epoch=partition_epoch
     )
 
 
@@ -44,9 +39,7 @@ def test_nothing_changes_between_equal_images() -> None:
 
 
 def test_a_new_topic_is_led_or_followed() -> None:
-    changes = local_changes(
-        EMPTY_IMAGE, image(topic(part(1), part(2), part(2, replicas=(2, 3)))), ME
-    )
+    changes = local_changes(EMPTY_IMAGE, image(topic(part(1), part(2), part(2, replicas=(2, 3)))), ME)
     assert [each.identity.partition for each in changes.leaders] == [0]
     assert [each.identity.partition for each in changes.followers] == [1]
 
@@ -86,10 +79,7 @@ class Local:
     def take(self, changes: LocalChanges) -> None:
         for identity in (*changes.deleted, *changes.removed):
             self.replicas.pop(identity, None)
-        for role, replicas in (
-            ("leader", (*changes.leaders, *changes.updated)),
-            ("follower", changes.followers),
-        ):
+        for role, replicas in (("leader", (*changes.leaders, *changes.updated)), ("follower", changes.followers)):
             for each in replicas:
                 found = each.registration
                 known = found.partition_epoch if role == "leader" else -1
@@ -98,12 +88,7 @@ class Local:
 
 REPLICAS = st.lists(st.integers(1, 3), min_size=1, max_size=3, unique=True).map(tuple)
 CHANGES = st.lists(
-    st.tuples(
-        st.integers(1, 3),
-        st.sampled_from(["lead", "isr", "assign", "delete"]),
-        st.integers(-1, 2),
-        REPLICAS,
-    ),
+    st.tuples(st.integers(1, 3), st.sampled_from(["lead", "isr", "assign", "delete"]), st.integers(-1, 2), REPLICAS),
     max_size=12,
 )
 

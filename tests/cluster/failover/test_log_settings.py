@@ -6,22 +6,14 @@ import msgspec
 import pytest
 
 from ottla.cluster.failover.log_settings import TopicSettings, log_config
-from ottla.kraft.metadata.config_definitions import (
-    BROKER_KEYS,
-    THROTTLED_REPLICAS_KEYS,
-    TOPIC_KEYS,
-    TOPIC_SYNONYMS,
-)
+from ottla.kraft.metadata.config_definitions import BROKER_KEYS, THROTTLED_REPLICAS_KEYS, TOPIC_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
-from ottla.kraft.metadata.effective_config import Floors, topic_resource
+from ottla.kraft.metadata.effective_config import ConfigLayers, topic_resource
 from ottla.storage.log_config import LogConfig
 from tests.kraft.metadata.lab import Lab
 
 # Decided by the controller and the leader's state, not by the log.
-NOT_OF_THE_LOG = {
-    "min.insync.replicas",
-    "unclean.leader.election.enable",
-} | THROTTLED_REPLICAS_KEYS
+NOT_OF_THE_LOG = {"min.insync.replicas", "unclean.leader.election.enable"} | THROTTLED_REPLICAS_KEYS
 OTHER: dict[str, str] = {
     "cleanup.policy": "delete,compact",
     "compression.type": "zstd",
@@ -38,19 +30,19 @@ LOG_KEYS = sorted(TOPIC_KEYS.keys() - NOT_OF_THE_LOG)
 def test_no_setting_is_without_effect(key: str, at: str) -> None:
     name = key if at == "topic" else TOPIC_SYNONYMS[key]
     text = OTHER.get(key) or str(int(as_text(TOPIC_KEYS[key].default)) // 2 + 100)
-    floors: dict[str, Any] = {at: {name: text}, "static": {name: text}}
-    changed = _changes(log_config(Floors(**floors)))
+    config_layers: dict[str, Any] = {at: {name: text}, "static": {name: text}}
+    changed = _changes(log_config(ConfigLayers(**config_layers)))
     assert len(changed) == 1
     assert as_text(next(iter(changed.values()))) in (text, "compact,delete")
 
 
 def test_producers_are_forgotten_when_the_broker_says() -> None:
-    found = log_config(Floors(cluster={"producer.id.expiration.ms": "77"}))
+    found = log_config(ConfigLayers(cluster={"producer.id.expiration.ms": "77"}))
     assert _changes(found) == {"producer_id_expiration_ms": 77}
 
 
 def test_the_defaults_of_topics_are_those_of_logs() -> None:
-    assert _changes(log_config(Floors())) == {}
+    assert _changes(log_config(ConfigLayers())) == {}
 
 
 @pytest.mark.parametrize("key", LOG_KEYS)
@@ -59,15 +51,13 @@ def test_the_smallest_and_the_largest_value_can_be_had(key: str) -> None:
     for limit in (definition.minimum, definition.maximum):
         if limit is not None:
             definition.parse(as_text(limit))
-            log_config(Floors(topic={key: as_text(limit)}))
+            log_config(ConfigLayers(topic={key: as_text(limit)}))
     assert BROKER_KEYS[TOPIC_SYNONYMS[key]].minimum == definition.minimum
 
 
 def _changes(found: LogConfig) -> dict[str, Any]:
     plain = msgspec.structs.asdict(LogConfig())
-    return {
-        name: value for name, value in msgspec.structs.asdict(found).items() if value != plain[name]
-    }
+    return {name: value for name, value in msgspec.structs.asdict(found).items() if value != plain[name]}
 
 
 def test_a_change_of_settings_reaches_a_topic_that_was_asked_about_before() -> None:

@@ -7,21 +7,23 @@ from uuid import UUID
 import pytest
 
 from ottla.cluster.failover.metadata_follower import RETRY_MISSING_S, MetadataFollower
+from ottla.cluster.replication import applied_metadata
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.kraft.metadata.image import (
     EMPTY_IMAGE,
     BrokerRegistration,
     MetadataImage,
+    MetadataPosition,
     PartitionRegistration,
     TopicImage,
 )
-from ottla.kraft.metadata.records import CLUSTER, ConfigResource, ResourceType
+from ottla.kraft.metadata.records import CLUSTER, ConfigResource, ResourceType, TermStart
 from ottla.lab.disk import SimDisk
 from ottla.lab.loop import simulate
+from ottla.lab.sim_cluster import until
 from tests.clocks import SetClock
-from tests.cluster.replication.house import T0, House, led_by
+from tests.cluster.replication.harness import T0, Harness, led_by
 from tests.cluster.replication.replicas import TOPIC_ID, disk
-from tests.simulation.cluster import until
 
 NEW_ID = UUID(int=8)
 TOPIC = ConfigResource(ResourceType.TOPIC, "t")
@@ -33,36 +35,38 @@ def image(
     topic_id: UUID = TOPIC_ID,
     configs: Mapping[ConfigResource, Mapping[str, str]] | None = None,
     other: PartitionRegistration | None = None,
+    offset: int = -1,
+    term_id: bytes = b"",
 ) -> MetadataImage:
     """This broker, node 1, is registered; topic `t` has one partition, or is not there, and so has topic `other`."""
     topics = [] if partition is None else [TopicImage("t", topic_id, {0: partition})]
     topics += [] if other is None else [TopicImage("other", UUID(int=9), {0: other})]
-    broker = BrokerRegistration(
-        node_id=1, broker_epoch=10, incarnation=UUID(int=1), listeners={}, fenced=False
-    )
+    broker = BrokerRegistration(node_id=1, broker_epoch=10, incarnation=UUID(int=1), listeners={}, fenced=False)
     return MetadataImage(
         topics_by_id={each.topic_id: each for each in topics},
         topics_by_name={each.name: each for each in topics},
         brokers={1: broker},
         configs=configs or {},
+        offset=offset,
+        term_starts=(TermStart(term_id, 1),) if term_id else (),
     )
 
 
-Work = Callable[[MetadataFollower, House], Awaitable[None]]
+Work = Callable[[MetadataFollower, Harness], Awaitable[None]]
 
 
 def run(work: Work, on: SimDisk | None = None, *, begun: bool = True) -> None:
     async def running() -> None:
-        house = await House.opened(on or disk())
-        follower = MetadataFollower(1, house.manager, {}, SetClock())
+        harness = await Harness.opened(on or disk())
+        follower = MetadataFollower(1, harness.manager, {}, SetClock())
         tasks = [
             asyncio.get_running_loop().create_task(each)
-            for each in (house.manager.run(), follower.run(), house.directory.run_removals())
+            for each in (harness.manager.run(), follower.run(), harness.directory.run_removals())
         ]
         if begun:
             follower.begin()
-        await work(follower, house)
-        await house.directory.close()
+        await work(follower, harness)
+        await harness.directory.close()
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
@@ -70,42 +74,42 @@ def run(work: Work, on: SimDisk | None = None, *, begun: bool = True) -> None:
     simulate(running())
 
 
-def leads(house: House) -> bool:
-    found = house.manager.partitions.get(T0)
+def leads(harness: Harness) -> bool:
+    found = harness.manager.partitions.get(T0)
     return found is not None and isinstance(found.role, LeaderState)
 
 
 def test_no_role_is_taken_before_the_broker_is_registered() -> None:
     """KIP-631: the image may be of its last life, in which it led."""
 
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
         await asyncio.sleep(1.0)
-        assert house.manager.partitions == {}
+        assert harness.manager.partitions == {}
         follower.begin()
-        await until(lambda: leads(house), 1.0, "the role")
+        await until(lambda: leads(harness), 1.0, "the role")
 
     run(work, begun=False)
 
 
 def test_an_isr_change_reaches_the_leader() -> None:
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
-        await until(lambda: leads(house), 1.0, "the role")
-        state = house.manager.partitions[T0].leader()
+        await until(lambda: leads(harness), 1.0, "the role")
+        state = harness.manager.partitions[T0].leader()
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1, isr=(1, 2), partition_epoch=1)))
         await until(lambda: state.isr == {1, 2}, 1.0, "the ISR")
-        assert house.manager.partitions[T0].role is state
+        assert harness.manager.partitions[T0].role is state
 
     run(work)
 
 
 def test_a_new_epoch_with_the_same_leader_is_begun() -> None:
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
-        await until(lambda: leads(house), 1.0, "the role")
+        await until(lambda: leads(harness), 1.0, "the role")
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 2, partition_epoch=1)))
-        await until(lambda: house.manager.partitions[T0].leader_epoch == 2, 1.0, "the epoch")
+        await until(lambda: harness.manager.partitions[T0].leader_epoch == 2, 1.0, "the epoch")
 
     run(work)
 
@@ -115,33 +119,34 @@ def test_what_is_assigned_elsewhere_or_deleted_leaves_disk_and_memory() -> None:
     elsewhere = PartitionRegistration(replicas=(2, 3), isr=(2, 3), leader=2, leader_epoch=2)
     for end in (image(elsewhere), image(None), image(led_by(2, 0), topic_id=NEW_ID)):
 
-        async def work(follower: MetadataFollower, house: House, end: MetadataImage = end) -> None:
+        async def work(follower: MetadataFollower, harness: Harness, end: MetadataImage = end) -> None:
             follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
-            await until(lambda: leads(house), 1.0, "the role")
+            await until(lambda: leads(harness), 1.0, "the role")
             follower.metadata_changed(EMPTY_IMAGE, end)
-            assert T0 not in house.manager.partitions, "served no longer, whatever the disk does"
-            await until(lambda: house.directory.get(str(TOPIC_ID), 0) is None, 1.0, "the removal")
+            assert T0 not in harness.manager.partitions, "served no longer, whatever the disk does"
+            await until(lambda: harness.directory.get(str(TOPIC_ID), 0) is None, 1.0, "the removal")
 
         run(work)
 
 
-def test_what_was_deleted_while_this_node_was_away_is_a_stray() -> None:
+def test_what_was_deleted_while_this_node_was_away_is_deleted() -> None:
     """I8: its log lies in the folder that the namesake needs."""
     on = disk()
 
-    async def before(follower: MetadataFollower, house: House) -> None:
+    async def before(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
-        await until(lambda: leads(house), 1.0, "the role")
+        await until(lambda: leads(harness), 1.0, "the role")
 
-    async def after(follower: MetadataFollower, house: House) -> None:
+    async def after(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1), topic_id=NEW_ID))
-        await until(lambda: len(house.manager.partitions) == 1, 1.0, "the namesake")
-        assert house.directory.get(str(TOPIC_ID), 0) is None
-        assert house.directory.get(str(NEW_ID), 0) is not None
+        await until(lambda: len(harness.manager.partitions) == 1, 1.0, "the namesake")
+        assert harness.directory.get(str(TOPIC_ID), 0) is None
+        assert harness.directory.get(str(NEW_ID), 0) is not None
+        assert await harness.manager.stray_logs.all() == []
 
-    async def kept(follower: MetadataFollower, house: House) -> None:
+    async def kept(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
-        await until(lambda: leads(house), 1.0, "the role")
+        await until(lambda: leads(harness), 1.0, "the role")
 
     run(before, on)
     run(kept, on)
@@ -153,19 +158,19 @@ def test_a_role_ends_with_the_image_that_gives_it_to_another(busy: str) -> None:
     """Row 13: a deposed leader that came back answered as one for as long as its disk made new topics."""
     slow = disk()
 
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
-        await until(lambda: leads(house), 1.0, "the role")
+        await until(lambda: leads(harness), 1.0, "the role")
         slow.sync_seconds = (5.0, 5.0)
         if busy == "making logs":
             follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1), other=led_by(1, 0)))
             await asyncio.sleep(0.1)
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(2, 2), other=led_by(1, 0)))
-        assert not leads(house)
+        assert not leads(harness)
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 3), other=led_by(1, 0)))
-        assert leads(house), "nor does a role wait for the disk"
-        assert len(house.manager.partitions) == 1
-        await until(lambda: len(house.manager.partitions) == 2, 20.0, "the other topic's log")
+        assert leads(harness), "nor does a role wait for the disk"
+        assert len(harness.manager.partitions) == 1
+        await until(lambda: len(harness.manager.partitions) == 2, 20.0, "the other topic's log")
 
     run(work, slow)
 
@@ -173,14 +178,14 @@ def test_a_role_ends_with_the_image_that_gives_it_to_another(busy: str) -> None:
 def test_a_log_that_is_being_made_gets_the_role_of_the_newest_image() -> None:
     slow = disk()
 
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
         slow.sync_seconds = (1.0, 1.0)
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
         await asyncio.sleep(0.1)
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(2, 2)))
-        await until(lambda: T0 in house.manager.partitions, 5.0, "the replica")
-        assert not leads(house)
-        assert house.manager.partitions[T0].leader_epoch == 2
+        await until(lambda: T0 in harness.manager.partitions, 5.0, "the replica")
+        assert not leads(harness)
+        assert harness.manager.partitions[T0].leader_epoch == 2
 
     run(work, slow)
 
@@ -190,18 +195,18 @@ def test_what_comes_back_while_its_log_is_deleted_begins_anew() -> None:
     slow = disk()
     elsewhere = PartitionRegistration(replicas=(2, 3), isr=(2, 3), leader=2, leader_epoch=2)
 
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
-        await until(lambda: leads(house), 1.0, "the role")
-        old = house.manager.partitions[T0].log
+        await until(lambda: leads(harness), 1.0, "the role")
+        old = harness.manager.partitions[T0].log
         slow.sync_seconds = (1.0, 1.0)
         for end in (image(elsewhere), image(led_by(1, 3)), image(elsewhere), image(led_by(1, 5))):
             follower.metadata_changed(EMPTY_IMAGE, end)
-            assert T0 not in house.manager.partitions
-        await until(lambda: leads(house), 10.0, "the new role")
+            assert T0 not in harness.manager.partitions
+        await until(lambda: leads(harness), 10.0, "the new role")
         await asyncio.sleep(2 * RETRY_MISSING_S)
-        assert house.manager.partitions[T0].log is not old
-        assert house.directory.get(str(TOPIC_ID), 0) is house.manager.partitions[T0].log
+        assert harness.manager.partitions[T0].log is not old
+        assert harness.directory.get(str(TOPIC_ID), 0) is harness.manager.partitions[T0].log
 
     run(work, slow)
 
@@ -210,13 +215,15 @@ def test_a_replica_whose_log_could_not_be_made_is_made_when_there_is_room() -> N
     """S7."""
     full = disk()
 
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
+        follower.metadata_changed(EMPTY_IMAGE, image(None, offset=9, term_id=b"a"))
+        await until(lambda: harness.manager.applied is not None, 1.0, "the position")
         full.capacity = full.used_bytes()
-        follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
+        follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1), offset=9, term_id=b"a"))
         await asyncio.sleep(2.5 * RETRY_MISSING_S)
-        assert not leads(house)
+        assert not leads(harness)
         full.capacity = None
-        await until(lambda: leads(house), 1.5 * RETRY_MISSING_S, "the role")
+        await until(lambda: leads(harness), 1.5 * RETRY_MISSING_S, "the role")
 
     run(work, full)
 
@@ -225,26 +232,26 @@ def test_a_role_that_came_with_newer_metadata_is_not_begun_again() -> None:
     """Its leader epoch would begin anew, with nothing known of followers that will not say it twice."""
     full = disk()
 
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
         full.capacity = full.used_bytes()
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
         await asyncio.sleep(0.1)
-        assert not leads(house)
+        assert not leads(harness)
         full.capacity = None
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 2, partition_epoch=1)))
-        await until(lambda: leads(house), 1.0, "the role")
-        state = house.manager.partitions[T0].leader()
+        await until(lambda: leads(harness), 1.0, "the role")
+        state = harness.manager.partitions[T0].leader()
         await asyncio.sleep(2.5 * RETRY_MISSING_S)
-        assert house.manager.partitions[T0].leader() is state
+        assert harness.manager.partitions[T0].leader() is state
 
     run(work, full)
 
 
 def test_changed_settings_reach_the_replicas_that_are_here() -> None:
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
-        await until(lambda: leads(house), 1.0, "the role")
-        partition = house.manager.partitions[T0]
+        await until(lambda: leads(harness), 1.0, "the role")
+        partition = harness.manager.partitions[T0]
         settings = {"min.insync.replicas": "3", "retention.ms": "12345"}
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1), configs={TOPIC: settings}))
         await until(lambda: partition.log.config.retention_ms == 12345, 1.0, "the setting")
@@ -254,15 +261,13 @@ def test_changed_settings_reach_the_replicas_that_are_here() -> None:
 
 
 def test_a_setting_for_all_reaches_each_replica() -> None:
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
-        await until(lambda: leads(house), 1.0, "the role")
-        log = house.manager.partitions[T0].log
+        await until(lambda: leads(harness), 1.0, "the role")
+        log = harness.manager.partitions[T0].log
         for key, resource in enumerate((CLUSTER, ConfigResource(ResourceType.BROKER, "1"))):
             settings = {"log.retention.ms": str(key + 5)}
-            follower.metadata_changed(
-                EMPTY_IMAGE, image(led_by(1, 1), configs={resource: settings})
-            )
+            follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1), configs={resource: settings}))
             assert log.config.retention_ms == key + 5
 
     run(work)
@@ -271,14 +276,14 @@ def test_a_setting_for_all_reaches_each_replica() -> None:
 def test_a_setting_that_changes_while_the_log_is_made_is_not_forgotten() -> None:
     slow = disk()
 
-    async def work(follower: MetadataFollower, house: House) -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
         slow.sync_seconds = (1.0, 1.0)
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
         await asyncio.sleep(0.1)
         settings = {"retention.ms": "12345"}
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1), configs={TOPIC: settings}))
-        await until(lambda: leads(house), 5.0, "the role")
-        assert house.manager.partitions[T0].log.config.retention_ms == 12345
+        await until(lambda: leads(harness), 5.0, "the role")
+        assert harness.manager.partitions[T0].log.config.retention_ms == 12345
 
     run(work, slow)
 
@@ -286,16 +291,124 @@ def test_a_setting_that_changes_while_the_log_is_made_is_not_forgotten() -> None
 def test_whoever_became_eligible_may_join_without_another_ack() -> None:
     """Its last acknowledgement may have come while it was still fenced; without news none follows."""
 
-    async def work(follower: MetadataFollower, house: House) -> None:
-        house.unfit.add(2)
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
+        harness.unfit.add(2)
         partition = led_by(1, 1, isr=(1,))
         follower.metadata_changed(EMPTY_IMAGE, image(partition))
-        await until(lambda: leads(house), 1.0, "the role")
-        state = house.manager.partitions[T0].leader()
+        await until(lambda: leads(harness), 1.0, "the role")
+        state = harness.manager.partitions[T0].leader()
         state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
-        house.unfit.clear()
+        harness.unfit.clear()
         follower.metadata_changed(EMPTY_IMAGE, image(partition))
-        await until(lambda: house.proposed != [], 1.0, "the proposal")
-        assert dict(house.proposed[0].members) == {1: -1, 2: 20}
+        await until(lambda: harness.proposed != [], 1.0, "the proposal")
+        assert dict(harness.proposed[0].members) == {1: -1, 2: 20}
 
     run(work)
+
+
+async def _leads_in_term_a(follower: MetadataFollower, harness: Harness) -> None:
+    follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1), offset=9, term_id=b"a"))
+    await until(lambda: leads(harness), 1.0, "the role")
+
+
+def test_a_log_is_kept_if_the_metadata_that_named_it_are_lost() -> None:
+    """Row 10: its topic may have been made by entries that the cluster does not have any more."""
+    on = disk()
+
+    async def after(follower: MetadataFollower, harness: Harness) -> None:
+        namesake = image(led_by(1, 1), topic_id=NEW_ID, offset=99, term_id=b"b")
+        follower.metadata_changed(EMPTY_IMAGE, namesake)
+        await until(lambda: len(harness.manager.partitions) == 1, 1.0, "the namesake")
+        assert [each.identity.topic_id for each in await harness.manager.stray_logs.all()] == [str(TOPIC_ID)]
+
+    run(_leads_in_term_a, on)
+    run(after, on)
+
+
+def test_metadata_may_also_be_lost_while_a_node_runs() -> None:
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
+        await _leads_in_term_a(follower, harness)
+        follower.metadata_changed(EMPTY_IMAGE, image(None, offset=99, term_id=b"b"))
+        assert T0 not in harness.manager.partitions
+        await until(lambda: harness.directory.get(str(TOPIC_ID), 0) is None, 1.0, "the renaming")
+        assert len(await harness.manager.stray_logs.all()) == 1
+
+    run(work)
+
+
+def test_no_log_takes_records_before_it_is_durable_that_its_metadata_were_applied() -> None:
+    """After a power loss the log would be taken for one that older metadata named, and that was deleted since."""
+    on = disk()
+
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
+        on.failing = applied_metadata.FILE
+        follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1), offset=9, term_id=b"a"))
+        await until(lambda: T0 in harness.manager.partitions, 1.0, "the log")
+        await asyncio.sleep(5.0)
+        assert not leads(harness)
+        on.failing = None
+        await until(lambda: leads(harness), 5.0, "the role")
+        assert applied_metadata.read(on) == MetadataPosition(9, b"a")
+
+    run(work, on)
+
+
+def test_a_leader_does_not_wait_longer_because_that_is_written_down() -> None:
+    on = disk()
+
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
+        loop = asyncio.get_running_loop()
+        on.sync_seconds = (0.1, 0.1)
+        took_s = []
+        first = image(led_by(1, 1), offset=9, term_id=b"a")
+        # The second comes with a position that is written down already.
+        second = image(led_by(1, 1), other=led_by(1, 1), offset=9, term_id=b"a")
+        for made, found in enumerate((first, second), start=1):
+            began_s = loop.time()
+            follower.metadata_changed(EMPTY_IMAGE, found)
+            await until(lambda made=made: len(list(harness.manager.led())) == made, 1.0, "the role")
+            took_s.append(loop.time() - began_s)
+        assert took_s[0] == pytest.approx(took_s[1], abs=0.05)
+
+    run(work, on)
+
+
+def test_a_log_that_cannot_be_read_when_metadata_are_lost_is_kept_at_the_next_start() -> None:
+    on = disk()
+
+    async def unreadable(follower: MetadataFollower, harness: Harness) -> None:
+        assert harness.manager.has_unreadable_logs
+        follower.metadata_changed(EMPTY_IMAGE, image(None, offset=99, term_id=b"b"))
+        await until(lambda: harness.manager.applied is None, 1.0, "the doubt")
+
+    async def readable(follower: MetadataFollower, harness: Harness) -> None:
+        follower.metadata_changed(EMPTY_IMAGE, image(None, offset=120, term_id=b"b"))
+        await until(lambda: harness.directory.get(str(TOPIC_ID), 0) is None, 1.0, "the renaming")
+        assert len(await harness.manager.stray_logs.all()) == 1
+
+    run(_leads_in_term_a, on)
+    identity = on.read_file("t-0/partition.meta")
+    on.overwrite("t-0/partition.meta", b"damaged")
+    run(unreadable, on)
+    on.overwrite("t-0/partition.meta", identity)
+    run(readable, on)
+
+
+def test_a_log_that_cannot_be_renamed_is_kept_at_the_next_start() -> None:
+    on = disk()
+
+    async def failing(follower: MetadataFollower, harness: Harness) -> None:
+        on.failing = ""
+        follower.metadata_changed(EMPTY_IMAGE, image(None, offset=99, term_id=b"b"))
+        await until(lambda: bool(harness.directory.failed), 1.0, "the failure")
+        on.failing = None
+        await until(lambda: harness.manager.applied is None, 5.0, "the doubt")
+
+    async def again(follower: MetadataFollower, harness: Harness) -> None:
+        follower.metadata_changed(EMPTY_IMAGE, image(None, offset=120, term_id=b"b"))
+        await until(lambda: harness.directory.get(str(TOPIC_ID), 0) is None, 1.0, "the renaming")
+        assert len(await harness.manager.stray_logs.all()) == 1
+
+    run(_leads_in_term_a, on)
+    run(failing, on)
+    run(again, on)

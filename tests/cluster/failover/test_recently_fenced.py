@@ -10,11 +10,7 @@ from tests.clocks import SetClock
 def image(**fenced: bool) -> MetadataImage:
     brokers = {
         int(name[1:]): BrokerRegistration(
-            node_id=int(name[1:]),
-            broker_epoch=1,
-            incarnation=UUID(int=1),
-            listeners={},
-            fenced=away,
+            node_id=int(name[1:]), broker_epoch=1, incarnation=UUID(int=1), listeners={}, fenced=away
         )
         for name, away in fenced.items()
     }

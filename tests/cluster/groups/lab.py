@@ -5,20 +5,16 @@ from collections.abc import Iterable
 from typing import Any
 
 from ottla.cluster.coordination.errors import NotCoordinatorError
-from ottla.cluster.coordination.moment import Moment
+from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.group import ClassicGroup
 from ottla.cluster.groups.coordinator import Coordinator
-from ottla.cluster.groups.offsets import Position, TopicPartition
+from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.records import GroupRecord, decode_record, encode_key, encode_value
 from ottla.cluster.groups.settings import GroupSettings, MemberClient
-from ottla.cluster.groups.step import Step
+from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError
 from ottla.wire.messages.heartbeat import HeartbeatRequest
-from ottla.wire.messages.join_group import (
-    JoinGroupRequest,
-    JoinGroupRequestProtocol,
-    JoinGroupResponse,
-)
+from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from ottla.wire.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
@@ -39,12 +35,12 @@ class Lab:
         self.answers: dict[int, Any] = {}
         self.log: list[GroupRecord] = []
         self.keeps = True
-        self.held: list[Step] = []
+        self.held: list[GroupStep] = []
         self._tickets = 0
 
     @property
-    def clock(self) -> Moment:
-        return Moment(self.now_ms, self.wall_ms)
+    def clock(self) -> Timestamps:
+        return Timestamps(self.now_ms, self.wall_ms)
 
     @property
     def group(self) -> ClassicGroup:
@@ -54,25 +50,25 @@ class Lab:
     def state(self) -> str:
         return self.group.state.value
 
-    def perform(self, step: Step) -> None:
+    def perform(self, step: GroupStep) -> None:
         """What a shard does with a step."""
         if step.records and not self.keeps:
             self.held.append(step)
             return
         self._kept(step)
 
-    def _kept(self, step: Step) -> None:
+    def _kept(self, step: GroupStep) -> None:
         self.log += step.records
         self.coordinator.replay(step.records)
-        for ticket, response in step.answers:
-            self.tell(ticket, response)
+        for pending_reply, response in step.answers:
+            self.tell(pending_reply, response)
         if step.kept is not None:
             self.perform(step.kept())
 
-    def tell(self, ticket: int, response: Any) -> None:
+    def tell(self, pending_reply: int, response: Any) -> None:
         """The answer to a request goes out."""
-        assert ticket not in self.answers, "answered twice"
-        self.answers[ticket] = response
+        assert pending_reply not in self.answers, "answered twice"
+        self.answers[pending_reply] = response
 
     def keep_all(self) -> None:
         """The log catches up."""
@@ -86,21 +82,21 @@ class Lab:
         for step in held:
             self.lose(step, NotCoordinatorError("gone"))
 
-    def lose(self, step: Step, error: OttlaError) -> None:
+    def lose(self, step: GroupStep, error: OttlaError) -> None:
         """A step whose records will not be kept."""
-        for ticket, _ in step.answers:
-            self.tell(ticket, error)
+        for pending_reply, _ in step.answers:
+            self.tell(pending_reply, error)
         if step.lost is not None:
             self.perform(step.lost(error))
 
     def _ask(self, decide: Any) -> int:
         self._tickets += 1
-        ticket = self._tickets
+        pending_reply = self._tickets
         try:
-            self.perform(decide(ticket))
+            self.perform(decide(pending_reply))
         except OttlaError as error:
-            self.tell(ticket, error)
-        return ticket
+            self.tell(pending_reply, error)
+        return pending_reply
 
     def join(
         self,
@@ -120,21 +116,13 @@ class Lab:
             member_id=member_id,
             group_instance_id=instance,
             protocol_type=protocol_type,
-            protocols=tuple(
-                JoinGroupRequestProtocol(name=name, metadata=data) for name, data in protocols
-            ),
+            protocols=tuple(JoinGroupRequestProtocol(name=name, metadata=data) for name, data in protocols),
         )
         caller = MemberClient(client, "/host", knows_member_id_required=told_first)
-        return self._ask(
-            lambda ticket: self.coordinator.groups.join(request, caller, ticket, self.clock)
-        )
+        return self._ask(lambda pending_reply: self.coordinator.groups.join(request, caller, pending_reply, self.clock))
 
     def sync(
-        self,
-        member_id: str,
-        generation: int,
-        assignments: dict[str, bytes] | None = None,
-        instance: str | None = None,
+        self, member_id: str, generation: int, assignments: dict[str, bytes] | None = None, instance: str | None = None
     ) -> int:
         request = SyncGroupRequest(
             group_id=GROUP,
@@ -146,33 +134,23 @@ class Lab:
                 for key, value in (assignments or {}).items()
             ),
         )
-        return self._ask(lambda ticket: self.coordinator.groups.sync(request, ticket, self.clock))
+        return self._ask(lambda pending_reply: self.coordinator.groups.sync(request, pending_reply, self.clock))
 
     def heartbeat(self, member_id: str, generation: int, instance: str | None = None) -> int:
         request = HeartbeatRequest(
-            group_id=GROUP,
-            generation_id=generation,
-            member_id=member_id,
-            group_instance_id=instance,
+            group_id=GROUP, generation_id=generation, member_id=member_id, group_instance_id=instance
         )
-        return self._ask(
-            lambda ticket: self.coordinator.groups.heartbeat(request, ticket, self.clock)
-        )
+        return self._ask(lambda pending_reply: self.coordinator.groups.heartbeat(request, pending_reply, self.clock))
 
     def leave(self, *members: str, instance: str | None = None) -> int:
         identities = [MemberIdentity(member_id=each) for each in members]
         if instance is not None:
             identities.append(MemberIdentity(member_id="", group_instance_id=instance))
         request = LeaveGroupRequest(group_id=GROUP, members=tuple(identities))
-        return self._ask(lambda ticket: self.coordinator.groups.leave(request, ticket, self.clock))
+        return self._ask(lambda pending_reply: self.coordinator.groups.leave(request, pending_reply, self.clock))
 
     def commit(
-        self,
-        offset: int,
-        member_id: str = "",
-        generation: int = -1,
-        partition: int = 0,
-        expires_wall_ms: int = -1,
+        self, offset: int, member_id: str = "", generation: int = -1, partition: int = 0, expires_wall_ms: int = -1
     ) -> int:
         offsets = {partition: offset}
         return self.commit_all(offsets, member_id, generation, expires_wall_ms=expires_wall_ms)
@@ -186,28 +164,23 @@ class Lab:
         expires_wall_ms: int = -1,
     ) -> int:
         request = OffsetCommitRequest(
-            group_id=GROUP,
-            generation_id_or_member_epoch=generation,
-            member_id=member_id,
-            group_instance_id=instance,
+            group_id=GROUP, generation_id_or_member_epoch=generation, member_id=member_id, group_instance_id=instance
         )
         positions = {
-            TopicPartition("t", partition): Position(offset, -1, "", self.wall_ms, expires_wall_ms)
+            OffsetPartition("t", partition): CommittedOffset(offset, -1, "", self.wall_ms, expires_wall_ms)
             for partition, offset in offsets.items()
         }
         return self._ask(
-            lambda ticket: self.coordinator.commit(GROUP, positions, request, self.clock).answer(
-                ticket, max(offsets.values())
+            lambda pending_reply: self.coordinator.commit(GROUP, positions, request, self.clock).answer(
+                pending_reply, max(offsets.values())
             )
         )
 
     def delete(self) -> int:
-        return self._ask(
-            lambda ticket: self.coordinator.delete_group(GROUP).answer(ticket, "deleted")
-        )
+        return self._ask(lambda pending_reply: self.coordinator.delete_group(GROUP).answer(pending_reply, "deleted"))
 
     def committed(self, partition: int = 0) -> int | None:
-        found = self.coordinator.offsets.of(GROUP).get(TopicPartition("t", partition))
+        found = self.coordinator.offsets.of(GROUP).get(OffsetPartition("t", partition))
         return None if found is None else found.offset
 
     def sleep(self, ms: int) -> None:
@@ -242,19 +215,19 @@ class Lab:
     def settled(self, *clients: str) -> tuple[int, list[str]]:
         """A stable group of new members: the generation and their ids, the leader first."""
         tickets = [self.join(client=client) for client in clients]
-        for ticket in tickets[1:]:
-            assert ticket not in self.answers
+        for pending_reply in tickets[1:]:
+            assert pending_reply not in self.answers
         # The first one joined alone; it hears of the others and joins again.
         ids = [self.answers[tickets[0]].member_id]
         if len(clients) > 1:
             again = self.join(ids[0])
-            ids += [self.answers[ticket].member_id for ticket in tickets[1:]]
+            ids += [self.answers[pending_reply].member_id for pending_reply in tickets[1:]]
             tickets = [again, *tickets[1:]]
         joined: JoinGroupResponse = self.answers[tickets[0]]
         assert joined.leader == ids[0]
         for member_id in ids[1:]:
             self.sync(member_id, joined.generation_id)
-        shares = {member_id: member_id.encode() for member_id in ids}
-        ticket = self.sync(ids[0], joined.generation_id, shares)
-        assert self.answers[ticket].assignment == ids[0].encode()
+        assignments = {member_id: member_id.encode() for member_id in ids}
+        pending_reply = self.sync(ids[0], joined.generation_id, assignments)
+        assert self.answers[pending_reply].assignment == ids[0].encode()
         return joined.generation_id, ids

@@ -9,7 +9,7 @@ import pytest
 from ottla.cluster.coordination.errors import NotCoordinatorError
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.groups.offsets import Position, TopicPartition
+from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.requests import Commit
 from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.replication.partition import Partition
@@ -18,7 +18,7 @@ from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.loop import simulate
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from tests.clocks import SetClock
-from tests.cluster.groups.consumer.house import topic_id
+from tests.cluster.groups.consumer.harness import topic_id
 from tests.cluster.replication.replicas import TOPIC_ID, flush, lead, replica
 from tests.storage.batches import NOW_MS
 
@@ -31,9 +31,7 @@ def image(**lives: int) -> MetadataImage:
     """Topics by name, and which life of that name they are."""
     topics = {OFFSETS_TOPIC: TopicImage(OFFSETS_TOPIC, TOPIC_ID, ONE)}
     topics |= {name: TopicImage(name, topic_id(name, life), ONE) for name, life in lives.items()}
-    return MetadataImage(
-        topics_by_name=topics, topics_by_id={each.topic_id: each for each in topics.values()}
-    )
+    return MetadataImage(topics_by_name=topics, topics_by_id={each.topic_id: each for each in topics.values()})
 
 
 class Node:
@@ -45,14 +43,7 @@ class Node:
         if partition is None:
             lead(self.partition, 1, isr=(1,), min_isr=1)
         self.partitions = {self.partition.identity: self.partition}
-        self.all = Coordinators(
-            self,
-            self,
-            self,
-            SetClock(),
-            GroupSettingsSource(self, {}),
-            random.Random(1),
-        )
+        self.all = Coordinators(self, self, self, SetClock(), GroupSettingsSource(self, {}), random.Random(1))
         self.flushes = True
         self.has_lease = True
 
@@ -71,7 +62,7 @@ class Node:
 
     async def commit(self, topic: str, offset: int) -> None:
         request = OffsetCommitRequest(group_id=G, generation_id_or_member_epoch=-1)
-        positions = {TopicPartition(topic, 0): Position(offset, -1, "", NOW_MS)}
+        positions = {OffsetPartition(topic, 0): CommittedOffset(offset, -1, "", NOW_MS)}
         await self.all.shard(G).ask(Commit(request, positions))
 
     def committed(self) -> dict[str, int]:

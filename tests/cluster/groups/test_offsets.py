@@ -4,7 +4,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from ottla.cluster.clocks.noted_times import Behind
+from ottla.cluster.clocks.recorded_times import ClockLag
 from ottla.cluster.groups.errors import GroupIdNotFoundError, NonEmptyGroupError
 from ottla.errors import ErrorCode, OttlaError
 from tests.cluster.groups.lab import GROUP, Lab
@@ -12,8 +12,8 @@ from tests.cluster.groups.lab import GROUP, Lab
 DAY_MS = 24 * 60 * 60 * 1000
 
 
-def refused(lab: Lab, ticket: int) -> ErrorCode:
-    error = lab.answers[ticket]
+def refused(lab: Lab, pending_reply: int) -> ErrorCode:
+    error = lab.answers[pending_reply]
     assert isinstance(error, OttlaError), error
     return error.code
 
@@ -23,19 +23,19 @@ def test_a_position_is_seen_when_it_is_kept_and_not_before() -> None:
     lab = Lab()
     lab.commit(1)
     lab.keeps = False
-    ticket = lab.commit(2)
-    assert (lab.committed(), ticket in lab.answers) == (1, False)
+    pending_reply = lab.commit(2)
+    assert (lab.committed(), pending_reply in lab.answers) == (1, False)
     lab.keep_all()
-    assert (lab.committed(), lab.answers[ticket]) == (2, 2)
+    assert (lab.committed(), lab.answers[pending_reply]) == (2, 2)
 
 
 def test_a_position_that_was_not_kept_is_not_acknowledged() -> None:
     """KAFKA-20634."""
     lab = Lab()
     lab.keeps = False
-    ticket = lab.commit(2)
+    pending_reply = lab.commit(2)
     lab.lose_all()
-    assert refused(lab, ticket) == ErrorCode.NOT_COORDINATOR
+    assert refused(lab, pending_reply) == ErrorCode.NOT_COORDINATOR
     assert lab.committed() is None
 
 
@@ -49,9 +49,7 @@ def test_a_position_that_was_not_kept_is_not_acknowledged() -> None:
         ("me", -1, ErrorCode.ILLEGAL_GENERATION),
     ],
 )
-def test_only_members_of_the_generation_commit(
-    member: str, generation: int, code: ErrorCode
-) -> None:
+def test_only_members_of_the_generation_commit(member: str, generation: int, code: ErrorCode) -> None:
     lab = Lab()
     _, (me,) = lab.settled("a")
     assert refused(lab, lab.commit(5, me if member == "me" else member, generation)) == code
@@ -84,11 +82,11 @@ def test_a_group_with_members_is_not_deleted_and_one_without_is_with_its_positio
     assert refused(lab, lab.delete()) == ErrorCode.NON_EMPTY_GROUP
     lab.leave(only)
     lab.keeps = False
-    ticket = lab.delete()
-    assert ticket not in lab.answers
+    pending_reply = lab.delete()
+    assert pending_reply not in lab.answers
     assert lab.committed() == 9
     lab.keep_all()
-    assert lab.answers[ticket] == "deleted"
+    assert lab.answers[pending_reply] == "deleted"
     assert not lab.coordinator.exists(GROUP)
     assert not lab.reload().coordinator.exists(GROUP)
     lab.keeps = True
@@ -96,9 +94,7 @@ def test_a_group_with_members_is_not_deleted_and_one_without_is_with_its_positio
 
 
 @pytest.mark.parametrize(("kind", "refused"), [("consumer", False), ("connect", True)])
-def test_some_positions_go_only_where_it_is_known_what_members_read(
-    kind: str, refused: bool
-) -> None:
+def test_some_positions_go_only_where_it_is_known_what_members_read(kind: str, refused: bool) -> None:
     """Kafka's OffsetDelete: Connect's workers say nothing of topics."""
     lab = Lab()
     with pytest.raises(GroupIdNotFoundError):
@@ -164,10 +160,10 @@ def test_a_position_that_is_being_committed_anew_does_not_expire() -> None:
     lab.commit(1)
     lab.sleep(60_000)
     lab.keeps = False
-    ticket = lab.commit(2)
+    pending_reply = lab.commit(2)
     assert lab.coordinator.expire_offsets(lab.clock) == []
     lab.keep_all()
-    assert lab.answers[ticket] == 2
+    assert lab.answers[pending_reply] == 2
     assert lab.coordinator.expire_offsets(lab.clock) == []
     lab.sleep(60_000)
     assert len(lab.coordinator.expire_offsets(lab.clock)) == 1
@@ -190,7 +186,7 @@ def test_a_position_that_says_when_it_expires_says_so_to_the_next_coordinator() 
 def test_what_is_committed_meanwhile_is_not_taken_back_when_the_clock_is_set() -> None:
     lab = Lab()
     lab.commit(1)
-    behind = Behind(0, lab.wall_ms, DAY_MS)
+    behind = ClockLag(0, lab.wall_ms, DAY_MS)
     for step in lab.coordinator.offsets.correct_times(behind):
         lab.perform(step)
     (position,) = lab.coordinator.offsets.of(GROUP).values()
@@ -198,4 +194,4 @@ def test_what_is_committed_meanwhile_is_not_taken_back_when_the_clock_is_set() -
     lab.wall_ms += 2 * DAY_MS
     lab.keeps = False
     lab.commit(2)
-    assert lab.coordinator.offsets.correct_times(Behind(0, lab.wall_ms, DAY_MS)) == []
+    assert lab.coordinator.offsets.correct_times(ClockLag(0, lab.wall_ms, DAY_MS)) == []

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.coordination.shard import RECORDS_PER_STEP, Shard
+from ottla.cluster.coordination.shard import RECORDS_PER_STEP, CoordinatorShard
 from ottla.cluster.groups.coordinator import Coordinator
-from ottla.cluster.groups.offsets import Position, TopicPartition
+from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.requests import Commit, ConsumerHeartbeat, Delete, Heartbeat, Join, Sync
 from ottla.cluster.groups.settings import GroupSettings, MemberClient
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -17,15 +17,11 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from ottla.wire.messages.heartbeat import HeartbeatRequest
-from ottla.wire.messages.join_group import (
-    JoinGroupRequest,
-    JoinGroupRequestProtocol,
-    JoinGroupResponse,
-)
+from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tests.clocks import LoopSetClock
-from tests.cluster.groups.consumer.house import CALLER, G, House, first_heartbeat, heartbeat
+from tests.cluster.groups.consumer.harness import CALLER, G, Harness, first_heartbeat, heartbeat
 from tests.cluster.replication.replicas import flush, lead, replica
 from tests.storage.batches import NOW_MS
 
@@ -44,8 +40,8 @@ class Node:
         if partition is None:
             lead(self.partition, 1, isr=(1,), min_isr=1)
         self.coordinator = Coordinator(GroupSettings(**settings), random.Random(1))
-        self.coordinator.see_topics(House({"t": 3}).topics)
-        self.shard = Shard(self.partition, self.coordinator, self, LoopSetClock())
+        self.coordinator.see_topics(Harness({"t": 3}).topics)
+        self.shard = CoordinatorShard(self.partition, self.coordinator, self, LoopSetClock())
 
     @property
     def partitions(self) -> dict[TopicIdPartition, Partition]:
@@ -68,22 +64,15 @@ class Node:
         return await self.shard.ask(Join(request, OLD_CLIENT))
 
     async def sync(self, joined: JoinGroupResponse) -> None:
-        request = SyncGroupRequest(
-            group_id=G, generation_id=joined.generation_id, member_id=joined.member_id
-        )
+        request = SyncGroupRequest(group_id=G, generation_id=joined.generation_id, member_id=joined.member_id)
         await self.shard.ask(Sync(request))
 
     async def heartbeat(self, joined: JoinGroupResponse) -> None:
-        request = HeartbeatRequest(
-            group_id=G, generation_id=joined.generation_id, member_id=joined.member_id
-        )
+        request = HeartbeatRequest(group_id=G, generation_id=joined.generation_id, member_id=joined.member_id)
         await self.shard.ask(Heartbeat(request))
 
     async def commit(self, count: int, metadata: str = "") -> None:
-        positions = {
-            TopicPartition("t", number): Position(1, -1, metadata, NOW_MS)
-            for number in range(count)
-        }
+        positions = {OffsetPartition("t", number): CommittedOffset(1, -1, metadata, NOW_MS) for number in range(count)}
         request = OffsetCommitRequest(group_id=G, generation_id_or_member_epoch=-1)
         await self.shard.ask(Commit(request, positions))
 
@@ -169,11 +158,7 @@ def test_a_group_that_does_not_fit_into_one_batch_is_refused_for_good() -> None:
             group_id=G,
             generation_id=joined.generation_id,
             member_id=joined.member_id,
-            assignments=(
-                SyncGroupRequestAssignment(
-                    member_id=joined.member_id, assignment=bytes(2 * 1024 * 1024)
-                ),
-            ),
+            assignments=(SyncGroupRequestAssignment(member_id=joined.member_id, assignment=bytes(2 * 1024 * 1024)),),
         )
         with pytest.raises(OttlaError) as refused:
             await node.shard.ask(Sync(request))

@@ -6,8 +6,8 @@ from itertools import pairwise
 from types import SimpleNamespace
 from typing import Any
 
-from ottla.cluster.event_loop.turns import A_ROUND
-from ottla.cluster.listeners.grpc.consume import SIGN_OF_LIFE_S, SIGNS_AT_ONCE, GrpcConsume
+from ottla.cluster.event_loop.round_limiter import A_ROUND
+from ottla.cluster.listeners.grpc.consume import KEEPALIVE_S, KEEPALIVES_AT_ONCE, GrpcConsume
 from ottla.lab.loop import simulate
 from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
@@ -39,18 +39,20 @@ class Idle:
         self.left_in = 0
         self.news = asyncio.Event()
         self.refusal = None
-        self.assignments = 0
-        self.has_ended = self.has_told = self.is_leaving = self.is_stopped = False
+        self.has_ended = self.is_leaving = False
+        self.records = SimpleNamespace(is_stopped=False)
+        self.commits = SimpleNamespace(have_outcomes=False)
+        self.partitions = SimpleNamespace(changes=0, open_workers=tuple)
 
     def take(self, _max_bytes: int, _records: int) -> tuple[()]:
         """See Consumer."""
         return ()
 
-    def open_shares(self) -> tuple[()]:
+    def abandon(self) -> None:
         """See Consumer."""
-        return ()
+        self.leave(0)
 
-    def leave(self, _patience_s: float) -> None:
+    def leave(self, _max_wait_s: float) -> None:
         """See Consumer."""
         self.left_in = self._rounds.number
 
@@ -123,24 +125,23 @@ def test_nobody_hears_nothing_for_longer_than_promised() -> None:
     serve(client)
     assert len(client.heard_s) == 3
     assert all(
-        SIGN_OF_LIFE_S <= later_s - sooner_s < PROMISED_S
-        for sooner_s, later_s in pairwise([BEGIN_S, *client.heard_s])
+        KEEPALIVE_S <= later_s - sooner_s < PROMISED_S for sooner_s, later_s in pairwise([BEGIN_S, *client.heard_s])
     )
 
 
 def test_signs_that_are_due_together_leave_time_for_others() -> None:
-    clients = [Client() for _ in range(3 * SIGNS_AT_ONCE)]
+    clients = [Client() for _ in range(3 * KEEPALIVES_AT_ONCE)]
     serve(*clients)
     at_once = Counter(when_s for each in clients for when_s in each.heard_s)
     assert sum(at_once.values()) == 3 * len(clients)
-    assert max(at_once.values()) == SIGNS_AT_ONCE
+    assert max(at_once.values()) == KEEPALIVES_AT_ONCE
 
 
 def test_who_looks_on_for_nothing_is_not_kept_by_signs_of_life() -> None:
     client = Client(stays=False)
     serve(client, stirs=False)
     assert client.heard_s == []
-    assert client.ended_s == BEGIN_S + SIGN_OF_LIFE_S
+    assert client.ended_s == BEGIN_S + KEEPALIVE_S
 
 
 def test_when_thousands_leave_at_once_others_have_turns_in_between() -> None:

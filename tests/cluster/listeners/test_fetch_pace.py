@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ottla.cluster.listeners.kafka.fetch_pace import CREDIT_S, FetchPace, is_librdkafka
-from ottla.cluster.listeners.kafka.request import Software
+from ottla.cluster.listeners.kafka.request import ClientSoftware
 
 RATE = 1_000_000
 
@@ -20,7 +20,7 @@ RATE = 1_000_000
     ],
 )
 def test_librdkafka_is_known_by_name_or_version(name: str, version: str, found: bool) -> None:
-    assert is_librdkafka(Software(name, version)) is found
+    assert is_librdkafka(ClientSoftware(name, version)) is found
 
 
 def test_what_was_given_delays_the_next_by_its_size() -> None:
@@ -32,9 +32,7 @@ def test_a_long_silence_is_no_credit() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 3_000_000), st.floats(0, 0.2)), min_size=1))
-def test_nobody_is_given_more_than_the_rate_but_the_first_answer(
-    answers: list[tuple[int, float]],
-) -> None:
+def test_nobody_is_given_more_than_the_rate_but_the_first_answer(answers: list[tuple[int, float]]) -> None:
     """`late_s`: how much later than due the answer is ready."""
     pace, due_s, now_s, sent = FetchPace(RATE), 0.0, 0.0, 0
     for size, late_s in answers:

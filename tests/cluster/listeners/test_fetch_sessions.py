@@ -12,7 +12,7 @@ from ottla.cluster.listeners.kafka.fetch_sessions import (
     FetchSessions,
     InvalidFetchSessionEpochError,
     PartitionKey,
-    Told,
+    SentPartition,
     WantedPartition,
 )
 from tests.clocks import SetClock
@@ -38,26 +38,26 @@ def test_a_request_names_only_what_has_changed() -> None:
     found = sessions()
     session = begun(found, 0, 1, 2)
     moved = HERE._replace(offset=7)
-    assert found.go_on(session.session_id, 1, [(key(1), moved)], [key(2)]) is session
+    assert found.continue_session(session.session_id, 1, [(key(1), moved)], [key(2)]) is session
     assert dict(session.wanted) == {key(0): HERE, key(1): moved}
 
 
 def test_an_epoch_is_taken_once_and_in_order() -> None:
     found = sessions()
     session = begun(found, 0)
-    found.go_on(session.session_id, 1, (), ())
+    found.continue_session(session.session_id, 1, (), ())
     for epoch in (1, 3):
         with pytest.raises(InvalidFetchSessionEpochError):
-            found.go_on(session.session_id, epoch, (), ())
-    found.go_on(session.session_id, 2, (), ())
+            found.continue_session(session.session_id, epoch, (), ())
+    found.continue_session(session.session_id, 2, (), ())
 
 
 def test_the_epoch_after_the_last_is_the_first() -> None:
     found = sessions()
     session = begun(found, 0)
     session.epoch = 2**31 - 1
-    found.go_on(session.session_id, 2**31 - 1, (), ())
-    found.go_on(session.session_id, 1, (), ())
+    found.continue_session(session.session_id, 2**31 - 1, (), ())
+    found.continue_session(session.session_id, 1, (), ())
 
 
 def test_a_session_that_ended_is_not_found() -> None:
@@ -65,22 +65,22 @@ def test_a_session_that_ended_is_not_found() -> None:
     session = begun(found, 0)
     found.end(session.session_id)
     with pytest.raises(FetchSessionIdNotFoundError):
-        found.go_on(session.session_id, 1, (), ())
+        found.continue_session(session.session_id, 1, (), ())
 
 
 def test_what_was_told_is_told_again_only_when_it_is_other_or_an_error() -> None:
     session = begun(sessions(), 0)
-    assert session.news(key(0), Told(5, 0, 0), 0)
-    assert not session.news(key(0), Told(5, 0, 0), 0)
-    assert session.news(key(0), Told(6, 0, 0), 0)
-    assert session.news(key(0), Told(6, 0, 0), 100)
+    assert session.news(key(0), SentPartition(5, 0, 0), 0)
+    assert not session.news(key(0), SentPartition(5, 0, 0), 0)
+    assert session.news(key(0), SentPartition(6, 0, 0), 0)
+    assert session.news(key(0), SentPartition(6, 0, 0), 100)
     for _ in range(2):
-        assert session.news(key(0), Told(-1, -1, 6), 0)
+        assert session.news(key(0), SentPartition(-1, -1, 6), 0)
 
 
 def test_who_got_records_has_its_next_turn_last() -> None:
     session = begun(sessions(), 0, 1)
-    session.news(key(0), Told(5, 0, 0), 100)
+    session.news(key(0), SentPartition(5, 0, 0), 100)
     assert list(session.wanted) == [key(1), key(0)]
 
 
@@ -92,10 +92,10 @@ def test_nobody_loses_a_session_in_use_to_a_newcomer(monkeypatch: pytest.MonkeyP
     quiet, busy = begun(found, 0), begun(found, 0)
     assert found.begin([(key(0), HERE)]) is None
     clock.seconds = IDLE_MS / 1000
-    found.go_on(busy.session_id, 1, (), ())
+    found.continue_session(busy.session_id, 1, (), ())
     begun(found, 0)
     assert not found.has(quiet)
-    found.go_on(busy.session_id, 2, (), ())
+    found.continue_session(busy.session_id, 2, (), ())
     assert found.begin([(key(0), HERE)]) is None
 
 
@@ -105,23 +105,21 @@ def test_partitions_are_bounded_over_all_sessions(monkeypatch: pytest.MonkeyPatc
     found = sessions(clock)
     first, second = begun(found, 0, 1), begun(found, 0, 1)
     assert found.begin([(key(0), HERE)]) is None
-    found.go_on(second.session_id, 1, (), [key(1)])
+    found.continue_session(second.session_id, 1, (), [key(1)])
     begun(found, 0)
     assert found.begin([(key(0), HERE)]) is None
     clock.seconds = IDLE_MS / 1000
-    found.go_on(second.session_id, 2, (), ())
+    found.continue_session(second.session_id, 2, (), ())
     begun(found, 0, 1)
     assert (found.has(first), found.has(second)) == (False, True)
 
 
-def test_a_session_that_grows_too_large_is_answered_once_more(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_session_that_grows_too_large_is_answered_once_more(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetch_sessions, "PARTITIONS_MAX", 2)
     found = sessions()
     session = begun(found, 0)
     more = [(key(number), HERE) for number in range(3)]
-    assert len(found.go_on(session.session_id, 1, more, ()).wanted) == 3
+    assert len(found.continue_session(session.session_id, 1, more, ()).wanted) == 3
     with pytest.raises(FetchSessionIdNotFoundError):
-        found.go_on(session.session_id, 2, (), ())
+        found.continue_session(session.session_id, 2, (), ())
     begun(found, 0, 1)

@@ -1,12 +1,17 @@
 """A request that asks for too much is refused before anything is done."""
 
 import asyncio
+import gc
+import weakref
 
 import grpc
 import grpc.aio
 import pytest
 
-from ottla.cluster.listeners.grpc.bounds import ENTRIES_MAX, TEXT_BYTES_MAX, WITHIN_MAX, bounded
+from ottla.cluster.listeners.grpc.bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX, bounded
+from ottla.cluster.listeners.grpc.errors import abort
+from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import admin_pb2, groups_pb2
 from ottla.v1 import log_pb2 as pb
 
@@ -34,7 +39,7 @@ class Context:
 
 def ask(entries: int, context: Context) -> int:
     request = pb.ListOffsetsRequest(queries=[pb.OffsetQuery()] * entries)
-    return asyncio.run(bounded(Service()).ListOffsets(request, context))
+    return asyncio.run(bounded(Service(), RequestMemory()).ListOffsets(request, context))
 
 
 def test_what_may_be_asked_for_is_served() -> None:
@@ -52,7 +57,7 @@ def test_one_more_is_refused_by_name() -> None:
 def refusal(request: object) -> str:
     context = Context()
     try:
-        return str(asyncio.run(bounded(Service()).Any(request, context)))
+        return str(asyncio.run(bounded(Service(), RequestMemory()).Any(request, context)))
     except grpc.aio.AbortError:
         return context.details
 
@@ -65,22 +70,57 @@ def test_a_text_is_no_longer_than_in_kafkas_protocol() -> None:
     assert refusal(request) == "served"
     member.member_id += "é"
     request = groups_pb2.LeaveGroupRequest(group_id=longest, members=[member])
-    assert "LeavingMember.member_id is a text of 32768 bytes" in refusal(request)
+    assert "LeavingMember.member_id has 32768 bytes" in refusal(request)
     change = admin_pb2.ConfigChange(set={"k": longest + "é"})
-    assert "is a text of 32768 bytes" in refusal(admin_pb2.AlterConfigsRequest(changes=[change]))
+    assert "has 32768 bytes" in refusal(admin_pb2.AlterConfigsRequest(changes=[change]))
 
 
 def test_lists_within_lists_are_bounded_together() -> None:
-    assignment = admin_pb2.ReplicaAssignment(broker_ids=[1] * (WITHIN_MAX // 10))
+    assignment = admin_pb2.ReplicaAssignment(broker_ids=[1] * (TOTAL_ENTRIES_MAX // 10))
     request = admin_pb2.CreatePartitionsRequest(assignments=[assignment] * 9)
     assert refusal(request) == "served"
     request.assignments.append(assignment)
-    assert f"more than {WITHIN_MAX} entries together" in refusal(request)
+    assert f"more than {TOTAL_ENTRIES_MAX} entries in total" in refusal(request)
 
 
 def test_records_are_as_long_as_they_like() -> None:
     header = pb.Header(key="k" * 2 * TEXT_BYTES_MAX)
     record = pb.Record(headers=[header])
-    assert (
-        refusal(pb.ProduceRequest(partitions=[pb.PartitionProduce(records=[record])])) == "served"
-    )
+    assert refusal(pb.ProduceRequest(partitions=[pb.PartitionProduce(records=[record])])) == "served"
+
+
+def test_an_aborted_call_leaves_nothing_to_the_garbage_collector() -> None:
+    """gRPC keeps the exception in the call's context. Each refused request of 20 MB stayed in memory for an hour."""
+
+    class Refusing:
+        async def Publish(self, request: object, context: Context) -> None:  # noqa: N802
+            try:
+                raise InvalidRequestError("no")
+            except InvalidRequestError as error:
+                await abort(context, error)  # type: ignore[arg-type]
+
+    class Keeping(Context):
+        """As gRPC's does."""
+
+        error: grpc.aio.AbortError
+
+        async def abort(self, *_: object) -> None:
+            self.error = grpc.aio.AbortError()
+            raise self.error
+
+    async def call() -> "weakref.ref[Keeping]":
+        context = Keeping()
+        found = weakref.ref(context)
+        calling = bounded(Refusing(), RequestMemory()).Publish(pb.ProduceRequest(), context)
+        # The traceback refers to this frame, too.
+        del context
+        with pytest.raises(grpc.aio.AbortError):
+            await calling
+        return found
+
+    gc.collect()
+    gc.disable()
+    try:
+        assert asyncio.run(call())() is None
+    finally:
+        gc.enable()

@@ -15,12 +15,7 @@ import ottla.records.errors
 import ottla.storage.errors
 from ottla.cluster.coordination.errors import CoordinatorError
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
-from ottla.cluster.listeners.grpc.errors import (
-    abort,
-    of_code,
-    status_code,
-    to_proto,
-)
+from ottla.cluster.listeners.grpc.errors import abort, of_code, status_code, to_proto
 from ottla.cluster.membership.admission import VoterError
 from ottla.errors import OttlaError
 from ottla.v1 import common_pb2 as pb

@@ -19,15 +19,14 @@ CALM_S = 5.0
 class _Idle(grpc.GenericRpcHandler):
     """Takes a stream and says nothing."""
 
-    def service(
-        self, _details: grpc.HandlerCallDetails
-    ) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
+    def service(self, _details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
         async def handle(_requests: object, _context: object) -> None:
             await asyncio.get_running_loop().create_future()
 
         return grpc.stream_stream_rpc_method_handler(handle)
 
 
+@pytest.mark.extended
 def test_a_client_that_pings_as_often_as_it_may_is_not_thrown_out() -> None:
     """With all times a fiftieth: a call on which nothing is said stays open for many pings."""
     allowed = int(dict(OPTIONS)[INTERVAL])
@@ -39,10 +38,7 @@ def test_a_client_that_pings_as_often_as_it_may_is_not_thrown_out() -> None:
         server.add_generic_rpc_handlers((_Idle(),))
         server.add_insecure_port(f"127.0.0.1:{port}")
         await server.start()
-        pings = [
-            ("grpc.keepalive_time_ms", 2 * allowed // FASTER),
-            ("grpc.http2.max_pings_without_data", 0),
-        ]
+        pings = [("grpc.keepalive_time_ms", 2 * allowed // FASTER), ("grpc.http2.max_pings_without_data", 0)]
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}", options=pings) as channel:
             call: grpc.aio.StreamStreamCall[bytes, bytes] = channel.stream_stream("/a/b")()
             with pytest.raises(TimeoutError):

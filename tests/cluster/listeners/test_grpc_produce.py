@@ -5,11 +5,12 @@ from collections.abc import Callable
 
 import pytest
 
-from ottla.cluster.handlers.produce import AT_ONCE_PARTITIONS, ProduceHandler
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.produce import AT_ONCE_RECORDS, PACKED_AT_A_TIME, GrpcProduce
-from ottla.cluster.measures.counters import Requests
+from ottla.cluster.listeners.grpc.produce import AT_ONCE_RECORDS, GrpcProduce
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.services.produce import AT_ONCE_PARTITIONS, ProduceService
+from ottla.cpu_threads import CPU_THREADS
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata_cache import MetadataCache
@@ -18,8 +19,8 @@ from ottla.records.stream import decode_batches
 from ottla.v1 import log_pb2 as pb
 from tests.callers import ANYBODY
 from tests.clocks import SetClock
-from tests.cluster.handlers.test_fetch import leading
 from tests.cluster.served import Served
+from tests.cluster.services.test_fetch import leading
 
 
 def lookup(_topic: str, _index: int) -> Partition:
@@ -27,8 +28,8 @@ def lookup(_topic: str, _index: int) -> Partition:
 
 
 def produce() -> GrpcProduce:
-    handler = ProduceHandler(Served(lookup), SetClock())
-    return GrpcProduce(handler, PartitionErrors(MetadataCache(), "GRPC"), SetClock(), Requests())
+    handler = ProduceService(Served(lookup), SetClock())
+    return GrpcProduce(handler, PartitionErrors(MetadataCache(), "GRPC"), SetClock(), RequestDurations())
 
 
 async def packed(*parts: pb.PartitionProduce) -> tuple[list[Buffer | OttlaError], int]:
@@ -74,11 +75,11 @@ def test_many_clients_records_are_packed_by_few_threads(monkeypatch: pytest.Monk
     request = pb.ProduceRequest(partitions=[pb.PartitionProduce(topic="t", records=records)])
 
     async def ten() -> None:
-        door = produce()
-        await asyncio.gather(*[door.packed(request) for _ in range(10)])
+        listener = produce()
+        await asyncio.gather(*[listener.packed(request) for _ in range(10)])
 
     asyncio.run(ten())
-    assert most == PACKED_AT_A_TIME
+    assert most == CPU_THREADS
 
 
 def test_the_loop_turns_while_thousands_of_partitions_are_refused() -> None:
@@ -113,9 +114,7 @@ def test_texts_are_keys_and_values() -> None:
     assert kept == [(b"a", "ä".encode()), (b"", None)]
 
 
-@pytest.mark.parametrize(
-    "record", [pb.Record(key=b"a", key_text="a"), pb.Record(value=b"", value_text="a")]
-)
+@pytest.mark.parametrize("record", [pb.Record(key=b"a", key_text="a"), pb.Record(value=b"", value_text="a")])
 def test_a_record_has_one_key_and_one_value(record: pb.Record) -> None:
     [found], _ = asyncio.run(packed(pb.PartitionProduce(topic="t", records=[record])))
     assert isinstance(found, InvalidRequestError)

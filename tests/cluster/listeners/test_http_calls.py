@@ -8,22 +8,24 @@ from typing import Any, ClassVar
 
 import grpc
 import pytest
+from google.protobuf.message import Message
 
-from ottla.cluster.listeners.http import connect, sender, server
+from ottla.cluster.listeners.http import connect, peer, server
 from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.connect_errors import HTTP_STATUS
-from ottla.cluster.listeners.http.forms import JSON_BYTES_MAX
 from ottla.cluster.listeners.http.health import LivePage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
-from ottla.cluster.listeners.http.server import HttpDoor
-from ottla.cluster.listeners.http.site import Site
+from ottla.cluster.listeners.http.message_formats import JSON_BYTES_MAX
+from ottla.cluster.listeners.http.origins import AllowedOrigins
+from ottla.cluster.listeners.http.router import HttpRouter
+from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.v1 import messaging_pb2 as pb
-from tests.cluster.listeners.test_http_door import answers
-from tests.patience import LIMIT_S
+from tests.cluster.listeners.test_http_listener import answers
+from tests.timeouts import LIMIT_S
 
 PUBLISH = "/ottla.v1.MessagingService/Publish"
 JSON = {"Content-Type": "application/json"}
@@ -41,9 +43,7 @@ class Publisher:
         self.left = asyncio.Event()
         self._came = asyncio.Semaphore(0)
 
-    async def one(
-        self, caller: Caller, request: pb.PublishRequest, time_left_s: float | None
-    ) -> pb.PublishResponse:
+    async def one(self, caller: Caller, request: pb.PublishRequest, time_left_s: float | None) -> pb.PublishResponse:
         self.got.append((caller, request, time_left_s))
         self._came.release()
         try:
@@ -75,31 +75,19 @@ class Client:
         return cls.made[-1]
 
     async def ask(
-        self,
-        body: bytes,
-        headers: Mapping[str, str] = JSON,
-        path: str = PUBLISH,
-        method: str = "POST",
+        self, body: bytes, headers: Mapping[str, str] = JSON, path: str = PUBLISH, method: str = "POST"
     ) -> Answer:
         self.send(body, headers, path, method)
         return await self.answer()
 
-    def send(
-        self,
-        body: bytes,
-        headers: Mapping[str, str] = JSON,
-        path: str = PUBLISH,
-        method: str = "POST",
-    ) -> None:
+    def send(self, body: bytes, headers: Mapping[str, str] = JSON, path: str = PUBLISH, method: str = "POST") -> None:
         every = {"Host": "localhost", "Content-Length": str(len(body)), **headers}
         lines = "".join(f"{name}: {value}\r\n" for name, value in every.items())
         self.writer.write(f"{method} {path} HTTP/1.1\r\n{lines}\r\n".encode() + body)
 
     async def answer(self) -> Answer:
         first, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode().splitlines()
-        headers = {
-            name.lower(): value for name, _, value in (each.partition(": ") for each in lines)
-        }
+        headers = {name.lower(): value for name, _, value in (each.partition(": ") for each in lines)}
         body = await self.reader.readexactly(int(headers.get("content-length", "0")))
         return int(first.split()[1]), headers, body
 
@@ -107,21 +95,18 @@ class Client:
 Use = Callable[[int, Publisher, ConnectCalls], Awaitable[None]]
 
 
-def with_door(use: Use, *, opened: bool = True) -> None:
+def with_listener(use: Use, *, opened: bool = True, origins: AllowedOrigins | None = None) -> None:
     async def run() -> None:
-        door, calls, publisher = (
-            HttpDoor(Endpoint("WEB", "127.0.0.1", 0)),
-            ConnectCalls(),
-            Publisher(),
-        )
+        listener = HttpListener(Endpoint("WEB", "127.0.0.1", 0))
+        calls, publisher = ConnectCalls(), Publisher()
         if opened:
             calls.open({PUBLISH: UnaryCall(pb.PublishRequest, publisher.one)})
-        site = Site(AllowedHosts([]), {"/livez": LivePage()}, calls)
+        site = HttpRouter(AllowedHosts([]), {"/livez": LivePage()}, calls, origins)
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            serving = tasks.create_task(door.run(site))
-            await door.opened.wait()
+            serving = tasks.create_task(listener.run(site))
+            await listener.opened.wait()
             try:
-                await use(door.port, publisher, calls)
+                await use(listener.port, publisher, calls)
             finally:
                 while Client.made:
                     Client.made.pop().writer.close()
@@ -142,17 +127,15 @@ def test_json_is_answered_by_json_and_protobuf_by_protobuf_over_one_connection()
         assert (status, headers["content-type"]) == (200, "application/json")
         assert json.loads(body) == {"records": [{"partition": 0, "offset": "0"}]}
         sent = publisher.got[0][1]
-        status, headers, body = await client.ask(
-            sent.SerializeToString(), {"Content-Type": "application/proto"}
-        )
+        status, headers, body = await client.ask(sent.SerializeToString(), {"Content-Type": "application/proto"})
         assert (status, headers["content-type"]) == (200, "application/proto")
         assert len(pb.PublishResponse.FromString(body).records) == 1
-        [(caller, first, patience), (_, second, _)] = publisher.got
+        [(caller, first, max_wait), (_, second, _)] = publisher.got
         assert first == second
-        assert (caller.host, caller.listener, patience) == ("127.0.0.1", "WEB", None)
+        assert (caller.host, caller.listener, max_wait) == ("127.0.0.1", "WEB", None)
         assert (await client.ask(b"", {}, "/livez", "GET"))[0] == 200
 
-    with_door(use)
+    with_listener(use)
 
 
 @pytest.mark.parametrize(
@@ -180,7 +163,7 @@ def test_what_any_web_page_may_send_publishes_nothing(content_type: str | None) 
         assert (status, told["accept-post"]) == (415, "application/json, application/proto")
         assert publisher.got == []
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_a_browser_that_asks_whether_a_page_may_send_json_gets_no_permission() -> None:
@@ -200,17 +183,17 @@ def test_a_browser_that_asks_whether_a_page_may_send_json_gets_no_permission() -
         assert (await client.ask(HELLO, rebound))[0] == 421
         assert publisher.got == []
 
-    with_door(use)
+    with_listener(use)
 
 
 @pytest.mark.parametrize(
     ("body", "headers", "found", "said"),
     [
         (b'{"records":[{"key_txt":"a"}]}', {}, (400, "invalid_argument"), "no field key_txt"),
-        (b'{"topic":', {}, (400, "invalid_argument"), "no JSON"),
-        (b"", {}, (400, "invalid_argument"), "no JSON"),
+        (b'{"topic":', {}, (400, "invalid_argument"), "not valid JSON"),
+        (b"", {}, (400, "invalid_argument"), "not valid JSON"),
         (b'{"topic":"nowhere"}', {}, (404, "not_found"), "no topic nowhere"),
-        (HELLO, {"Connect-Timeout-Ms": "0"}, (504, "deadline_exceeded"), "time was over"),
+        (HELLO, {"Connect-Timeout-Ms": "0"}, (504, "deadline_exceeded"), "timeout expired"),
         (HELLO, {"Connect-Timeout-Ms": "1.5"}, (400, "invalid_argument"), "connect-timeout-ms"),
         (HELLO, {"Connect-Protocol-Version": "2"}, (400, "invalid_argument"), "'2'"),
         (HELLO, {"Content-Encoding": "br"}, (501, "unimplemented"), "gzip or identity"),
@@ -227,7 +210,7 @@ def test_what_is_wrong_is_said_as_connect_says_it(
         assert code(answer) == found
         assert said in json.loads(answer[2])["message"]
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_a_refusal_has_the_details_that_grpc_gives() -> None:
@@ -242,7 +225,7 @@ def test_a_refusal_has_the_details_that_grpc_gives() -> None:
         late = await client.ask(HELLO, {**JSON, "Connect-Timeout-Ms": "0"})
         assert json.loads(late[2])["details"][1]["debug"] == {"retryDelay": "0.020s"}
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_every_status_that_a_call_can_end_with_has_one_in_http() -> None:
@@ -256,14 +239,14 @@ def test_who_calls_what_there_is_not_hears_what_there_is() -> None:
         assert code(answer) == (404, "unimplemented")
         assert PUBLISH in json.loads(answer[2])["message"]
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_a_node_that_opens_its_folder_sends_callers_elsewhere() -> None:
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
         assert code(await (await Client.to(port)).ask(HELLO)) == (503, "unavailable")
 
-    with_door(use, opened=False)
+    with_listener(use, opened=False)
 
 
 def test_a_node_that_ends_tells_those_who_wait() -> None:
@@ -277,22 +260,22 @@ def test_a_node_that_ends_tells_those_who_wait() -> None:
         assert code(await client.ask(HELLO)) == (503, "unavailable")
         assert (await client.ask(b"", {}, "/livez", "GET"))[0] == 200
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_the_deadline_is_the_callers_own() -> None:
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
         await client.ask(HELLO, {**JSON, "Connect-Timeout-Ms": "60000"})
-        patience_s = publisher.got[0][2]
-        assert patience_s is not None
-        assert 0 < patience_s <= 60
+        max_wait_s = publisher.got[0][2]
+        assert max_wait_s is not None
+        assert 0 < max_wait_s <= 60
         publisher.go_on.clear()
         late = await client.ask(HELLO, {**JSON, "Connect-Timeout-Ms": "30"})
         assert code(late) == (504, "deadline_exceeded")
         assert publisher.left.is_set()
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_nobody_works_for_who_has_left() -> None:
@@ -306,7 +289,31 @@ def test_nobody_works_for_who_has_left() -> None:
         client.writer.close()
         await publisher.left.wait()
 
-    with_door(use)
+    with_listener(use)
+
+
+def test_a_call_hears_that_its_answer_was_not_delivered() -> None:
+    """Records that nobody has got must go to somebody else."""
+    lost = asyncio.Event()
+    # More than the sockets between them hold.
+    long = pb.PullResponse(records=[pb.ReceivedRecord(topic="x" * (32 << 20))])
+
+    async def answer(_caller: Caller, _request: object, _left_s: float | None) -> Message:
+        return long
+
+    def undelivered(_caller: Caller, request: pb.PublishRequest, response: Message) -> None:
+        assert (request.topic, response) == ("orders", long)
+        lost.set()
+
+    async def use(port: int, _publisher: Publisher, calls: ConnectCalls) -> None:
+        calls.open({PUBLISH: UnaryCall(pb.PublishRequest, answer, undelivered)})
+        client = await Client.to(port)
+        client.send(HELLO)
+        await client.reader.readexactly(1)
+        client.writer.transport.abort()
+        await lost.wait()
+
+    with_listener(use)
 
 
 def test_the_next_request_may_come_while_one_is_answered() -> None:
@@ -321,7 +328,7 @@ def test_the_next_request_may_come_while_one_is_answered() -> None:
         assert (await client.answer())[0] == 200
         assert (await client.answer())[0] == 404
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_curl_waits_to_be_told_to_go_on_and_then_sends_in_chunks() -> None:
@@ -336,7 +343,7 @@ def test_curl_waits_to_be_told_to_go_on_and_then_sends_in_chunks() -> None:
         assert (await client.answer())[0] == 200
         assert publisher.got[0][1].topic == "orders"
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_a_body_that_is_too_long_is_refused_before_it_comes() -> None:
@@ -347,7 +354,7 @@ def test_a_body_that_is_too_long_is_refused_before_it_comes() -> None:
         assert code(answer) == (429, "resource_exhausted")
         assert answer[1]["connection"] == "close"
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_who_sends_too_much_without_saying_so_still_hears_why_it_ends() -> None:
@@ -364,7 +371,7 @@ def test_who_sends_too_much_without_saying_so_still_hears_why_it_ends() -> None:
         client.writer.write(b"0\r\n\r\n")
         assert code(await client.answer()) == (429, "resource_exhausted")
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_gzip_is_taken_and_a_bomb_is_not() -> None:
@@ -378,12 +385,10 @@ def test_gzip_is_taken_and_a_bomb_is_not() -> None:
         for broken in (gzip.compress(HELLO)[:-3], gzip.compress(HELLO) + b"more"):
             assert code(await client.ask(broken, zipped)) == (400, "invalid_argument")
 
-    with_door(use)
+    with_listener(use)
 
 
-def test_all_bodies_together_have_a_limit_and_short_ones_always_room(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_all_bodies_together_have_a_limit_and_short_ones_always_room(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "BodyBudget", lambda: BodyBudget(limit_bytes=100_000))
 
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
@@ -398,11 +403,11 @@ def test_all_bodies_together_have_a_limit_and_short_ones_always_room(
         assert (await first.answer())[0] == 200
         assert (await third.ask(long))[0] == 200
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_who_sends_slowly_is_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sender, "BODY_S", 0.05)
+    monkeypatch.setattr(peer, "BODY_S", 0.05)
 
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
@@ -410,7 +415,7 @@ def test_who_sends_slowly_is_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
         assert (status, told["connection"]) == (400, "close")
         assert publisher.got == []
 
-    with_door(use)
+    with_listener(use)
 
 
 def test_health_is_told_while_many_wait_for_records(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -432,12 +437,10 @@ def test_health_is_told_while_many_wait_for_records(monkeypatch: pytest.MonkeyPa
         publisher.go_on.set()
         assert [(await each.answer())[0] for each in polls] == [200] * 5
 
-    with_door(use)
+    with_listener(use)
 
 
-def test_who_has_asked_before_keeps_its_connection_longer_than_who_has_not(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_who_has_asked_before_keeps_its_connection_longer_than_who_has_not(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 4)
 
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
@@ -448,12 +451,10 @@ def test_who_has_asked_before_keeps_its_connection_longer_than_who_has_not(
         assert (await regular.ask(HELLO))[0] == 200
         assert await silent[0].reader.read() == b""
 
-    with_door(use)
+    with_listener(use)
 
 
-def test_long_messages_are_read_and_written_beside_the_loop(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_long_messages_are_read_and_written_beside_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     threads: list[Any] = []
     to_thread = asyncio.to_thread
 
@@ -472,4 +473,4 @@ def test_long_messages_are_read_and_written_beside_the_loop(
         assert (status, len(json.loads(body)["records"])) == (200, 9_001)
         assert len(threads) == 2
 
-    with_door(use)
+    with_listener(use)

@@ -9,9 +9,9 @@ from google.protobuf import json_format
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.listeners.grpc import things
-from ottla.cluster.listeners.grpc.things import TooLongError, check_json, check_proto
-from ottla.cluster.listeners.http.forms import FORMS
+from ottla.cluster.listeners.grpc import item_limits
+from ottla.cluster.listeners.grpc.item_limits import TooManyItemsError, check_json, check_proto
+from ottla.cluster.listeners.http.message_formats import FORMS
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import log_pb2
@@ -47,11 +47,7 @@ def test_what_protobuf_writes_is_read(request: pb.PublishRequest, proto_names: b
 
 
 def test_other_fields_are_read_as_protobuf_reads_them() -> None:
-    wanted = {
-        "topic": None,
-        "deliverAt": "2026-12-23T12:00:00.5Z",
-        "delayMs": "7",
-    }
+    wanted = {"topic": None, "deliverAt": "2026-12-23T12:00:00.5Z", "delayMs": "7"}
     found = JSON.read(pb.PublishRequest, json.dumps(wanted).encode())
     assert found == json_format.ParseDict(wanted, pb.PublishRequest())
     pulled = JSON.read(pb.PullRequest, b'{"topics":["a","b"],"text":true}')
@@ -65,12 +61,7 @@ values = st.recursive(
     lambda inner: (
         st.lists(inner, max_size=3)
         | st.dictionaries(
-            st.sampled_from(
-                [
-                    *pb.PublishRequest.DESCRIPTOR.fields_by_name,
-                    *log_pb2.Record.DESCRIPTOR.fields_by_name,
-                ]
-            )
+            st.sampled_from([*pb.PublishRequest.DESCRIPTOR.fields_by_name, *log_pb2.Record.DESCRIPTOR.fields_by_name])
             | st.text(max_size=3),
             inner,
             max_size=4,
@@ -92,14 +83,14 @@ def test_whatever_comes_is_a_message_or_refused(body: bytes) -> None:
         ({"records": [{}, {"key_txt": "a"}]}, "PublishRequest.records[1] has no field key_txt"),
         ({"records": [{"value": "it is text"}]}, "base64"),
         ({"records": [{"value": '{"a":1}'}]}, "base64"),
-        ({"records": {"valueText": "a"}}, "it is a list"),
-        ({"records": ["a"]}, "PublishRequest.records[0] is an object with fields"),
-        ({"records": [None]}, "PublishRequest.records[0] is an object with fields"),
+        ({"records": {"valueText": "a"}}, "a list is needed"),
+        ({"records": ["a"]}, "PublishRequest.records[0] must be an object"),
+        ({"records": [None]}, "PublishRequest.records[0] must be an object"),
         ({"topic": 5}, "PublishRequest.topic cannot be 5"),
         ({"topic": "\ud800"}, "PublishRequest.topic cannot be \\ud800"),
         ({"\ud800": 5}, "no field \\ud800"),
         ({"partition": "1" * 1000}, "PublishRequest.partition"),
-        ([], "PublishRequest is an object"),
+        ([], "PublishRequest must be an object"),
     ],
 )
 def test_a_mistake_is_named(body: Any, said: str) -> None:
@@ -109,29 +100,29 @@ def test_a_mistake_is_named(body: Any, said: str) -> None:
 
 
 def test_a_field_that_is_there_twice_is_a_mistake() -> None:
-    with pytest.raises(InvalidRequestError, match="twice"):
+    with pytest.raises(InvalidRequestError, match="duplicate field"):
         JSON.read(pb.PublishRequest, b'{"topic":"a","topic":"b"}')
 
 
 def test_json_is_utf_8_and_nothing_else() -> None:
     """Nobody has counted what is in it else."""
-    with pytest.raises(InvalidRequestError, match="no JSON"):
+    with pytest.raises(InvalidRequestError, match="not valid JSON"):
         JSON.read(pb.PublishRequest, '{"topic":"a"}'.encode("utf-16-le"))
 
 
 def test_what_stands_in_texts_is_not_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(things, "THINGS_MAX", 5)
+    monkeypatch.setattr(item_limits, "ITEMS_MAX", 5)
     check_json(json.dumps({"a": '[[[,,,{{{"' * 9, "b\\": ["\\", '\\"']}).encode())
     for body in (b"[0,0,0,0,0,0]", b"[[[[[[", rb'{"\\":[{},{},{}]}', b'["","","","","",""]'):
-        with pytest.raises(TooLongError):
+        with pytest.raises(TooManyItemsError):
             check_json(body)
 
 
 def test_fields_are_counted_however_deep(monkeypatch: pytest.MonkeyPatch) -> None:
     header = log_pb2.Header(key="a")
     request = pb.PublishRequest(topic="t", records=[log_pb2.Record(headers=[header] * 4)] * 2)
-    monkeypatch.setattr(things, "FIELDS_MAX", 10)
+    monkeypatch.setattr(item_limits, "FIELDS_MAX", 10)
     check_proto(request.SerializeToString(), pb.PublishRequest)
-    monkeypatch.setattr(things, "FIELDS_MAX", 9)
-    with pytest.raises(TooLongError):
+    monkeypatch.setattr(item_limits, "FIELDS_MAX", 9)
+    with pytest.raises(TooManyItemsError):
         check_proto(request.SerializeToString(), pb.PublishRequest)

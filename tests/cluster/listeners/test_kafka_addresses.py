@@ -2,7 +2,7 @@
 
 from uuid import UUID
 
-from ottla.client.kafka.doors import beside
+from ottla.client.kafka.listeners import beside
 from ottla.cluster.listeners.grpc.metadata import kafka_address
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint, node_endpoints
 from ottla.kraft.metadata.records import BrokerEndpoint, RegisterBroker
@@ -11,10 +11,8 @@ from tests.kraft.metadata.test_image import image_of
 
 def test_a_kafka_client_gets_an_ipv6_address_without_brackets() -> None:
     """Row 26: they stand in text only, and clients looked for a host called `[::1]`."""
-    doors = {"KAFKA": BrokerEndpoint("[::1]", 9092), "GRPC": BrokerEndpoint("[::1]", 9090)}
-    image = image_of(
-        RegisterBroker(node_id=1, broker_epoch=1, incarnation=UUID(int=1), listeners=doors)
-    )
+    listeners = {"KAFKA": BrokerEndpoint("[::1]", 9092), "GRPC": BrokerEndpoint("[::1]", 9090)}
+    image = image_of(RegisterBroker(node_id=1, broker_epoch=1, incarnation=UUID(int=1), listeners=listeners))
     assert kafka_endpoint(image, 1, "KAFKA_OTHER") == BrokerEndpoint("::1", 9092)
     (told,) = node_endpoints(image, {1}, "KAFKA")
     assert (told.host, told.port) == ("::1", 9092)
@@ -22,15 +20,13 @@ def test_a_kafka_client_gets_an_ipv6_address_without_brackets() -> None:
 
 
 def test_a_grpc_client_is_told_the_kafka_listener_for_its_network() -> None:
-    doors = {
+    listeners = {
         "GRPC": BrokerEndpoint("node1", 9090),
         "GRPC_HOST": BrokerEndpoint("127.0.0.1", 19091),
         "KAFKA": BrokerEndpoint("node1", 9092),
         "KAFKA_HOST": BrokerEndpoint("127.0.0.1", 19291),
     }
-    image = image_of(
-        RegisterBroker(node_id=1, broker_epoch=1, incarnation=UUID(int=1), listeners=doors)
-    )
+    image = image_of(RegisterBroker(node_id=1, broker_epoch=1, incarnation=UUID(int=1), listeners=listeners))
     assert kafka_address(image, 1, "GRPC_HOST") == "127.0.0.1:19291"
     assert kafka_address(image, 1, "GRPC") == "node1:9092"
     assert kafka_address(image, 2, "GRPC") == ""

@@ -5,27 +5,25 @@ import struct
 from collections.abc import Iterable
 from typing import Any
 
-from ottla.cluster.listeners.kafka.connection import KafkaConnection, OrderedSlot
-from ottla.cluster.listeners.kafka.dispatcher import Dispatcher
-from ottla.cluster.listeners.kafka.server import KafkaDoor
+from ottla.cluster.listeners.kafka.connection import KafkaConnection, OrderedResponseSlot
+from ottla.cluster.listeners.kafka.dispatcher import ApiDispatcher
+from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.wire.headers import decode_request_header
-from tests.cluster.listeners.test_kafka_connection import produce, with_door
+from tests.cluster.listeners.test_kafka_connection import produce, with_listener
 
 
-class Waiting(Dispatcher):
+class Waiting(ApiDispatcher):
     """Begins produce requests; the test answers them."""
 
     def __init__(self) -> None:
         self.produce: Any = self
-        self.slots: list[OrderedSlot] = []
+        self.slots: list[OrderedResponseSlot] = []
 
     def header(self, frame: memoryview) -> Any:
         """As a produce request's."""
         return decode_request_header(frame, flexible=False)
 
-    def begin(
-        self, _client: object, _header: object, _frame: object, slot: OrderedSlot, _: object
-    ) -> None:
+    def begin(self, _client: object, _header: object, _frame: object, slot: OrderedResponseSlot, _: object) -> None:
         """Keep the answer's place."""
         self.slots.append(slot)
 
@@ -65,11 +63,11 @@ def framed(*answers: bytes) -> bytes:
     return b"".join(struct.pack(">i", len(each)) + each for each in answers)
 
 
-def asked(door: KafkaDoor, count: int) -> tuple[Wire, list[OrderedSlot]]:
+def asked(listener: KafkaListener, count: int) -> tuple[Wire, list[OrderedResponseSlot]]:
     """A connection on which so many requests have come, and the places of their answers."""
-    door.dispatcher = dispatcher = Waiting()
+    listener.dispatcher = dispatcher = Waiting()
     wire = Wire()
-    connection = KafkaConnection(door)
+    connection = KafkaConnection(listener)
     connection.connection_made(wire)
     for number in range(count):
         request = produce(number)
@@ -79,8 +77,8 @@ def asked(door: KafkaDoor, count: int) -> tuple[Wire, list[OrderedSlot]]:
 
 
 def test_what_one_commit_acknowledges_is_sent_together_and_in_order() -> None:
-    async def use(door: KafkaDoor) -> None:
-        wire, (first, second, third, fourth) = asked(door, 4)
+    async def use(listener: KafkaListener) -> None:
+        wire, (first, second, third, fourth) = asked(listener, 4)
         for slot, answer in ((second, b"2"), (first, b"1"), (third, b"3")):
             slot.answer([answer])
         await asyncio.sleep(0)
@@ -89,15 +87,15 @@ def test_what_one_commit_acknowledges_is_sent_together_and_in_order() -> None:
         fourth.answer([b"4"])
         assert wire.calls[1:] == [framed(b"4")]
 
-    asyncio.run(with_door(use))
+    asyncio.run(with_listener(use))
 
 
 def test_records_at_the_end_of_an_answer_leave_nothing_that_could_not_be_sent() -> None:
     """Old versions of Fetch have nothing behind the last records: the connection was never closed."""
 
-    async def use(door: KafkaDoor) -> None:
-        wire, (slot,) = asked(door, 1)
+    async def use(listener: KafkaListener) -> None:
+        wire, (slot,) = asked(listener, 1)
         slot.answer([b"head", memoryview(b"records"), bytearray()])
         assert wire.calls == [framed(b"headrecords")]
 
-    asyncio.run(with_door(use))
+    asyncio.run(with_listener(use))

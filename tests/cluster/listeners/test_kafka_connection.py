@@ -14,17 +14,17 @@ import uvloop
 
 from ottla.clock import Clock
 from ottla.cluster.errors import UnknownTopicOrPartitionError
-from ottla.cluster.handlers.fetch import FetchHandler
-from ottla.cluster.handlers.produce import ProduceHandler
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
-from ottla.cluster.listeners.kafka.dispatcher import Dispatcher
+from ottla.cluster.listeners.kafka.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.racks import Racks
-from ottla.cluster.listeners.kafka.request import Api, Client, Connection, api
-from ottla.cluster.listeners.kafka.server import KafkaDoor, KafkaLimits
+from ottla.cluster.listeners.kafka.request import Client, Connection, KafkaApi, api
+from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.services.fetch import FetchService
+from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.client_quotas import CLIENT_ID, PRODUCER_BYTE_RATE, entity
 from ottla.kraft.metadata.image import MetadataImage
@@ -36,15 +36,10 @@ from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse
-from ottla.wire.messages.produce import (
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
+from ottla.wire.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from tests.clocks import LoopSetClock, SetClock
 from tests.cluster.served import Served
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 LENGTH = struct.Struct(">i")
 
@@ -54,9 +49,7 @@ def nothing_here(topic: str, index: int) -> Partition:
 
 
 def framed(key: int, version: int, correlation_id: int, body: bytes, *, flexible: bool) -> bytes:
-    head = (
-        struct.pack(">hhih", key, version, correlation_id, 2) + b"me" + (b"\0" if flexible else b"")
-    )
+    head = struct.pack(">hhih", key, version, correlation_id, 2) + b"me" + (b"\0" if flexible else b"")
     return LENGTH.pack(len(head) + len(body)) + head + body
 
 
@@ -64,11 +57,7 @@ def produce(correlation_id: int, acks: int = -1, records: bytes = bytes(61)) -> 
     request = ProduceRequest(
         acks=acks,
         timeout_ms=100,
-        topic_data=(
-            TopicProduceData(
-                name="t", partition_data=(PartitionProduceData(index=0, records=records),)
-            ),
-        ),
+        topic_data=(TopicProduceData(name="t", partition_data=(PartitionProduceData(index=0, records=records),)),),
     )
     return framed(0, 8, correlation_id, bytes(encode(request, 8, False)), flexible=False)
 
@@ -84,32 +73,32 @@ def fetch(correlation_id: int, partitions: int) -> bytes:
     return framed(1, 4, correlation_id, bytes(encode(request, 4, False)), flexible=False)
 
 
-async def with_door(
-    use: Callable[[KafkaDoor], Awaitable[None]],
+async def with_listener(
+    use: Callable[[KafkaListener], Awaitable[None]],
     limits: KafkaLimits | None = None,
     answer: Callable[[Client, HeartbeatRequest], Awaitable[HeartbeatResponse]] | None = None,
     limits_of_clients: Mapping[QuotaEntity, Mapping[str, float]] | None = None,
     quota_clock: Clock | None = None,
-    others: Iterable[tuple[int, Api]] = (),
+    others: Iterable[tuple[int, KafkaApi]] = (),
     broke: Callable[[Connection], None] = lambda _: None,
     lookup: Callable[[str, int], Partition] = nothing_here,
 ) -> None:
     async def at_once(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
         return HeartbeatResponse()
 
-    handler = ProduceHandler(Served(lookup), SetClock())
+    handler = ProduceService(Served(lookup), SetClock())
     metadata = MetadataCache(MetadataImage(quotas=limits_of_clients or {}))
     quotas = ClientQuotas(metadata, quota_clock or LoopSetClock())
-    door = KafkaDoor(Endpoint("KAFKA", "127.0.0.1", 0), limits or KafkaLimits())
+    listener = KafkaListener(Endpoint("KAFKA", "127.0.0.1", 0), limits or KafkaLimits())
     fetch = KafkaFetch(
-        FetchHandler(Served(lookup)),
+        FetchService(Served(lookup)),
         FetchSessions(random.Random(1), SetClock()),
         metadata,
         Racks(1, metadata, {}),
         quotas,
-        door.unsent,
+        listener.unsent,
     )
-    dispatcher = Dispatcher(
+    dispatcher = ApiDispatcher(
         KafkaProduce(handler, metadata, quotas),
         fetch,
         dict([api(HeartbeatRequest, answer or at_once), *others]),
@@ -117,20 +106,18 @@ async def with_door(
         SimpleNamespace(broke=broke),  # type: ignore[arg-type]
     )
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(door.run(dispatcher))
+        serving = tasks.create_task(listener.run(dispatcher))
         try:
-            await door.opened.wait()
-            await use(door)
+            await listener.opened.wait()
+            await use(listener)
         finally:
-            door.close()
+            listener.close()
             await asyncio.wait([serving])
 
 
 @asynccontextmanager
-async def connected(
-    door: KafkaDoor,
-) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
-    reader, writer = await asyncio.open_connection("127.0.0.1", door.port)
+async def connected(listener: KafkaListener) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+    reader, writer = await asyncio.open_connection("127.0.0.1", listener.port)
     try:
         yield reader, writer
     finally:
@@ -151,8 +138,8 @@ async def answers(reader: asyncio.StreamReader, count: int) -> list[tuple[int, b
 def test_thousands_of_requests_in_one_portion_are_answered_in_their_order() -> None:
     """Each is answered at once: a recursion for each would end the process."""
 
-    async def use(door: KafkaDoor) -> None:
-        async with connected(door) as (reader, writer):
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (reader, writer):
             count = 5000
             writer.write(b"".join(produce(number) for number in range(count)))
             found = await answers(reader, count)
@@ -160,7 +147,7 @@ def test_thousands_of_requests_in_one_portion_are_answered_in_their_order() -> N
         first = decode(ProduceResponse, 8, False, memoryview(found[0][1]))
         assert first.responses[0].partition_responses[0].error_code == 87
 
-    asyncio.run(with_door(use))
+    asyncio.run(with_listener(use))
 
 
 def test_who_produces_more_than_its_quota_is_answered_and_then_not_heard_for_a_while() -> None:
@@ -168,8 +155,8 @@ def test_who_produces_more_than_its_quota_is_answered_and_then_not_heard_for_a_w
     rate = 1000.0
     free = int(10 * rate) // (len(produce(0)) - LENGTH.size)
 
-    async def use(door: KafkaDoor) -> None:
-        async with connected(door) as (reader, writer):
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (reader, writer):
             began_s = time.monotonic()
             requests = [produce(number) for number in range(free + 2)]
             writer.write(b"".join(requests) + heartbeat(99))
@@ -183,12 +170,12 @@ def test_who_produces_more_than_its_quota_is_answered_and_then_not_heard_for_a_w
             assert time.monotonic() - began_s > told_ms[-1] / 1000
 
     quotas = {entity({CLIENT_ID: "me"}): {PRODUCER_BYTE_RATE: rate}}
-    asyncio.run(with_door(use, limits_of_clients=quotas, quota_clock=SetClock()))
+    asyncio.run(with_listener(use, limits_of_clients=quotas, quota_clock=SetClock()))
 
 
 def test_a_client_that_waits_holds_up_no_other_and_is_not_taken_for_idle() -> None:
-    async def use(door: KafkaDoor) -> None:
-        async with connected(door) as (reader, writer), connected(door) as (other, speaks):
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (reader, writer), connected(listener) as (other, speaks):
             writer.write(produce(1) + heartbeat(2))
             (_, body), *_ = await answers(reader, 1)
             response = decode(ProduceResponse, 8, False, memoryview(body))
@@ -203,7 +190,7 @@ def test_a_client_that_waits_holds_up_no_other_and_is_not_taken_for_idle() -> No
             assert not reader.at_eof()
 
     quotas = {entity({CLIENT_ID: "me"}): {PRODUCER_BYTE_RATE: 1.0}}
-    asyncio.run(with_door(use, KafkaLimits(idle_ms=50), limits_of_clients=quotas))
+    asyncio.run(with_listener(use, KafkaLimits(idle_ms=50), limits_of_clients=quotas))
 
 
 def test_a_slow_request_holds_back_its_connection_and_no_other() -> None:
@@ -215,15 +202,15 @@ def test_a_slow_request_holds_back_its_connection_and_no_other() -> None:
                 await released.wait()
             return HeartbeatResponse()
 
-        async def use(door: KafkaDoor) -> None:
-            async with connected(door) as (reader, writer), connected(door) as (other, speaks):
+        async def use(listener: KafkaListener) -> None:
+            async with connected(listener) as (reader, writer), connected(listener) as (other, speaks):
                 writer.write(heartbeat(1, "slow") + produce(2) + heartbeat(3))
                 speaks.write(heartbeat(9))
                 assert [number for number, _ in await answers(other, 1)] == [9]
                 released.set()
                 assert [number for number, _ in await answers(reader, 3)] == [1, 2, 3]
 
-        await with_door(use, answer=slow)
+        await with_listener(use, answer=slow)
 
     asyncio.run(run())
 
@@ -250,14 +237,10 @@ def test_who_leaves_while_it_waits_to_join_need_not_wait_for_that() -> None:
             begun.append("heartbeat")
             return HeartbeatResponse()
 
-        async def use(door: KafkaDoor) -> None:
-            async with connected(door) as (reader, writer):
-                joining = framed(
-                    11, 4, 1, bytes(encode(JoinGroupRequest(), 4, False)), flexible=False
-                )
-                leaving = framed(
-                    13, 2, 2, bytes(encode(LeaveGroupRequest(), 2, False)), flexible=False
-                )
+        async def use(listener: KafkaListener) -> None:
+            async with connected(listener) as (reader, writer):
+                joining = framed(11, 4, 1, bytes(encode(JoinGroupRequest(), 4, False)), flexible=False)
+                leaving = framed(13, 2, 2, bytes(encode(LeaveGroupRequest(), 2, False)), flexible=False)
                 writer.write(joining + leaving + heartbeat(3))
                 assert [number for number, _ in await answers(reader, 3)] == [1, 2, 3]
                 begun.clear()
@@ -270,7 +253,7 @@ def test_who_leaves_while_it_waits_to_join_need_not_wait_for_that() -> None:
             assert begun == ["join", "heartbeat", "leave"]
 
         others = [api(JoinGroupRequest, join), api(LeaveGroupRequest, leave)]
-        await with_door(use, answer=beat, others=others)
+        await with_listener(use, answer=beat, others=others)
 
     asyncio.run(run())
 
@@ -285,19 +268,19 @@ def test_a_connection_that_broke_is_told_of_unless_the_door_closes() -> None:
             told.append(connection)
             broken.set()
 
-        async def use(door: KafkaDoor) -> None:
-            async with connected(door) as (stays, speaks):
-                async with connected(door) as (reader, writer):
+        async def use(listener: KafkaListener) -> None:
+            async with connected(listener) as (stays, speaks):
+                async with connected(listener) as (reader, writer):
                     writer.write(heartbeat(1))
                     await answers(reader, 1)
                 await broken.wait()
                 speaks.write(heartbeat(1))
                 await answers(stays, 1)
-                door.close()
+                listener.close()
                 assert await stays.read() == b""
             assert len(told) == 1
 
-        await with_door(use, broke=broke)
+        await with_listener(use, broke=broke)
 
     asyncio.run(run())
 
@@ -318,20 +301,20 @@ def test_a_connection_that_broke_is_told_of_unless_the_door_closes() -> None:
     ],
 )
 def test_bytes_that_are_no_request_end_the_connection_and_nothing_else(garbage: bytes) -> None:
-    async def use(door: KafkaDoor) -> None:
-        async with connected(door) as (other, speaks):
-            async with connected(door) as (reader, writer):
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (other, speaks):
+            async with connected(listener) as (reader, writer):
                 writer.write(garbage)
                 assert await reader.read() == b""
             speaks.write(heartbeat(4))
             assert [number for number, _ in await answers(other, 1)] == [4]
 
-    asyncio.run(with_door(use))
+    asyncio.run(with_listener(use))
 
 
 def test_an_api_versions_request_of_a_version_to_come_is_answered_in_version_0() -> None:
-    async def use(door: KafkaDoor) -> None:
-        async with connected(door) as (reader, writer):
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (reader, writer):
             writer.write(framed(18, 77, 5, b"whatever that will be", flexible=False))
             ((number, body),) = await answers(reader, 1)
             assert number == 5
@@ -347,37 +330,37 @@ def test_an_api_versions_request_of_a_version_to_come_is_answered_in_version_0()
         # From 0, although 3 is the first that is spoken (KAFKA-18659).
         assert (produced.min_version, produced.max_version) == (0, 11)
 
-    asyncio.run(with_door(use))
+    asyncio.run(with_listener(use))
 
 
 def test_more_connections_than_allowed_are_sent_away() -> None:
-    async def use(door: KafkaDoor) -> None:
-        async with connected(door) as (kept, speaks):
-            async with connected(door) as (leaving, writer):
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (kept, speaks):
+            async with connected(listener) as (leaving, writer):
                 for each in (speaks, writer):
                     each.write(heartbeat(1))
                 await answers(kept, 1)
                 await answers(leaving, 1)
-                async with connected(door) as (refused, _):
+                async with connected(listener) as (refused, _):
                     assert await refused.read() == b""
             # The place of the one that has left is free once the door has heard of it.
             while True:
-                async with connected(door) as (reader, writer):
+                async with connected(listener) as (reader, writer):
                     writer.write(heartbeat(2))
                     with suppress(asyncio.IncompleteReadError, ConnectionError):
                         assert [number for number, _ in await answers(reader, 1)] == [2]
                         return
 
-    asyncio.run(with_door(use, KafkaLimits(max_connections=2)))
+    asyncio.run(with_listener(use, KafkaLimits(max_connections=2)))
 
 
 def test_acks_0_is_not_answered_and_an_error_of_it_ends_the_connection() -> None:
-    async def use(door: KafkaDoor) -> None:
-        async with connected(door) as (reader, writer):
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (reader, writer):
             writer.write(produce(1, acks=0))
             assert await reader.read() == b""
 
-    asyncio.run(with_door(use))
+    asyncio.run(with_listener(use))
 
 
 def test_an_idle_connection_is_closed_and_a_waiting_one_is_not() -> None:
@@ -388,14 +371,14 @@ def test_an_idle_connection_is_closed_and_a_waiting_one_is_not() -> None:
             await released.wait()
             return HeartbeatResponse()
 
-        async def use(door: KafkaDoor) -> None:
-            async with connected(door) as (waiting, writer), connected(door) as (idle, _):
+        async def use(listener: KafkaListener) -> None:
+            async with connected(listener) as (waiting, writer), connected(listener) as (idle, _):
                 writer.write(heartbeat(1))
                 assert await idle.read() == b""
                 released.set()
                 assert [number for number, _ in await answers(waiting, 1)] == [1]
 
-        await with_door(use, KafkaLimits(idle_ms=200), slow)
+        await with_listener(use, KafkaLimits(idle_ms=200), slow)
 
     asyncio.run(run())
 
@@ -411,14 +394,14 @@ def test_a_door_that_closes_waits_for_no_answer() -> None:
             await asyncio.get_running_loop().create_future()
             raise AssertionError
 
-        async def use(door: KafkaDoor) -> None:
-            async with connected(door) as (reader, writer):
+        async def use(listener: KafkaListener) -> None:
+            async with connected(listener) as (reader, writer):
                 writer.write(heartbeat(1))
                 await begun.wait()
-                door.close()
+                listener.close()
                 assert await reader.read() == b""
 
-        await with_door(use, answer=for_ever)
+        await with_listener(use, answer=for_ever)
 
     asyncio.run(run())
 
@@ -442,32 +425,30 @@ def writes_without_a_word(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "silent", "uvloop"])
-def test_what_a_client_does_not_read_counts_until_it_does_or_leaves(
-    monkeypatch: pytest.MonkeyPatch, loop: str
-) -> None:
+def test_what_a_client_does_not_read_counts_until_it_does_or_leaves(monkeypatch: pytest.MonkeyPatch, loop: str) -> None:
     if loop == "silent":
         writes_without_a_word(monkeypatch)
 
-    async def use(door: KafkaDoor) -> None:
+    async def use(listener: KafkaListener) -> None:
         moved = asyncio.Event()
-        update = door.unsent.update
+        update = listener.unsent.update
 
         def watched(connection: Hashable, held_bytes: int) -> None:
             update(connection, held_bytes)
             moved.set()
 
         async def room(*, all_of_it: bool) -> None:
-            while (door.unsent.room_bytes == 1 << 20) != all_of_it:
+            while (listener.unsent.room_bytes == 1 << 20) != all_of_it:
                 await moved.wait()
                 moved.clear()
 
-        monkeypatch.setattr(door.unsent, "update", watched)
+        monkeypatch.setattr(listener.unsent, "update", watched)
         # Connections have it from their listener.
-        door._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        listener._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
         for reads in (True, False):
             with socket.socket() as client:
                 client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
-                client.connect(("127.0.0.1", door.port))
+                client.connect(("127.0.0.1", listener.port))
                 client.sendall(fetch(1, partitions=20_000))
                 await room(all_of_it=False)
                 if reads:
@@ -478,12 +459,12 @@ def test_what_a_client_does_not_read_counts_until_it_does_or_leaves(
             await room(all_of_it=True)
 
     run = uvloop.run if loop == "uvloop" else asyncio.run
-    run(with_door(use, KafkaLimits(max_unsent_bytes=1 << 20)))
+    run(with_listener(use, KafkaLimits(max_unsent_bytes=1 << 20)))
 
 
 def test_a_librdkafka_that_was_given_much_waits_for_more_and_others_do_not() -> None:
-    async def use(door: KafkaDoor) -> None:
-        async with connected(door) as (paced, writer), connected(door) as (other, other_writer):
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (paced, writer), connected(listener) as (other, other_writer):
             writer.write(hello(1, "confluent-kafka-python", "2.16.1-librdkafka-2.16.0"))
             other_writer.write(hello(1, "apache-kafka-java", "4.3.1"))
             await answers(other, 1)
@@ -497,4 +478,4 @@ def test_a_librdkafka_that_was_given_much_waits_for_more_and_others_do_not() -> 
             await second
             assert asyncio.get_running_loop().time() - began_s > len(body) / 1000 / 2
 
-    asyncio.run(with_door(use, KafkaLimits(fetch_byte_rate=1000)))
+    asyncio.run(with_listener(use, KafkaLimits(fetch_byte_rate=1000)))

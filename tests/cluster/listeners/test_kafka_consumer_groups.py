@@ -5,18 +5,18 @@ from typing import Any
 import pytest
 
 from ottla.cluster.coordination.errors import CoordinatorLoadInProgressError, NotCoordinatorError
-from ottla.cluster.coordination.machine import Request
+from ottla.cluster.coordination.state_machine import CoordinatorRequest
 from ottla.cluster.groups.consumer.reconciliation import NOTHING
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.settings_source import GroupSettingsSource
-from ottla.cluster.handlers.groups import GroupHandler
 from ottla.cluster.listeners.kafka.apis.consumer_group_describe import KafkaConsumerGroupDescribe
 from ottla.cluster.listeners.kafka.apis.group_admin import KafkaGroupAdmin
 from ottla.cluster.listeners.kafka.apis.group_offsets import KafkaGroupOffsets
 from ottla.cluster.listeners.kafka.apis.groups import KafkaGroups
 from ottla.cluster.listeners.kafka.features import features
 from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.security.authorizer import Everybody
+from ottla.cluster.security.authorizer import AllowAll
+from ottla.cluster.services.groups import GroupService
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.lab.loop import simulate
@@ -30,15 +30,7 @@ from ottla.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequ
 from ottla.wire.messages.sync_group import SyncGroupRequest
 from tests.callers import ANYBODY
 from tests.clocks import SetClock
-from tests.cluster.groups.consumer.house import (
-    G,
-    House,
-    all_of,
-    assigned,
-    first_heartbeat,
-    heartbeat,
-    topic_id,
-)
+from tests.cluster.groups.consumer.harness import G, Harness, all_of, assigned, first_heartbeat, heartbeat, topic_id
 
 IMAGE_OFFSET = 42
 
@@ -47,12 +39,12 @@ def client(version: int) -> Client:
     return Client(ANYBODY, version)
 
 
-class HouseClock(SetClock):
-    """The one of a house of groups."""
+class HarnessClock(SetClock):
+    """The one of a harness of groups."""
 
-    def __init__(self, house: House) -> None:
+    def __init__(self, harness: Harness) -> None:
         super().__init__()
-        self._house = house
+        self._house = harness
 
     def now_ms(self) -> int:
         return self._house.clock.now_ms
@@ -65,23 +57,26 @@ class Door:
     """The adapters, and in place of all shards a coordinator that keeps everything at once."""
 
     def __init__(self) -> None:
-        self.house = House({"t": 3})
+        self.harness = Harness({"t": 3})
         self.ended = self.loads = False
-        handler = GroupHandler(
+        handler = GroupService(
             self,  # type: ignore[arg-type]
             self,
             GroupSettingsSource(self, {}),
-            HouseClock(self.house),
-            Everybody(),
+            HarnessClock(self.harness),
+            AllowAll(),
         )
-        self.groups = KafkaGroups(handler, HouseClock(self.house))
+        self.groups = KafkaGroups(handler, HarnessClock(self.harness))
         self.describe = KafkaConsumerGroupDescribe(handler, self)
         self.offsets = KafkaGroupOffsets(handler, self)
         self.admin = KafkaGroupAdmin(handler, None, self)  # type: ignore[arg-type]
 
+    def heard(self, _group_id: str, _member_id: str) -> None:
+        """Connections are not tried here."""
+
     @property
     def image(self) -> MetadataImage:
-        topics = self.house.topics.by_name
+        topics = self.harness.topics.by_name
         return MetadataImage(
             topics_by_name=topics,
             topics_by_id={each.topic_id: each for each in topics.values()},
@@ -92,7 +87,7 @@ class Door:
     def require_loaded(self) -> Coordinator:
         if self.loads:
             raise CoordinatorLoadInProgressError("it reads its groups")
-        return self.house.coordinator
+        return self.harness.coordinator
 
     def shard(self, _group_id: str) -> "Door":
         return self
@@ -100,21 +95,21 @@ class Door:
     def shards(self) -> list["Door | EndedShard"]:
         return [EndedShard(), self] if self.ended else [self]
 
-    async def ask(self, request: Request[Coordinator, Any]) -> Any:
+    async def ask(self, request: CoordinatorRequest[Coordinator, Any]) -> Any:
         self.require_loaded()
-        ticket = self.house.ticket()
-        step: Any = request.decide(self.house.coordinator, ticket, self.house.clock)
-        self.house.perform(step)
-        return self.house.answers[ticket]
+        pending_reply = self.harness.pending_reply()
+        step: Any = request.decide(self.harness.coordinator, pending_reply, self.harness.clock)
+        self.harness.perform(step)
+        return self.harness.answers[pending_reply]
 
 
 def test_a_member_is_answered_and_a_refusal_has_its_code_and_its_reason() -> None:
     async def run() -> None:
-        door = Door()
-        joined = await door.groups.consumer_heartbeat(client(1), first_heartbeat("m1"))
+        listener = Door()
+        joined = await listener.groups.consumer_heartbeat(client(1), first_heartbeat("m1"))
         assert (joined.error_code, joined.member_epoch) == (ErrorCode.NONE, 1)
         assert assigned(joined) == all_of(t=3)
-        fenced = await door.groups.consumer_heartbeat(client(1), heartbeat("m1", 9, NOTHING))
+        fenced = await listener.groups.consumer_heartbeat(client(1), heartbeat("m1", 9, NOTHING))
         assert fenced.error_code == ErrorCode.FENCED_MEMBER_EPOCH
         assert fenced.error_message is not None
         assert "epoch 1" in fenced.error_message
@@ -133,28 +128,18 @@ def test_from_version_1_on_members_bring_their_ids(version: int, code: ErrorCode
 
 def test_a_group_is_described_as_it_is() -> None:
     async def run() -> None:
-        door = Door()
-        door.house.join("m1", instance_id="one", rack_id="r", subscribed_topic_regex="t.*")
-        request = ConsumerGroupDescribeRequest(
-            group_ids=(G, "nobody"), include_authorized_operations=True
-        )
-        found, missing = (await door.describe.answer(client(1), request)).groups
-        assert (found.group_state, found.group_epoch, found.assignor_name) == (
-            "Stable",
-            1,
-            "uniform",
-        )
+        listener = Door()
+        listener.harness.join("m1", instance_id="one", rack_id="r", subscribed_topic_regex="t.*")
+        request = ConsumerGroupDescribeRequest(group_ids=(G, "nobody"), include_authorized_operations=True)
+        found, missing = (await listener.describe.answer(client(1), request)).groups
+        assert (found.group_state, found.group_epoch, found.assignor_name) == ("Stable", 1, "uniform")
         assert found.authorized_operations > 0
         (member,) = found.members
         assert (member.member_id, member.instance_id, member.rack_id) == ("m1", "one", "r")
         assert (member.member_epoch, member.member_type) == (1, 1)
         assert member.subscribed_topic_regex == "t.*"
         (topic,) = member.assignment.topic_partitions
-        assert (topic.topic_name, topic.topic_id, topic.partitions) == (
-            "t",
-            topic_id("t"),
-            (0, 1, 2),
-        )
+        assert (topic.topic_name, topic.topic_id, topic.partitions) == ("t", topic_id("t"), (0, 1, 2))
         assert member.target_assignment.topic_partitions == (topic,)
         assert missing.error_code == ErrorCode.GROUP_ID_NOT_FOUND
 
@@ -163,11 +148,11 @@ def test_a_group_is_described_as_it_is() -> None:
 
 def test_a_topic_that_is_gone_has_no_name_to_be_shown_by() -> None:
     async def run() -> None:
-        door = Door()
-        door.house.join("m1")
-        door.house.set_topics(other=1)
+        listener = Door()
+        listener.harness.join("m1")
+        listener.harness.set_topics(other=1)
         request = ConsumerGroupDescribeRequest(group_ids=(G,))
-        (found,) = (await door.describe.answer(client(1), request)).groups
+        (found,) = (await listener.describe.answer(client(1), request)).groups
         assert found.members[0].assignment.topic_partitions == ()
 
     simulate(run())
@@ -175,17 +160,14 @@ def test_a_topic_that_is_gone_has_no_name_to_be_shown_by() -> None:
 
 def test_tools_of_classic_groups_are_told_that_it_is_none() -> None:
     async def run() -> None:
-        door = Door()
-        door.house.join("m1")
-        (found,) = (await door.admin.describe(client(6), DescribeGroupsRequest(groups=(G,)))).groups
+        listener = Door()
+        listener.harness.join("m1")
+        (found,) = (await listener.admin.describe(client(6), DescribeGroupsRequest(groups=(G,)))).groups
         assert found.error_code == ErrorCode.GROUP_ID_NOT_FOUND
         for wanted, count in ((("Consumer",), 1), (("classic",), 0), ((), 1)):
-            listed = await door.admin.list_all(client(5), ListGroupsRequest(types_filter=wanted))
+            listed = await listener.admin.list_all(client(5), ListGroupsRequest(types_filter=wanted))
             assert len(listed.groups) == count
-        assert (listed.groups[0].group_type, listed.groups[0].group_state) == (
-            "consumer",
-            "Stable",
-        )
+        assert (listed.groups[0].group_type, listed.groups[0].group_state) == ("consumer", "Stable")
 
     simulate(run())
 
@@ -199,10 +181,10 @@ class EndedShard:
 
 def test_groups_that_another_broker_coordinates_by_now_are_left_out_of_the_list() -> None:
     async def run() -> None:
-        door = Door()
-        door.house.join("m1")
-        door.ended = True
-        listed = await door.admin.list_all(client(5), ListGroupsRequest())
+        listener = Door()
+        listener.harness.join("m1")
+        listener.ended = True
+        listed = await listener.admin.list_all(client(5), ListGroupsRequest())
         assert listed.error_code == ErrorCode.NONE
         assert [each.group_id for each in listed.groups] == [G]
 
@@ -220,11 +202,11 @@ def test_groups_that_another_broker_coordinates_by_now_are_left_out_of_the_list(
 )
 def test_who_reads_offsets_says_who_it_is(member: str | None, epoch: int, code: ErrorCode) -> None:
     async def run() -> None:
-        door = Door()
-        door.house.join("m1")
+        listener = Door()
+        listener.harness.join("m1")
         group = OffsetFetchRequestGroup(group_id=G, member_id=member, member_epoch=epoch)
         group.topics = None
-        answer = await door.offsets.fetch(client(9), OffsetFetchRequest(groups=(group,)))
+        answer = await listener.offsets.fetch(client(9), OffsetFetchRequest(groups=(group,)))
         assert answer.groups[0].error_code == code
 
     simulate(run())
@@ -246,18 +228,15 @@ def test_while_groups_are_read_members_hear_only_what_clients_expect() -> None:
     """aiokafka ends its membership for good when a heartbeat is refused with COORDINATOR_LOAD_IN_PROGRESS."""
 
     async def run() -> None:
-        door = Door()
-        door.loads = True
+        listener = Door()
+        listener.loads = True
         loading = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-        beat = await door.groups.heartbeat(client(4), HeartbeatRequest(group_id=G, member_id="m"))
-        synced = await door.groups.sync(client(5), SyncGroupRequest(group_id=G, member_id="m"))
-        joined = await door.groups.join(client(9), JoinGroupRequest(group_id=G))
-        left = await door.groups.leave(client(5), LeaveGroupRequest(group_id=G))
-        newer = await door.groups.consumer_heartbeat(client(1), first_heartbeat("m1"))
-        assert (beat.error_code, synced.error_code) == (
-            ErrorCode.NONE,
-            ErrorCode.REBALANCE_IN_PROGRESS,
-        )
+        beat = await listener.groups.heartbeat(client(4), HeartbeatRequest(group_id=G, member_id="m"))
+        synced = await listener.groups.sync(client(5), SyncGroupRequest(group_id=G, member_id="m"))
+        joined = await listener.groups.join(client(9), JoinGroupRequest(group_id=G))
+        left = await listener.groups.leave(client(5), LeaveGroupRequest(group_id=G))
+        newer = await listener.groups.consumer_heartbeat(client(1), first_heartbeat("m1"))
+        assert (beat.error_code, synced.error_code) == (ErrorCode.NONE, ErrorCode.REBALANCE_IN_PROGRESS)
         assert [each.error_code for each in (joined, left, newer)] == [loading] * 3
 
     simulate(run())

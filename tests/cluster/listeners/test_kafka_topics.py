@@ -27,8 +27,8 @@ def test_names_that_stand_twice_are_found_in_one_go() -> None:
     """A request of 8 MiB has a million names: each compared with each other would take hours."""
     names = [_Name(f"t{number}") for number in (*range(COUNT), 0)]
     topics = tuple(CreatableTopic(name=name, num_partitions=0) for name in names)
-    door = KafkaTopics(cast("Any", None))
-    answer = asyncio.run(door.create(cast("Any", None), CreateTopicsRequest(topics=topics)))
+    listener = KafkaTopics(cast("Any", None))
+    answer = asyncio.run(listener.create(cast("Any", None), CreateTopicsRequest(topics=topics)))
     codes = {each.name: each.error_code for each in answer.topics}
     assert codes.pop("t0") == ErrorCode.INVALID_REQUEST
     assert set(codes.values()) == {ErrorCode.INVALID_PARTITIONS}

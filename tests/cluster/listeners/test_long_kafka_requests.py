@@ -8,8 +8,7 @@ from uuid import UUID
 
 import pytest
 
-from ottla.cluster.event_loop import breather
-from ottla.cluster.handlers.fetch import Fetched, FetchFrom
+from ottla.cluster.event_loop import yield_budget
 from ottla.cluster.listeners.kafka.apis.configs import KafkaConfigs
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.group_admin import KafkaGroupAdmin
@@ -21,7 +20,8 @@ from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.racks import Racks
-from ottla.cluster.listeners.kafka.request import Api, Client, serve
+from ottla.cluster.listeners.kafka.request import Client, KafkaApi, serve
+from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache
@@ -32,10 +32,7 @@ from ottla.wire.messages.create_partitions import CreatePartitionsRequest, Creat
 from ottla.wire.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from ottla.wire.messages.delete_groups import DeleteGroupsRequest
 from ottla.wire.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from ottla.wire.messages.describe_user_scram_credentials import (
-    DescribeUserScramCredentialsRequest,
-    UserName,
-)
+from ottla.wire.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
 from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberIdentity
 from ottla.wire.messages.offset_commit import (
@@ -59,12 +56,9 @@ CLIENT = Client(ANYBODY, VERSION)
 
 
 @pytest.mark.parametrize(
-    ("members", "turns"),
-    [(1, ["answer"]), (10_000, ["somebody else", "answer", "somebody else"])],
+    ("members", "turns"), [(1, ["answer"]), (10_000, ["somebody else", "answer", "somebody else"])]
 )
-def test_others_have_their_turns_while_a_long_request_is_read_and_answered(
-    members: int, turns: list[str]
-) -> None:
+def test_others_have_their_turns_while_a_long_request_is_read_and_answered(members: int, turns: list[str]) -> None:
     wanted = tuple(MemberIdentity(member_id=f"m{each}") for each in range(members))
     frame = memoryview(encode(LeaveGroupRequest(group_id="g", members=wanted), VERSION, True))
     header = RequestHeader(LeaveGroupRequest.API_KEY, VERSION, 1, "c", 0)
@@ -79,7 +73,7 @@ def test_others_have_their_turns_while_a_long_request_is_read_and_answered(
 
     async def run() -> None:
         asyncio.get_running_loop().call_soon(seen.append, "somebody else")
-        await serve(Api(LeaveGroupRequest, answer), CLIENT, header, frame)
+        await serve(KafkaApi(LeaveGroupRequest, answer), CLIENT, header, frame)
         assert seen == turns
 
     asyncio.run(run())
@@ -97,9 +91,7 @@ class Refuses:
     def find(self, *_asked: object) -> object:
         raise InvalidRequestError("no")
 
-    async def fetch(
-        self, _caller: object, wanted: Iterable[FetchFrom], **_limits: object
-    ) -> list[Fetched]:
+    async def fetch(self, _caller: object, wanted: Iterable[FetchPosition], **_limits: object) -> list[Fetched]:
         return [Fetched(each.topic, each.partition, InvalidRequestError("no")) for each in wanted]
 
     async def commit(self, _caller: object, _request: object) -> OffsetCommitResponse:
@@ -117,24 +109,18 @@ def _enlarging(handler: Any) -> Awaitable[object]:
 
 def _deleting(handler: Any) -> Awaitable[object]:
     names = tuple(f"g{each}" for each in range(MANY))
-    return KafkaGroupAdmin(handler, handler, handler).delete(
-        CLIENT, DeleteGroupsRequest(groups_names=names)
-    )
+    return KafkaGroupAdmin(handler, handler, handler).delete(CLIENT, DeleteGroupsRequest(groups_names=names))
 
 
 def _setting(handler: Any) -> Awaitable[object]:
-    wanted = tuple(
-        AlterConfigsResource(resource_type=99, resource_name=f"t{each}") for each in range(MANY)
-    )
+    wanted = tuple(AlterConfigsResource(resource_type=99, resource_name=f"t{each}") for each in range(MANY))
     return KafkaConfigs(handler, 1, {}).alter(CLIENT, AlterConfigsRequest(resources=wanted))
 
 
 def _looking_up(handler: Any) -> Awaitable[object]:
     partitions = tuple(OffsetForLeaderPartition(partition=each) for each in range(MANY))
     topics = (OffsetForLeaderTopic(topic="t", partitions=partitions),)
-    return KafkaOffsets(handler, handler, handler).for_leader_epoch(
-        CLIENT, OffsetForLeaderEpochRequest(topics=topics)
-    )
+    return KafkaOffsets(handler, handler, handler).for_leader_epoch(CLIENT, OffsetForLeaderEpochRequest(topics=topics))
 
 
 def _reading(handler: Any) -> Awaitable[object]:
@@ -146,10 +132,7 @@ def _reading(handler: Any) -> Awaitable[object]:
         ClientQuotas(MetadataCache(), SetClock()),
         SendBudget(1 << 20),
     )
-    partitions = tuple(
-        FetchPartition(partition=each, fetch_offset=0, partition_max_bytes=1)
-        for each in range(MANY)
-    )
+    partitions = tuple(FetchPartition(partition=each, fetch_offset=0, partition_max_bytes=1) for each in range(MANY))
     request = FetchRequest(
         max_wait_ms=0,
         min_bytes=1,
@@ -175,9 +158,7 @@ def _committing(handler: Any) -> Awaitable[object]:
     partitions = (OffsetCommitRequestPartition(),) * MANY
     topics = (OffsetCommitRequestTopic(topic_id=UUID(int=1), partitions=partitions),)
     client = CLIENT._replace(api_version=10)
-    return KafkaGroupOffsets(handler, MetadataCache()).commit(
-        client, OffsetCommitRequest(group_id="g", topics=topics)
-    )
+    return KafkaGroupOffsets(handler, MetadataCache()).commit(client, OffsetCommitRequest(group_id="g", topics=topics))
 
 
 def _looking_for_users(_handler: Any) -> Awaitable[object]:
@@ -205,7 +186,7 @@ def test_others_have_turns_between_things_that_are_refused_at_once(
     """As if each took as long as one may. times: how often each is passed on its way, which is exact, so that a turn
     more at one place does not hide that there is none at another.
     """
-    monkeypatch.setattr(breather, "HELD_S", -1.0)
+    monkeypatch.setattr(yield_budget, "HELD_S", -1.0)
     turns = 0
 
     async def somebody_else() -> None:

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.handlers.fetch import Fetched, FetchFrom
 from ottla.cluster.listeners.grpc import plain_records
-from ottla.cluster.listeners.grpc.plain_records import AnswerRoom, PlainRecords, RecordTooLargeError
+from ottla.cluster.listeners.grpc.plain_records import PlainRecords, RecordExceedsFetchLimitError, ResponseBudget
+from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.records import compression
 from ottla.records.batch import BatchHeader, parse_header, seal
 from ottla.records.compression import Compression
@@ -22,9 +22,7 @@ RECORD_BYTES = 4 << 20
 
 
 def batch(*values: bytes, first: int = 0, codec: Compression = Compression.GZIP) -> bytes:
-    return encode_batch(
-        [(NOW_MS, b"k", value, ()) for value in values], compression=codec, base_offset=first
-    )
+    return encode_batch([(NOW_MS, b"k", value, ()) for value in values], compression=codec, base_offset=first)
 
 
 def rubbish(first: int, count: int) -> bytes:
@@ -33,16 +31,14 @@ def rubbish(first: int, count: int) -> bytes:
     return seal(header, b"\xff" * 7 * count)
 
 
-def read(
-    plain: PlainRecords, data: bytes, offset: int, size: int, *, alone: bool = True
-) -> pb.PartitionFetched:
+def read(plain: PlainRecords, data: bytes, offset: int, size: int, *, alone: bool = True) -> pb.PartitionFetched:
     """One answer."""
     message = pb.PartitionFetched()
 
     async def run() -> None:
         result = Fetched("t", 0, None, batches=memoryview(data), next_offset=1000)
-        room = AnswerRoom(size, alone, RECORD_BYTES)
-        await plain.fill(message, FetchFrom("t", 0, offset, -1, 1 << 20), result, room)
+        room = ResponseBudget(size, alone, RECORD_BYTES)
+        await plain.fill(message, FetchPosition("t", 0, offset, -1, 1 << 20), result, room)
 
     asyncio.run(run())
     return message
@@ -56,9 +52,7 @@ def read_all(plain: PlainRecords, data: bytes, size: int) -> list[pb.PartitionFe
     return answers
 
 
-def test_a_batch_is_cut_by_its_unpacked_size_and_unpacked_once(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_batch_is_cut_by_its_unpacked_size_and_unpacked_once(monkeypatch: pytest.MonkeyPatch) -> None:
     unpacked = []
 
     def decompress(*data: Any) -> bytes:
@@ -93,7 +87,7 @@ def test_a_record_longer_than_the_room_comes_alone() -> None:
 
 def test_a_record_longer_than_the_client_takes_is_refused_with_the_way_out() -> None:
     data = batch(b"a", b"b" * (RECORD_BYTES + 1))
-    with pytest.raises(RecordTooLargeError, match=r"offset 1 of t-0 takes 41943.*max_bytes"):
+    with pytest.raises(RecordExceedsFetchLimitError, match=r"offset 1 of t-0 has 41943.*max_bytes"):
         read_all(PlainRecords(), data, 1000)
 
 
@@ -122,9 +116,9 @@ def test_the_loop_turns_while_many_records_are_unpacked() -> None:
         async with asyncio.TaskGroup() as tasks:
             turning = tasks.create_task(turn())
             result = Fetched("t", 0, None, batches=memoryview(data), next_offset=1000)
-            asked = FetchFrom("t", 0, 0, -1, 1 << 20)
+            asked = FetchPosition("t", 0, 0, -1, 1 << 20)
             message = pb.PartitionFetched()
-            await PlainRecords().fill(message, asked, result, AnswerRoom(8 << 20, True, 8 << 20))
+            await PlainRecords().fill(message, asked, result, ResponseBudget(8 << 20, True, 8 << 20))
             turning.cancel()
         assert len(message.records) == 15_000
         return turns
@@ -146,28 +140,22 @@ def test_readers_who_never_come_back_are_forgotten(monkeypatch: pytest.MonkeyPat
     assert plain.remembered_bytes <= 300_000
 
 
-HEADERS = st.lists(
-    st.tuples(st.text(max_size=300), st.none() | st.binary(max_size=300)), max_size=4
-)
+HEADERS = st.lists(st.tuples(st.text(max_size=300), st.none() | st.binary(max_size=300)), max_size=4)
 
 
 @given(st.none() | st.binary(max_size=300), st.none() | st.binary(max_size=300), HEADERS)
-def test_no_record_weighs_more_than_was_reckoned(
-    key: bytes | None, value: bytes | None, headers: list[Header]
-) -> None:
+def test_no_record_weighs_more_than_was_reckoned(key: bytes | None, value: bytes | None, headers: list[Header]) -> None:
     data = encode_batch([(2**62, key, value, headers)], base_offset=2**62)
     message = pb.PartitionFetched()
     result = Fetched("t", 0, None, batches=memoryview(data), next_offset=2**62 + 1)
 
     async def run() -> int:
-        asked = FetchFrom("t", 0, 2**62, -1, 1 << 20)
-        return await PlainRecords().fill(message, asked, result, AnswerRoom(1 << 20, True, 1 << 20))
+        asked = FetchPosition("t", 0, 2**62, -1, 1 << 20)
+        return await PlainRecords().fill(message, asked, result, ResponseBudget(1 << 20, True, 1 << 20))
 
     assert len(message.records) == 0
     size = asyncio.run(run())
     [record] = message.records
     assert pb.PartitionFetched(records=[record]).ByteSize() <= size
     assert (record.key if record.HasField("key") else None) == key
-    assert [
-        (each.key, each.value if each.HasField("value") else None) for each in record.headers
-    ] == headers
+    assert [(each.key, each.value if each.HasField("value") else None) for each in record.headers] == headers

@@ -11,7 +11,7 @@ class Receiver:
         self.reading = True
         self.held = 0
 
-    def go_on(self) -> None:
+    def resume_reading(self) -> None:
         self.reading = True
 
 

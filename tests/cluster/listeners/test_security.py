@@ -4,11 +4,7 @@ import asyncio
 from typing import Any
 
 from ottla.cluster.listeners.kafka.apis.group_admin import KafkaGroupAdmin
-from ottla.cluster.listeners.kafka.apis.producers import (
-    KafkaProducers,
-    describe_transactions,
-    list_transactions,
-)
+from ottla.cluster.listeners.kafka.apis.producers import KafkaProducers, describe_transactions, list_transactions
 from ottla.cluster.listeners.kafka.apis.security import (
     create_acls,
     delete_acls,
@@ -23,10 +19,7 @@ from ottla.wire.messages.create_acls import AclCreation, CreateAclsRequest
 from ottla.wire.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from ottla.wire.messages.describe_acls import DescribeAclsRequest
 from ottla.wire.messages.describe_transactions import DescribeTransactionsRequest
-from ottla.wire.messages.describe_user_scram_credentials import (
-    DescribeUserScramCredentialsRequest,
-    UserName,
-)
+from ottla.wire.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest
 from ottla.wire.messages.init_producer_id import InitProducerIdRequest
 from ottla.wire.messages.list_transactions import ListTransactionsRequest

@@ -10,20 +10,20 @@ import grpc
 import grpc.aio
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.event_loop.turns import A_ROUND
-from ottla.cluster.handlers.fetch import FetchHandler
+from ottla.cluster.event_loop.round_limiter import A_ROUND
 from ottla.cluster.listeners.grpc.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.stream_fetch import LINGER_S, SIGN_OF_LIFE_S, Context, serve
+from ottla.cluster.listeners.grpc.stream_fetch import KEEPALIVE_S, LINGER_S, Context, serve
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.services.fetch import FetchService
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.loop import simulate
 from ottla.v1 import common_pb2
 from ottla.v1 import log_pb2 as pb
 from tests.callers import ANYBODY
-from tests.cluster.handlers.test_fetch import leading
 from tests.cluster.replication.replicas import append
 from tests.cluster.served import Served
+from tests.cluster.services.test_fetch import leading
 
 QUIET = pb.StreamFetchResponse()
 
@@ -58,9 +58,7 @@ class Call:
     def say(self, *topics: str, **more: Any) -> None:
         """From the client."""
         subscribe = [pb.FetchPartition(topic=each) for each in topics]
-        self._messages.put_nowait(
-            pb.StreamFetchRequest(subscribe=subscribe, credit_bytes=1, **more)
-        )
+        self._messages.put_nowait(pb.StreamFetchRequest(subscribe=subscribe, credit_bytes=1, **more))
 
     def leave(self) -> None:
         """The client ends its side."""
@@ -74,9 +72,7 @@ class Call:
 
     async def served(self, by: GrpcFetch | None = None) -> None:
         """Until the server ends it."""
-        fetch = by or GrpcFetch(
-            FetchHandler(Served(self.lookup)), PartitionErrors(MetadataCache(), "GRPC")
-        )
+        fetch = by or GrpcFetch(FetchService(Served(self.lookup)), PartitionErrors(MetadataCache(), "GRPC"))
         with suppress(grpc.aio.AbortError):
             await serve(fetch, ANYBODY, cast("Context", self))
         self.ended_s = self.now_s
@@ -102,21 +98,21 @@ def test_an_idle_call_gives_a_sign_of_life_whatever_the_client_says() -> None:
     async def story(call: Call) -> None:
         for _ in range(13):
             call.say()
-            await asyncio.sleep(SIGN_OF_LIFE_S / 4)
+            await asyncio.sleep(KEEPALIVE_S / 4)
 
     heard = play(story).heard
-    assert heard == [(SIGN_OF_LIFE_S * number, QUIET) for number in (1, 2, 3)]
+    assert heard == [(KEEPALIVE_S * number, QUIET) for number in (1, 2, 3)]
 
 
 def test_records_are_a_sign_of_life_themselves() -> None:
     async def story(call: Call) -> None:
         call.say("t")
-        await asyncio.sleep(SIGN_OF_LIFE_S - 1)
+        await asyncio.sleep(KEEPALIVE_S - 1)
         append(call.partition, b"x")
-        await asyncio.sleep(SIGN_OF_LIFE_S + 1)
+        await asyncio.sleep(KEEPALIVE_S + 1)
 
     times = [when_s for when_s, _ in play(story).heard]
-    assert times == [0, SIGN_OF_LIFE_S - 1, 2 * SIGN_OF_LIFE_S - 1]
+    assert times == [0, KEEPALIVE_S - 1, 2 * KEEPALIVE_S - 1]
 
 
 def test_a_call_whose_subscriptions_have_all_ended_ends() -> None:
@@ -125,7 +121,7 @@ def test_a_call_whose_subscriptions_have_all_ended_ends() -> None:
         await asyncio.sleep(5)
         call.holds = False
         call.partition.lease_ended()
-        await asyncio.sleep(SIGN_OF_LIFE_S)
+        await asyncio.sleep(KEEPALIVE_S)
 
     call = play(story)
     last_s, last = call.heard[-1]
@@ -166,7 +162,7 @@ def test_who_subscribes_to_something_else_in_time_is_served_on() -> None:
         await asyncio.sleep(LINGER_S / 2)
         call.holds = True
         call.say("t")
-        await asyncio.sleep(SIGN_OF_LIFE_S)
+        await asyncio.sleep(KEEPALIVE_S)
         append(call.partition, b"x")
         await asyncio.sleep(0)
 
@@ -180,7 +176,7 @@ def test_who_unsubscribes_may_subscribe_again_much_later() -> None:
         call.say("t")
         await asyncio.sleep(1)
         call.say(unsubscribe=[common_pb2.TopicPartition(topic="t")])
-        await asyncio.sleep(3 * SIGN_OF_LIFE_S)
+        await asyncio.sleep(3 * KEEPALIVE_S)
 
     assert play(story).ended_s is None
 
@@ -190,9 +186,7 @@ def test_of_many_that_one_commit_calls_few_answer_in_a_round_of_the_loop() -> No
 
     async def run() -> list[int]:
         first = Call()
-        fetch = GrpcFetch(
-            FetchHandler(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC")
-        )
+        fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"))
         calls = [first, *(Call() for _ in range(99))]
 
         def heard() -> int:
@@ -219,9 +213,7 @@ def test_of_many_that_one_commit_calls_few_answer_in_a_round_of_the_loop() -> No
 def test_beyond_what_a_node_can_serve_the_newest_are_told_to_come_later() -> None:
     async def run() -> None:
         first, second, third = Call(), Call(), Call()
-        fetch = GrpcFetch(
-            FetchHandler(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC")
-        )
+        fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"))
         fetch.places.most = 1
         async with asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(first.served(fetch))

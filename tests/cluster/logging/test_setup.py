@@ -3,8 +3,9 @@
 import json
 import subprocess
 import sys
+from pathlib import Path
 
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 # As grpc.aio tells what a handler has raised, and what it raises itself when an answer has nowhere to go.
 SAYS = """
@@ -39,3 +40,47 @@ def test_what_apps_have_too_is_a_line_like_any_other() -> None:
     ).stderr
     (line,) = map(json.loads, said.splitlines())
     assert (line["level"], line["event"]) == ("warning", "orders-0: not there")
+
+
+OTHERS = """
+import asyncio
+import warnings
+from ottla.cluster.logging.setup import configure
+configure("info", "json")
+
+async def main() -> None:
+    failed = asyncio.get_running_loop().create_future()
+    failed.set_exception(OSError("node2 has no address"))
+
+asyncio.run(main())
+warnings.warn("this is old", DeprecationWarning)
+"""
+
+
+def test_what_asyncio_and_python_complain_of_are_lines_for_machines_too() -> None:
+    """18 of 37 lines of a JSON log were plain text: a future that nobody had waited for."""
+    said = subprocess.run(
+        [sys.executable, "-W", "always", "-c", OTHERS], capture_output=True, text=True, timeout=LIMIT_S, check=True
+    ).stderr
+    future, old = map(json.loads, said.splitlines())
+    assert future["event"] == "Future exception was never retrieved"
+    assert future["logger"] == "asyncio"
+    assert "node2 has no address" in future["exception"]
+    assert "this is old" in old["event"]
+
+
+def test_a_node_that_cannot_live_says_so_to_machines_too(tmp_path: Path) -> None:
+    folder = tmp_path / "file"
+    folder.touch()
+    settings = ("log.format=json", f"log.dir={folder}/data", "listeners=PEER://127.0.0.1:0")
+    done = subprocess.run(
+        [sys.executable, "-m", "ottla", "server", *(f"--set={each}" for each in settings)],
+        capture_output=True,
+        text=True,
+        timeout=LIMIT_S,
+        check=False,
+    )
+    assert done.returncode == 1
+    *_, last = map(json.loads, done.stderr.splitlines())
+    assert last["event"] == "the node ends"
+    assert "log.dir" in last["reason"]

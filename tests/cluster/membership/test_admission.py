@@ -6,9 +6,9 @@ from ottla.cluster.membership.admission import JoinQuorum, NodeIdTakenError, Vot
 from ottla.kraft.raft.membership import ChangeKind, Member, Membership
 
 MEMBERS = Membership.of(
-    Member(1, "a:1", folder=b"1"), Member(2, "b:1", folder=b"2"), Member(3, "c:1", folder=b"3")
+    Member(1, "a:1", directory_id=b"1"), Member(2, "b:1", directory_id=b"2"), Member(3, "c:1", directory_id=b"3")
 )
-LOST = JoinQuorum(3, "c:1", folder=b"3'", votes=True, is_new=True)
+LOST = JoinQuorum(3, "c:1", directory_id=b"3'", votes=True, is_new=True)
 
 
 def _steps(members: Membership, join: JoinQuorum) -> tuple[list[ChangeKind], Membership]:
@@ -23,43 +23,31 @@ def test_a_lost_folder_is_mended_in_three_changes() -> None:
     """KIP-853: a voter never changes its folder in one step, or what it had acknowledged would count on."""
     kinds, after = _steps(MEMBERS, LOST)
     assert kinds == [ChangeKind.REMOVE_LOST, ChangeKind.ADD_LEARNER, ChangeKind.PROMOTE]
-    assert after.find(3) == Member(3, "c:1", folder=b"3'")
+    assert after.find(3) == Member(3, "c:1", directory_id=b"3'")
 
 
 def test_not_while_the_other_one_is_heard() -> None:
-    with pytest.raises(NodeIdTakenError, match="node 3 lives at c:1"):
+    with pytest.raises(NodeIdTakenError, match="node 3 runs at c:1"):
         next_change(MEMBERS, LOST, silent=False)
 
 
 def test_who_was_taken_out_gets_no_vote_by_itself() -> None:
-    out = next(
-        change.applied_to(MEMBERS)
-        for change in [next_change(MEMBERS, LOST, silent=True)]
-        if change is not None
-    )
+    out = next(change.applied_to(MEMBERS) for change in [next_change(MEMBERS, LOST, silent=True)] if change is not None)
     kept_out = Membership(out.members, (3,))
     kinds, _ = _steps(kept_out, LOST)
     assert kinds == [ChangeKind.ADD_LEARNER]
-    back = JoinQuorum(3, "c:1", folder=b"3", votes=True, returns=True)
-    with pytest.raises(VoterError, match="start it again"):
+    back = JoinQuorum(3, "c:1", directory_id=b"3", votes=True, returns=True)
+    with pytest.raises(VoterError, match="restart it"):
         next_change(kept_out, back, silent=True)
 
 
-def test_a_member_that_moved_or_has_not_told_its_folder_is_written_down_anew() -> None:
-    assert _steps(MEMBERS, JoinQuorum(2, "new:1", folder=b"2", votes=True))[1].find(2) == Member(
-        2, "new:1", folder=b"2"
+def test_a_member_with_a_new_address_is_recorded_with_it() -> None:
+    assert _steps(MEMBERS, JoinQuorum(2, "new:1", directory_id=b"2", votes=True))[1].find(2) == Member(
+        2, "new:1", directory_id=b"2"
     )
-    old = Membership.of(Member(1, "a:1"), Member(2, "b:1"))
-    kinds, after = _steps(old, JoinQuorum(2, "b:1", folder=b"2", votes=True))
-    assert (kinds, after.find(2)) == ([ChangeKind.UPDATE], Member(2, "b:1", folder=b"2"))
-
-
-def test_a_voter_of_an_older_release_that_lost_its_log_is_another() -> None:
-    old = Membership.of(Member(1, "a:1"), Member(2, "b:1"), Member(3, "c:1"))
-    assert _steps(old, LOST)[0][0] is ChangeKind.REMOVE_LOST
 
 
 def test_a_broker_without_a_vote_stays_a_learner() -> None:
-    kinds, after = _steps(MEMBERS, JoinQuorum(4, "d:1", folder=b"4"))
+    kinds, after = _steps(MEMBERS, JoinQuorum(4, "d:1", directory_id=b"4"))
     assert kinds == [ChangeKind.ADD_LEARNER]
     assert after.learners == {4}

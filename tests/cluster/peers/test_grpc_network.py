@@ -10,11 +10,11 @@ from contextlib import asynccontextmanager
 import pytest
 
 from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
-from ottla.cluster.peers.network import Peer, PeerGoneError, PeerService, PeerStream
+from ottla.cluster.peers.network import AcceptedStream, Peer, PeerGoneError, PeerService
 from ottla.cluster.replication.frames import FRAME_BYTES
 from ottla.local.ports import free_base_port
 from ottla.storage.log_config import MAX_BATCH_BYTES
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 
 class _Silent:
@@ -23,7 +23,7 @@ class _Silent:
     async def call(self, source: int, method: str, request: bytes) -> bytes:
         raise PeerGoneError(f"{method} from {source}: {len(request)} bytes")
 
-    async def stream(self, method: str, stream: PeerStream) -> None:
+    async def stream(self, method: str, stream: AcceptedStream) -> None:
         try:
             while True:
                 await stream.receive()
@@ -44,6 +44,25 @@ async def two_nodes(service: PeerService) -> AsyncIterator[tuple[GrpcPeerNetwork
     finally:
         await here.close()
         await there.close()
+
+
+def test_a_stream_tells_where_the_node_that_opened_it_is_reached() -> None:
+    class Asked(_Silent):
+        def __init__(self) -> None:
+            self.address = asyncio.get_running_loop().create_future()
+
+        async def stream(self, method: str, stream: AcceptedStream) -> None:
+            self.address.set_result(stream.peer_address)
+
+    async def run() -> None:
+        asked = Asked()
+        async with two_nodes(asked) as (_, peer), asyncio.timeout(LIMIT_S):
+            caller = GrpcPeerNetwork(3, "0.0.0.0:0", lambda: "c", advertised="node3:9190")
+            async with caller.open_stream(peer, "Raft"):
+                assert await asked.address == "node3:9190"
+            await caller.close()
+
+    asyncio.run(run())
 
 
 def test_a_stream_whose_channel_is_closed_by_somebody_else_is_a_peer_that_is_gone() -> None:
@@ -81,7 +100,7 @@ def test_the_largest_batch_passes_between_nodes() -> None:
     frame = bytes(MAX_BATCH_BYTES + FRAME_BYTES)
 
     class Echo(_Silent):
-        async def stream(self, method: str, stream: PeerStream) -> None:
+        async def stream(self, method: str, stream: AcceptedStream) -> None:
             await stream.send(await stream.receive())
             await super().stream(method, stream)
 

@@ -33,7 +33,7 @@ class _Dying:
     async def serve(self, service: PeerService) -> None:
         raise NotImplementedError
 
-    async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float) -> bytes:
+    async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: object = None) -> bytes:
         raise NotImplementedError
 
     def open_stream(self, peer: Peer, method: str) -> AbstractAsyncContextManager[PeerStream]:
@@ -98,7 +98,7 @@ class _Asked(_Dying):
         self.answers_s = answers_s
         self.listens = Probe.ALIVE
 
-    async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float) -> bytes:
+    async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: object = None) -> bytes:
         if self.answers_s is None:
             raise PeerGoneError("connection reset")
         await asyncio.sleep(min(self.answers_s, timeout_s))
@@ -166,7 +166,7 @@ class _Breaking(_Asked):
         super().__init__(None)
         self.calls = 0
 
-    async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float) -> bytes:
+    async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: object = None) -> bytes:
         self.calls += 1
         await asyncio.sleep(0.005)
         raise PeerGoneError("connection reset")

@@ -22,21 +22,14 @@ def disk() -> SimDisk:
     return SimDisk(random.Random(1))
 
 
-def replica(
-    node_id: int, index: int = 0, *, on: SimDisk | None = None, guard: DiskGuard | None = None
-) -> Partition:
+def replica(node_id: int, index: int = 0, *, on: SimDisk | None = None, guard: DiskGuard | None = None) -> Partition:
     """An empty replica of `t-<index>`."""
     log = PartitionLog.create(on or disk(), f"t-{index}", LogConfig(), now_ms=NOW_MS)
     return Partition(TopicIdPartition(TOPIC_ID, index), "t", log, node_id, guard)
 
 
 def lead(
-    partition: Partition,
-    epoch: int,
-    *,
-    isr: tuple[int, ...] = (1, 2),
-    min_isr: int = 2,
-    node_id: int = 1,
+    partition: Partition, epoch: int, *, isr: tuple[int, ...] = (1, 2), min_isr: int = 2, node_id: int = 1
 ) -> LeaderState:
     """Begin to lead, with replicas 1 and 2."""
     state = LeaderState.elected(
@@ -57,9 +50,7 @@ def lead(
 
 def append(partition: Partition, *values: bytes) -> int:
     """Append at a leader, durably. Returns the base offset."""
-    appended = partition.append_as_leader(
-        batch(*values), acks_all=False, now_wall_ms=NOW_MS, now_ms=0
-    )
+    appended = partition.append_as_leader(batch(*values), acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
     flush(partition)
     return appended.base_offset
 
@@ -67,10 +58,10 @@ def append(partition: Partition, *values: bytes) -> int:
 def flush(partition: Partition) -> None:
     """What group commit does, at once."""
     log = partition.log
-    ticket = log.begin_flush()
-    for file in ticket.files:
+    pending_reply = log.begin_flush()
+    for file in pending_reply.files:
         file.node.saved(file.node.mark)  # type: ignore[attr-defined]
-    log.complete_flush(ticket)
+    log.complete_flush(pending_reply)
     partition.flushed()
 
 
@@ -82,9 +73,7 @@ def quota(node_id: int = 1) -> ReplicationQuota:
 class Pipe:
     """One side of a stream in memory."""
 
-    def __init__(
-        self, peer_id: int, out: "asyncio.Queue[bytes]", into: "asyncio.Queue[bytes]"
-    ) -> None:
+    def __init__(self, peer_id: int, out: "asyncio.Queue[bytes]", into: "asyncio.Queue[bytes]") -> None:
         self.peer_id = peer_id
         self.out = out
         self.into = into

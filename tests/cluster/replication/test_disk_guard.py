@@ -21,7 +21,7 @@ def test_below_the_reserve_nothing_is_appended_and_it_ends_by_itself() -> None:
         append(partition, b"a")
         small.capacity = small.used_bytes() + 999
         await asyncio.sleep(2 * POLL_S)
-        with pytest.raises(DiskFullError, match="t-0 takes no records") as raised:
+        with pytest.raises(DiskFullError, match="t-0 accepts no records") as raised:
             append(partition, b"b")
         assert raised.value.code == ErrorCode.KAFKA_STORAGE_ERROR
         assert small.free_bytes() == 999

@@ -32,10 +32,10 @@ def keeper(*partitions: Partition, now_ms: int = NOW_MS) -> tuple[Housekeeping, 
     return Housekeeping(manager, SetClock(wall=now_ms), settings()), manager
 
 
-async def look_after(house: Housekeeping) -> None:
+async def look_after(harness: Housekeeping) -> None:
     """All that is done now and then, once."""
-    await house.tidy()
-    await house.compact()
+    await harness.tidy()
+    await harness.compact()
 
 
 def filled(index: int = 0, **config: Any) -> Partition:
@@ -63,8 +63,8 @@ def values(partition: Partition) -> list[bytes | None]:
 
 def test_old_segments_go() -> None:
     partition = filled(retention_ms=HOUR_MS)
-    house, _ = keeper(partition, now_ms=NOW_MS + 2 * HOUR_MS)
-    simulate(look_after(house))
+    harness, _ = keeper(partition, now_ms=NOW_MS + 2 * HOUR_MS)
+    simulate(look_after(harness))
     assert partition.log.log_start_offset == 10
 
 
@@ -73,9 +73,7 @@ def test_with_a_wrong_clock_only_size_counts() -> None:
     old = filled(retention_ms=HOUR_MS)
     large = filled(1, retention_bytes=200)
     compacted = filled(2, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
-    manager: Any = SimpleNamespace(
-        partitions={each.identity: each for each in (old, large, compacted)}
-    )
+    manager: Any = SimpleNamespace(partitions={each.identity: each for each in (old, large, compacted)})
     wrong = SetClock(wall=NOW_MS + 999 * HOUR_MS, may_delete=False)
     simulate(look_after(Housekeeping(manager, wrong, settings())))
     assert old.log.log_start_offset == 0
@@ -85,8 +83,8 @@ def test_with_a_wrong_clock_only_size_counts() -> None:
 
 def test_a_compacted_topic_keeps_the_newest_of_each_key() -> None:
     partition = filled(cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
-    house, _ = keeper(partition)
-    simulate(look_after(house))
+    harness, _ = keeper(partition)
+    simulate(look_after(harness))
     assert values(partition) == [b"6", b"7", b"8", b"9"], "the active segment is never compacted"
 
 
@@ -95,16 +93,16 @@ def test_what_is_not_committed_is_left_alone(policy: str) -> None:
     """I6: a follower may still need it, and the record that it stands for may be cut away again."""
     partition = filled(cleanup_policy=policy, min_cleanable_dirty_ratio=0.0, retention_ms=HOUR_MS)
     partition.role.high_watermark = 3
-    house, _ = keeper(partition, now_ms=NOW_MS + 2 * HOUR_MS)
-    simulate(look_after(house))
+    harness, _ = keeper(partition, now_ms=NOW_MS + 2 * HOUR_MS)
+    simulate(look_after(harness))
     partition.role.high_watermark = 10
     assert values(partition)[-7:] == [b"%d" % number for number in range(3, 10)]
 
 
 def test_closed_segments_are_settled_so_that_a_start_need_not_read_them() -> None:
     partition = filled()
-    house, _ = keeper(partition)
-    simulate(look_after(house))
+    harness, _ = keeper(partition)
+    simulate(look_after(harness))
     assert not partition.log.checkpoint_is_due(NOW_MS)
 
 
@@ -140,8 +138,8 @@ def test_retention_does_not_wait_for_a_long_compaction() -> None:
 
     async def story() -> None:
         large.log.compact = compact  # type: ignore[method-assign]
-        house, _ = keeper(large, old, now_ms=NOW_MS + 2 * HOUR_MS)
-        running = asyncio.get_running_loop().create_task(house.run())
+        harness, _ = keeper(large, old, now_ms=NOW_MS + 2 * HOUR_MS)
+        running = asyncio.get_running_loop().create_task(harness.run())
         await asyncio.sleep(70)
         running.cancel()
 
@@ -154,8 +152,8 @@ def test_a_replica_that_goes_away_meanwhile_disturbs_nothing(steps: int) -> None
     async def run() -> None:
         going = filled(0, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
         staying = filled(1, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
-        house, manager = keeper(going, staying)
-        tidying = asyncio.get_running_loop().create_task(look_after(house))
+        harness, manager = keeper(going, staying)
+        tidying = asyncio.get_running_loop().create_task(look_after(harness))
         for _ in range(steps):
             await asyncio.sleep(0)
         manager.partitions.pop(going.identity)
@@ -174,13 +172,8 @@ def test_all_partitions_together_remember_so_many_requests(monkeypatch: pytest.M
     for partition in partitions:
         lead(partition, 1, isr=(1,), min_isr=1)
         for number in range(20):
-            data = batch(
-                b"x",
-                producer_id=request_ids.id_of(f"{number}"),
-                producer_epoch=0,
-                base_sequence=0,
-            )
+            data = batch(b"x", producer_id=request_ids.id_of(f"{number}"), producer_epoch=0, base_sequence=0)
             partition.append_as_leader(data, acks_all=True, now_wall_ms=NOW_MS, now_ms=0)
-    house, _ = keeper(*partitions)
-    simulate(house.tidy())
+    harness, _ = keeper(*partitions)
+    simulate(harness.tidy())
     assert [each.log.requests for each in partitions] == [10, 10, 10]

@@ -9,8 +9,8 @@ from ottla.cluster.replication.isr_proposals import REST_S, IsrAnswer, IsrPropos
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
+from ottla.lab.sim_cluster import until
 from tests.cluster.replication.replicas import append, lead, replica
-from tests.simulation.cluster import until
 
 Answer = ErrorCode | None
 
@@ -80,8 +80,7 @@ def test_what_cannot_be_false_alone_stays_in_flight() -> None:
 
 
 @pytest.mark.parametrize(
-    "code",
-    [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.NOT_CONTROLLER],
+    "code", [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.NOT_CONTROLLER]
 )
 def test_what_is_refused_for_newer_metadata_is_asked_again_until_they_come(code: ErrorCode) -> None:
     """They may be a change that is never committed: then nothing else would ever end what is in flight."""
@@ -110,9 +109,7 @@ def test_what_is_refused_for_newer_metadata_is_asked_again_until_they_come(code:
 
 
 def test_the_definite_refusal_of_the_only_sending_ends_it() -> None:
-    after(
-        Controller(ErrorCode.INELIGIBLE_REPLICA), 1, lambda partition: _in_flight(partition, False)
-    )
+    after(Controller(ErrorCode.INELIGIBLE_REPLICA), 1, lambda partition: _in_flight(partition, False))
 
 
 def test_a_refusal_after_silence_is_answered_with_a_withdrawal() -> None:
@@ -143,6 +140,30 @@ def test_a_refused_joiner_is_proposed_again_after_a_rest() -> None:
         assert len(controller.asked) == 1
         await asyncio.sleep(REST_S)
         assert len(controller.asked) == 2
+        running.cancel()
+
+    simulate(run())
+
+
+def test_a_member_that_was_fenced_is_removed_at_once_where_records_wait_for_it() -> None:
+    """The controller goes through thousands of partitions, and most of them have nothing to wait for."""
+
+    async def run() -> None:
+        controller = Controller()
+        proposals = IsrProposals(controller)
+        running = asyncio.get_running_loop().create_task(proposals.run())
+        waiting, idle, healthy = replica(1), replica(1), replica(1)
+        for partition, broker_epoch in ((waiting, 19), (idle, 19), (healthy, 20)):
+            state = lead(partition, 1)
+            state.follower_acked(2, 0, log_end_offset=0, broker_epoch=broker_epoch, now_ms=0)
+        append(waiting, b"a")
+        append(healthy, b"a")
+        for partition in (waiting, idle, healthy):
+            proposals.consider_release(partition)
+        await until(lambda: controller.asked != [], 1.0, "a proposal")
+        await asyncio.sleep(REST_S)
+        assert [dict(each.members) for each in controller.asked] == [{1: -1}]
+        assert waiting.leader().in_flight
         running.cancel()
 
     simulate(run())

@@ -8,30 +8,15 @@ import pytest
 
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.replication import frames
-from ottla.cluster.replication.frames import (
-    Ack,
-    FollowerFrame,
-    Subscribe,
-    decode_leader_frame,
-    encode,
-)
+from ottla.cluster.replication.frames import FollowerFrame, ReplicaAck, Subscribe, decode_leader_frame, encode
 from ottla.cluster.replication.leader_session import LeaderSession
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
+from ottla.lab.sim_cluster import until
 from tests.clocks import SetClock
-from tests.cluster.replication.replicas import (
-    TOPIC_ID,
-    Led,
-    Pipe,
-    append,
-    lead,
-    pipes,
-    quota,
-    replica,
-)
-from tests.simulation.cluster import until
+from tests.cluster.replication.replicas import TOPIC_ID, Led, Pipe, append, lead, pipes, quota, replica
 
 
 def subscription(number: int, *, epoch: int = 1, index: int = 0, offset: int = 0) -> Subscribe:
@@ -91,9 +76,7 @@ def test_a_follower_that_does_not_acknowledge_is_sent_no_more_than_the_window() 
         (subscription(1, index=9), ErrorCode.UNKNOWN_TOPIC_ID),
     ],
 )
-def test_a_subscription_must_fit_to_the_leaders_epoch_and_log(
-    request_: Subscribe, code: ErrorCode
-) -> None:
+def test_a_subscription_must_fit_to_the_leaders_epoch_and_log(request_: Subscribe, code: ErrorCode) -> None:
     """KIP-320. A log that was emptied further on than the leader's ends has no epoch to compare."""
 
     async def run() -> None:
@@ -132,14 +115,14 @@ def test_only_what_a_follower_has_synced_counts() -> None:
     """S5: neither what it has appended nor what it held, unsynced, when it subscribed."""
 
     async def work(state: LeaderState, leader: Partition, here: Pipe) -> None:
-        await here.send(encode(FollowerFrame(acks=[Ack(1, 1, 0)])))
+        await here.send(encode(FollowerFrame(acks=[ReplicaAck(1, 1, 0)])))
         await asyncio.sleep(0.01)
         assert leader.high_watermark == 0
         again = Subscribe(2, TOPIC_ID, 0, 1, 1, 1, 0)
         await here.send(encode(FollowerFrame(subscribe=[again])))
         await asyncio.sleep(0.01)
         assert (leader.high_watermark, state.followers[2].end_offset) == (0, 0)
-        await here.send(encode(FollowerFrame(acks=[Ack(2, 1, 1)])))
+        await here.send(encode(FollowerFrame(acks=[ReplicaAck(2, 1, 1)])))
         await asyncio.sleep(0.01)
         assert leader.high_watermark == 1
 
@@ -151,7 +134,7 @@ def test_acks_of_the_last_epoch_do_not_count_in_this_one() -> None:
 
     async def work(_: LeaderState, leader: Partition, here: Pipe) -> None:
         state = lead(leader, 2, min_isr=1)
-        await here.send(encode(FollowerFrame(acks=[Ack(1, 1, 1)])))
+        await here.send(encode(FollowerFrame(acks=[ReplicaAck(1, 1, 1)])))
         await asyncio.sleep(0.01)
         assert (leader.high_watermark, state.followers[2].end_offset) == (0, -1)
 

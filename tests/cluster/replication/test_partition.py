@@ -4,22 +4,13 @@ import errno
 
 import pytest
 
-from ottla.cluster.errors import (
-    NotEnoughReplicasError,
-    NotLeaderOrFollowerError,
-    UnknownLeaderEpochError,
-)
+from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.partition import Appended, Partition
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.lab.loop import simulate
 from ottla.storage.append_times import AppendTimes
-from ottla.storage.errors import (
-    DiskFullError,
-    LogOfflineError,
-    OffsetOutOfRangeError,
-    UnfamiliarProducerError,
-)
+from ottla.storage.errors import DiskFullError, LogOfflineError, OffsetOutOfRangeError, UnfamiliarProducerError
 from tests.cluster.replication.replicas import append, disk, flush, lead, replica
 from tests.storage.batches import NOW_MS, batch
 
@@ -100,9 +91,7 @@ def test_a_waiter_is_never_done_by_another_epoch(again: bool) -> None:
         else:
             partition.become_follower(2, 2)
             partition.truncate(0)
-            partition.log.append_as_follower(
-                batch(b"x", b"y", leader_epoch=2), AppendTimes(NOW_MS, NOW_MS)
-            )
+            partition.log.append_as_follower(batch(b"x", b"y", leader_epoch=2), AppendTimes(NOW_MS, NOW_MS))
             partition.follower_saw(2)
             partition.high_watermark_moved()
         with pytest.raises(NotLeaderOrFollowerError):

@@ -10,9 +10,7 @@ from ottla.cluster.replication.partition_state import LeaderState
 EPOCHS = {2: 20, 3: 30}
 
 
-def leader(
-    *, isr: Iterable[int] = (1, 2, 3), end: int = 0, high_watermark: int = 0, min_isr: int = 2
-) -> LeaderState:
+def leader(*, isr: Iterable[int] = (1, 2, 3), end: int = 0, high_watermark: int = 0, min_isr: int = 2) -> LeaderState:
     """Node 1 leads replicas 1, 2, 3; its log ends, durably, at `end`."""
     return LeaderState.elected(
         node_id=1,
@@ -29,9 +27,7 @@ def leader(
 
 
 def ack(state: LeaderState, replica: int, offset: int, *, end: int = 100, now_ms: int = 0) -> bool:
-    return state.follower_acked(
-        replica, offset, log_end_offset=end, broker_epoch=EPOCHS[replica], now_ms=now_ms
-    )
+    return state.follower_acked(replica, offset, log_end_offset=end, broker_epoch=EPOCHS[replica], now_ms=now_ms)
 
 
 def anyone(_node: int, _epoch: int) -> bool:

@@ -5,20 +5,19 @@ import errno
 from collections.abc import Awaitable, Callable
 from uuid import UUID
 
-import pytest
-
 from ottla.cluster.replication import high_watermarks
 from ottla.cluster.replication.frames import FollowerFrame, LeaderFrame, PartitionData, encode
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
-from ottla.cluster.replication.replica_fetcher import SIGN_OF_LIFE_S
+from ottla.cluster.replication.replica_fetcher import KEEPALIVE_S
+from ottla.cluster.replication.replica_manager import IN_USE_MS
 from ottla.lab.disk import SimDisk
 from ottla.lab.loop import simulate
+from ottla.lab.sim_cluster import until
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.log_config import LogConfig
-from tests.cluster.replication.house import T0, House, led_by
+from tests.cluster.replication.harness import T0, Harness, led_by
 from tests.cluster.replication.replicas import TOPIC_ID, disk, flush
-from tests.simulation.cluster import until
 from tests.storage.batches import NOW_MS, batch
 
 LAG_MS = 10_000
@@ -28,20 +27,20 @@ def append(partition: Partition) -> None:
     partition.append_as_leader(batch(), acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
 
 
-def alone(house: House, *, min_isr: int = 1) -> Partition:
+def alone(harness: Harness, *, min_isr: int = 1) -> Partition:
     """Begin to lead partition 0 alone in the ISR."""
-    house.manager.lead(T0, led_by(1, 1, isr=(1,)), min_isr)
-    return house.manager.partitions[T0]
+    harness.manager.lead(T0, led_by(1, 1, isr=(1,)), min_isr)
+    return harness.manager.partitions[T0]
 
 
-def run(work: Callable[[House], Awaitable[None]], on: SimDisk | None = None) -> None:
+def run(work: Callable[[Harness], Awaitable[None]], on: SimDisk | None = None) -> None:
     """`work` while the manager runs."""
 
     async def running() -> None:
-        house = await House.opened(on or disk())
-        task = asyncio.get_running_loop().create_task(house.manager.run())
+        harness = await Harness.opened(on or disk())
+        task = asyncio.get_running_loop().create_task(harness.manager.run())
         try:
-            await work(house)
+            await work(harness)
         finally:
             task.cancel()
             await asyncio.wait([task])
@@ -53,19 +52,19 @@ def test_a_restart_does_not_forget_what_is_committed() -> None:
     """I6: a leader that begins at nothing would answer with offsets behind those that it gave before."""
     on = disk()
 
-    async def first(house: House) -> None:
-        await house.have()
-        partition = alone(house)
+    async def first(harness: Harness) -> None:
+        await harness.have()
+        partition = alone(harness)
         append(partition)
-        house.manager.request_flush(partition)
+        harness.manager.request_flush(partition)
         await until(lambda: partition.high_watermark == 1, 5.0, "the commit")
-        await house.manager.save_high_watermarks()
-        await house.directory.close()
+        await harness.manager.save_high_watermarks()
+        await harness.directory.close()
 
-    async def second(house: House) -> None:
-        partition = await house.have()
+    async def second(harness: Harness) -> None:
+        partition = await harness.have()
         assert partition.high_watermark == 1
-        house.manager.follow(T0, led_by(2, 2))
+        harness.manager.follow(T0, led_by(2, 2))
         assert partition.high_watermark == 1
 
     run(first, on)
@@ -75,11 +74,11 @@ def test_a_restart_does_not_forget_what_is_committed() -> None:
 def test_high_watermarks_are_written_without_being_asked() -> None:
     on = disk()
 
-    async def work(house: House) -> None:
-        await house.have()
-        partition = alone(house)
+    async def work(harness: Harness) -> None:
+        await harness.have()
+        partition = alone(harness)
         append(partition)
-        house.manager.request_flush(partition)
+        harness.manager.request_flush(partition)
         await until(lambda: high_watermarks.read(on) != {}, 60.0, "a saved high watermark")
         assert high_watermarks.read(on) == {(str(TOPIC_ID), 0): 1}
 
@@ -90,8 +89,8 @@ def test_a_saved_high_watermark_is_not_believed_beyond_the_log() -> None:
     """KAFKA-14704: what is behind the log's end here may become something else."""
     on = disk()
 
-    async def work(house: House) -> None:
-        assert (await house.have()).high_watermark == 0
+    async def work(harness: Harness) -> None:
+        assert (await harness.have()).high_watermark == 0
 
     simulate(high_watermarks.write(on, {(str(TOPIC_ID), 0): 100}))
     run(work, on)
@@ -100,11 +99,11 @@ def test_a_saved_high_watermark_is_not_believed_beyond_the_log() -> None:
 def test_a_new_leader_counts_its_own_tail_only_once_it_is_durable() -> None:
     """S5: what it took as a follower and has not synced; nobody else will ask for that sync."""
 
-    async def work(house: House) -> None:
-        partition = await house.have()
-        house.manager.follow(T0, led_by(2, 1))
+    async def work(harness: Harness) -> None:
+        partition = await harness.have()
+        harness.manager.follow(T0, led_by(2, 1))
         partition.append_as_follower(batch(leader_epoch=1), AppendTimes(NOW_MS, NOW_MS))
-        house.manager.lead(T0, led_by(1, 2, isr=(1,)), 1)
+        harness.manager.lead(T0, led_by(1, 2, isr=(1,)), 1)
         assert partition.high_watermark == 0
         await until(lambda: partition.high_watermark == 1, 5.0, "the commit of the tail")
         assert partition.log.synced_offset == 1
@@ -115,12 +114,12 @@ def test_a_new_leader_counts_its_own_tail_only_once_it_is_durable() -> None:
 def test_a_new_leader_alone_in_its_isr_commits_what_is_durable() -> None:
     """Nobody's ack and no append will come to move its high watermark."""
 
-    async def work(house: House) -> None:
-        partition = await house.have()
-        house.manager.follow(T0, led_by(2, 1))
+    async def work(harness: Harness) -> None:
+        partition = await harness.have()
+        harness.manager.follow(T0, led_by(2, 1))
         partition.append_as_follower(batch(leader_epoch=1), AppendTimes(NOW_MS, NOW_MS))
         flush(partition)
-        house.manager.lead(T0, led_by(1, 2, isr=(1,)), 1)
+        harness.manager.lead(T0, led_by(1, 2, isr=(1,)), 1)
         assert partition.high_watermark == 1
 
     run(work)
@@ -129,30 +128,48 @@ def test_a_new_leader_alone_in_its_isr_commits_what_is_durable() -> None:
 def test_a_leader_that_gives_way_to_another_is_left() -> None:
     """I1: its stream may live on for long, and bring what the new leader never had."""
 
-    async def work(house: House) -> None:
-        partition = await house.have()
-        house.manager.follow(T0, led_by(2, 1))
-        number = (await house.hears(2)).subscribe[0].subscription
-        house.manager.follow(T0, led_by(3, 2))
-        assert (await house.hears(3)).subscribe[0].leader_epoch == 2
-        assert (await house.hears(2)).unsubscribe == [number]
+    async def work(harness: Harness) -> None:
+        partition = await harness.have()
+        harness.manager.follow(T0, led_by(2, 1))
+        number = (await harness.hears(2)).subscribe[0].subscription
+        harness.manager.follow(T0, led_by(3, 2))
+        assert (await harness.hears(3)).subscribe[0].leader_epoch == 2
+        assert (await harness.hears(2)).unsubscribe == [number]
         stale = PartitionData(number, 0, 0, batch(leader_epoch=1))
-        await house.streams[2].send(encode(LeaderFrame([stale])))
+        await harness.streams[2].send(encode(LeaderFrame([stale])))
         await asyncio.sleep(0.1)
         assert partition.log.log_end_offset == 0
 
     run(work)
 
 
+def test_a_follower_knows_which_partitions_of_a_leader_get_records() -> None:
+    """Issue 25, row 20: should that leader die, these get another one first."""
+
+    async def work(harness: Harness) -> None:
+        partition = await harness.have()
+        harness.manager.follow(T0, led_by(2, 1))
+        assert not harness.manager.in_use(2), "it is empty"
+        now_ms = harness.clock.wall_ms()
+        partition.append_as_follower(batch(leader_epoch=1), AppendTimes(0, now_ms - IN_USE_MS - 1))
+        assert not harness.manager.in_use(2), "its records are old"
+        later = batch(leader_epoch=1, base_offset=1)
+        partition.append_as_follower(later, AppendTimes(0, now_ms))
+        assert harness.manager.in_use(2) == {T0}
+        assert not harness.manager.in_use(3)
+
+    run(work)
+
+
 def test_who_leads_follows_nobody() -> None:
-    async def work(house: House) -> None:
-        partition = await house.have()
-        house.manager.follow(T0, led_by(2, 1))
-        number = (await house.hears(2)).subscribe[0].subscription
-        alone(house)
-        assert (await house.hears(2)).unsubscribe == [number]
+    async def work(harness: Harness) -> None:
+        partition = await harness.have()
+        harness.manager.follow(T0, led_by(2, 1))
+        number = (await harness.hears(2)).subscribe[0].subscription
+        alone(harness)
+        assert (await harness.hears(2)).unsubscribe == [number]
         stale = PartitionData(number, 0, 0, batch(leader_epoch=1))
-        await house.streams[2].send(encode(LeaderFrame([stale])))
+        await harness.streams[2].send(encode(LeaderFrame([stale])))
         await asyncio.sleep(0.1)
         assert partition.log.log_end_offset == 0
 
@@ -162,19 +179,19 @@ def test_who_leads_follows_nobody() -> None:
 def test_a_follower_acknowledges_what_is_synced_and_nothing_before() -> None:
     """S5: the leader counts this offset for the high watermark."""
 
-    async def work(house: House) -> None:
-        log = (await house.have()).log
-        house.directory.disk.sync_seconds = (0.05, 0.05)  # type: ignore[attr-defined]
-        house.manager.follow(T0, led_by(2, 1))
-        number = (await house.hears(2)).subscribe[0].subscription
+    async def work(harness: Harness) -> None:
+        log = (await harness.have()).log
+        harness.directory.disk.sync_seconds = (0.05, 0.05)  # type: ignore[attr-defined]
+        harness.manager.follow(T0, led_by(2, 1))
+        number = (await harness.hears(2)).subscribe[0].subscription
         for offset in (0, 1):
             data = batch(base_offset=offset, leader_epoch=1)
-            await house.streams[2].send(encode(LeaderFrame([PartitionData(number, 0, 0, data)])))
+            await harness.streams[2].send(encode(LeaderFrame([PartitionData(number, 0, 0, data)])))
             await until(lambda end=offset + 1: log.log_end_offset == end, 1.0, "the record")
         assert log.synced_offset == 0, "the second one came while the first was on its way to disk"
         heard: list[tuple[int, int]] = []
         while not heard or heard[-1][1] < 2:
-            for ack in (await house.hears(2)).acks:
+            for ack in (await harness.hears(2)).acks:
                 assert ack.flushed_offset <= log.synced_offset
                 heard.append((ack.end_offset, ack.flushed_offset))
         assert heard == [(2, 1), (2, 2)]
@@ -185,13 +202,13 @@ def test_a_follower_acknowledges_what_is_synced_and_nothing_before() -> None:
 def test_a_follower_says_what_it_holds_durably_when_it_subscribes() -> None:
     """S5."""
 
-    async def work(house: House) -> None:
-        partition = await house.have()
-        house.manager.follow(T0, led_by(2, 1))
-        await house.hears(2)
+    async def work(harness: Harness) -> None:
+        partition = await harness.have()
+        harness.manager.follow(T0, led_by(2, 1))
+        await harness.hears(2)
         partition.append_as_follower(batch(leader_epoch=1), AppendTimes(NOW_MS, NOW_MS))
-        house.manager.follow(T0, led_by(3, 2))
-        subscribed = (await house.hears(3)).subscribe[0]
+        harness.manager.follow(T0, led_by(3, 2))
+        subscribed = (await harness.hears(3)).subscribe[0]
         assert (subscribed.offset, subscribed.flushed_offset) == (1, 0)
 
     run(work)
@@ -200,15 +217,15 @@ def test_a_follower_says_what_it_holds_durably_when_it_subscribes() -> None:
 def test_a_follower_that_cannot_cut_its_log_goes_offline() -> None:
     """S1: what it holds is not what the leader has, and nobody may be told otherwise."""
 
-    async def work(house: House) -> None:
-        partition = await house.have()
-        house.manager.follow(T0, led_by(2, 1))
-        number = (await house.hears(2)).subscribe[0].subscription
+    async def work(harness: Harness) -> None:
+        partition = await harness.have()
+        harness.manager.follow(T0, led_by(2, 1))
+        number = (await harness.hears(2)).subscribe[0].subscription
         partition.append_as_follower(batch(leader_epoch=1), AppendTimes(NOW_MS, NOW_MS))
-        house.directory.disk.fail_writes = errno.EIO  # type: ignore[attr-defined]
+        harness.directory.disk.fail_writes = errno.EIO  # type: ignore[attr-defined]
         cut = PartitionData(number, 0, 0, diverged_at=(0, 0))
-        await house.streams[2].send(encode(LeaderFrame([cut])))
-        await until(lambda: house.logs_lost == 1, 1.0, "the word that a log is lost")
+        await harness.streams[2].send(encode(LeaderFrame([cut])))
+        await until(lambda: harness.logs_lost == 1, 1.0, "the word that a log is lost")
         assert partition.offline is not None
 
     run(work)
@@ -217,18 +234,16 @@ def test_a_follower_that_cannot_cut_its_log_goes_offline() -> None:
 def test_the_high_watermark_waits_until_the_logs_agree() -> None:
     """KAFKA-14704, I6: after one cut there may be another one to come, below the leader's high watermark (KIP-279)."""
 
-    async def work(house: House) -> None:
-        partition = await house.have()
-        house.manager.follow(T0, led_by(3, 4))
+    async def work(harness: Harness) -> None:
+        partition = await harness.have()
+        harness.manager.follow(T0, led_by(3, 4))
         for offset, epoch in enumerate((1, 2, 4)):
-            partition.append_as_follower(
-                batch(base_offset=offset, leader_epoch=epoch), AppendTimes(NOW_MS, NOW_MS)
-            )
-        house.manager.follow(T0, led_by(2, 5))
-        number = (await house.hears(2)).subscribe[0].subscription
+            partition.append_as_follower(batch(base_offset=offset, leader_epoch=epoch), AppendTimes(NOW_MS, NOW_MS))
+        harness.manager.follow(T0, led_by(2, 5))
+        number = (await harness.hears(2)).subscribe[0].subscription
         cut = PartitionData(number, 3, 0, diverged_at=(3, 3))
-        await house.streams[2].send(encode(LeaderFrame([cut])))
-        again = (await house.hears(2)).subscribe[0]
+        await harness.streams[2].send(encode(LeaderFrame([cut])))
+        again = (await harness.hears(2)).subscribe[0]
         assert (again.offset, again.last_epoch) == (2, 2)
         assert partition.high_watermark == 0
 
@@ -236,11 +251,11 @@ def test_the_high_watermark_waits_until_the_logs_agree() -> None:
 
 
 def test_with_flush_policy_os_an_append_counts_at_once() -> None:
-    async def work(house: House) -> None:
-        await house.have(LogConfig(flush="os"))
-        partition = alone(house)
+    async def work(harness: Harness) -> None:
+        await harness.have(LogConfig(flush="os"))
+        partition = alone(harness)
         append(partition)
-        house.manager.request_flush(partition)
+        harness.manager.request_flush(partition)
         assert partition.high_watermark == 1
 
     run(work)
@@ -249,20 +264,20 @@ def test_with_flush_policy_os_an_append_counts_at_once() -> None:
 def test_a_failed_sync_takes_the_replica_offline_until_a_restart() -> None:
     """S1: others must lead, and this log must not be taken up again by the next change of roles."""
 
-    async def work(house: House) -> None:
-        await house.have()
-        partition = alone(house)
-        house.directory.disk.failing = "t-"  # type: ignore[attr-defined]
+    async def work(harness: Harness) -> None:
+        await harness.have()
+        partition = alone(harness)
+        harness.directory.disk.failing = "t-"  # type: ignore[attr-defined]
         append(partition)
-        house.manager.request_flush(partition)
-        await until(lambda: house.logs_lost > 0, 5.0, "the word that a log is lost")
+        harness.manager.request_flush(partition)
+        await until(lambda: harness.logs_lost > 0, 5.0, "the word that a log is lost")
         assert partition.offline is not None
-        assert house.logs_lost == 1
-        house.manager.lead(T0, led_by(1, 2, isr=(1,)), 1)
+        assert harness.logs_lost == 1
+        harness.manager.lead(T0, led_by(1, 2, isr=(1,)), 1)
         assert not isinstance(partition.role, LeaderState)
-        house.manager.follow(T0, led_by(2, 3))
+        harness.manager.follow(T0, led_by(2, 3))
         await asyncio.sleep(0.1)
-        assert house.streams == {}
+        assert harness.streams == {}
 
     run(work)
 
@@ -270,13 +285,13 @@ def test_a_failed_sync_takes_the_replica_offline_until_a_restart() -> None:
 def test_a_removed_replica_leaves_nothing_that_a_namesake_could_find() -> None:
     """I8, KAFKA-12257."""
 
-    async def work(house: House) -> None:
-        append(await house.have() and alone(house))
-        await house.manager.delete({T0: "the topic was deleted"})
-        assert house.directory.get(str(TOPIC_ID), 0) is None
+    async def work(harness: Harness) -> None:
+        append(await harness.have() and alone(harness))
+        await harness.manager.delete({T0: "the topic was deleted"})
+        assert harness.directory.get(str(TOPIC_ID), 0) is None
         namesake = TopicIdPartition(UUID(int=8), 0)
-        await house.manager.prepare([(namesake, "t", LogConfig())])
-        assert house.manager.partitions[namesake].log.log_end_offset == 0
+        await harness.manager.prepare([(namesake, "t", LogConfig())])
+        assert harness.manager.partitions[namesake].log.log_end_offset == 0
 
     run(work)
 
@@ -284,51 +299,32 @@ def test_a_removed_replica_leaves_nothing_that_a_namesake_could_find() -> None:
 def test_a_follower_with_nothing_to_say_says_so() -> None:
     """Row 15: on a connection that is cut, only what was sent and not confirmed tells that it is."""
 
-    async def work(house: House) -> None:
-        await house.have()
-        house.manager.follow(T0, led_by(2, 1))
-        assert (await house.hears(2)).subscribe
+    async def work(harness: Harness) -> None:
+        await harness.have()
+        harness.manager.follow(T0, led_by(2, 1))
+        assert (await harness.hears(2)).subscribe
         loop = asyncio.get_running_loop()
         began_s = loop.time()
-        assert await house.hears(2) == FollowerFrame()
-        assert loop.time() - began_s <= SIGN_OF_LIFE_S
+        assert await harness.hears(2) == FollowerFrame()
+        assert loop.time() - began_s <= KEEPALIVE_S
 
     run(work)
-
-
-@pytest.mark.parametrize("assigned", [True, False])
-def test_strays_go_and_nothing_else(assigned: bool) -> None:
-    """I8, and S6: what is assigned here is never deleted."""
-    on = disk()
-
-    async def first(house: House) -> None:
-        await house.have()
-        await house.directory.close()
-
-    async def second(house: House) -> None:
-        strays = house.manager.strays(lambda identity: assigned and identity == T0)
-        assert strays == ([] if assigned else [T0])
-
-    run(first, on)
-    run(second, on)
 
 
 def test_a_changed_min_isr_counts_at_once() -> None:
     """I4: raised, it stops the high watermark; lowered, it lets it go on without another append."""
 
-    async def work(house: House) -> None:
-        await house.have()
-        partition = alone(house)
-        house.manager.configure(T0, LogConfig(), 2)
+    async def work(harness: Harness) -> None:
+        await harness.have()
+        partition = alone(harness)
+        harness.manager.configure(T0, LogConfig(), 2)
         append(partition)
         flush(partition)
         assert partition.high_watermark == 0
-        waiting = partition.committed(
-            partition.append_as_leader(batch(), acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
-        )
+        waiting = partition.committed(partition.append_as_leader(batch(), acks_all=False, now_wall_ms=NOW_MS, now_ms=0))
         flush(partition)
         assert waiting is not None
-        house.manager.configure(T0, LogConfig(), 1)
+        harness.manager.configure(T0, LogConfig(), 1)
         assert partition.high_watermark == 2
         assert waiting.done()
 
@@ -336,31 +332,29 @@ def test_a_changed_min_isr_counts_at_once() -> None:
 
 
 def test_a_smaller_isr_answers_those_who_waited_for_the_larger() -> None:
-    async def work(house: House) -> None:
-        await house.have()
-        house.manager.lead(T0, led_by(1, 1), 1)
-        partition = house.manager.partitions[T0]
-        waiting = partition.committed(
-            partition.append_as_leader(batch(), acks_all=True, now_wall_ms=NOW_MS, now_ms=0)
-        )
+    async def work(harness: Harness) -> None:
+        await harness.have()
+        harness.manager.lead(T0, led_by(1, 1), 1)
+        partition = harness.manager.partitions[T0]
+        waiting = partition.committed(partition.append_as_leader(batch(), acks_all=True, now_wall_ms=NOW_MS, now_ms=0))
         flush(partition)
         assert waiting is not None
         assert not waiting.done()
-        house.manager.update(T0, led_by(1, 1, isr=(1,), partition_epoch=1), 1)
+        harness.manager.update(T0, led_by(1, 1, isr=(1,), partition_epoch=1), 1)
         assert waiting.done()
 
     run(work)
 
 
 def test_silent_followers_are_proposed_for_removal_in_time() -> None:
-    async def work(house: House) -> None:
-        await house.have()
-        house.manager.set_lag_time_max(LAG_MS)
-        house.manager.lead(T0, led_by(1, 1), 1)
-        append(house.manager.partitions[T0])
+    async def work(harness: Harness) -> None:
+        await harness.have()
+        harness.manager.set_lag_time_max(LAG_MS)
+        harness.manager.lead(T0, led_by(1, 1), 1)
+        append(harness.manager.partitions[T0])
         began_s = asyncio.get_running_loop().time()
-        await until(lambda: house.proposed != [], 2 * LAG_MS / 1000, "a proposal")
-        assert dict(house.proposed[0].members) == {1: -1}
+        await until(lambda: harness.proposed != [], 2 * LAG_MS / 1000, "a proposal")
+        assert dict(harness.proposed[0].members) == {1: -1}
         assert asyncio.get_running_loop().time() - began_s >= LAG_MS / 1000
 
     run(work)
@@ -369,13 +363,13 @@ def test_silent_followers_are_proposed_for_removal_in_time() -> None:
 def test_leaders_hear_of_a_new_registration() -> None:
     """KIP-903: else they would propose this broker with an epoch that the controller refuses."""
 
-    async def work(house: House) -> None:
-        await house.have()
-        house.manager.follow(T0, led_by(2, 1))
-        await house.hears(2)
-        house.broker_epoch = 11
-        house.manager.registered_again()
-        frame = await house.hears(2)
+    async def work(harness: Harness) -> None:
+        await harness.have()
+        harness.manager.follow(T0, led_by(2, 1))
+        await harness.hears(2)
+        harness.broker_epoch = 11
+        harness.manager.registered_again()
+        frame = await harness.hears(2)
         assert frame.broker_epoch == 11
         assert len(frame.subscribe) == 1
 

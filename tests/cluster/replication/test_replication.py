@@ -14,22 +14,12 @@ from ottla.cluster.replication.leader_session import LeaderSession
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher, _common_end
 from ottla.lab.loop import simulate
+from ottla.lab.sim_cluster import until
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_truncation import CutFacts
 from ottla.storage.partition_log import PartitionLog
 from tests.clocks import SetClock
-from tests.cluster.replication.replicas import (
-    Led,
-    Pipe,
-    append,
-    disk,
-    flush,
-    lead,
-    pipes,
-    quota,
-    replica,
-)
-from tests.simulation.cluster import until
+from tests.cluster.replication.replicas import Led, Pipe, append, disk, flush, lead, pipes, quota, replica
 from tests.storage.batches import NOW_MS, batch, batches_of, values_of
 
 
@@ -228,9 +218,7 @@ def test_a_replica_built_later_knows_when_the_leader_took_the_records() -> None:
         lead(leader, 1)
         for hour in range(20):
             when_ms = NOW_MS - 3_600_000 * (50 - hour)
-            leader.append_as_leader(
-                batch(b"x" * 300, timestamp_ms=0), acks_all=False, now_wall_ms=when_ms, now_ms=0
-            )
+            leader.append_as_leader(batch(b"x" * 300, timestamp_ms=0), acks_all=False, now_wall_ms=when_ms, now_ms=0)
             flush(leader)
         pair = Pair([leader], [follower])
         await pair.run(pair.equal)
@@ -386,10 +374,7 @@ def test_a_follower_with_a_full_disk_says_so_and_comes_back_only_when_there_is_r
 def test_many_partitions_share_a_frame_and_all_arrive() -> None:
     async def run() -> None:
         count = 50
-        pair = Pair(
-            [replica(1, index) for index in range(count)],
-            [replica(2, index) for index in range(count)],
-        )
+        pair = Pair([replica(1, index) for index in range(count)], [replica(2, index) for index in range(count)])
         for each in pair.leaders:
             lead(each, 1)
             append(each, b"x" * 100)
@@ -400,9 +385,7 @@ def test_many_partitions_share_a_frame_and_all_arrive() -> None:
     simulate(run())
 
 
-def test_what_cannot_be_sent_of_one_partition_holds_no_other_back(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_what_cannot_be_sent_of_one_partition_holds_no_other_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """A release before took batches that no stream between nodes carries."""
 
     async def run() -> None:
@@ -430,15 +413,13 @@ def test_what_cannot_be_sent_of_one_partition_holds_no_other_back(
     simulate(run())
 
 
-def test_who_has_much_to_read_before_a_cut_holds_no_other_back(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_who_has_much_to_read_before_a_cut_holds_no_other_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """The producers of a gigabyte of records must be known first."""
-    may_cut, before_cut = asyncio.Event(), PartitionLog.before_cut
+    may_cut, facts_for_truncation = asyncio.Event(), PartitionLog.facts_for_truncation
 
     async def slowly(log: PartitionLog, offset: int) -> CutFacts | None:
         await may_cut.wait()
-        return await before_cut(log, offset)
+        return await facts_for_truncation(log, offset)
 
     async def run() -> None:
         leaders, followers = ([replica(node, index) for index in range(2)] for node in (1, 2))
@@ -458,7 +439,7 @@ def test_who_has_much_to_read_before_a_cut_holds_no_other_back(
 
         await pair.run(work)
 
-    monkeypatch.setattr(PartitionLog, "before_cut", slowly)
+    monkeypatch.setattr(PartitionLog, "facts_for_truncation", slowly)
     simulate(run())
 
 

@@ -18,9 +18,7 @@ LISTED = {TOPIC_ID: "10:1,0:1,0:2,1:3"}
 
 def _behind(count: int = 2) -> Pair:
     """A follower that is not in sync, and lacks SECONDS of records at RATE in the first partition, one in others."""
-    pair = Pair(
-        [replica(1, each) for each in range(count)], [replica(2, each) for each in range(count)]
-    )
+    pair = Pair([replica(1, each) for each in range(count)], [replica(2, each) for each in range(count)])
     for number, leader in enumerate(pair.leaders):
         lead(leader, 1, isr=(1,), min_isr=1)
         for _ in range(1 if number else SECONDS * RATE // RECORD):
@@ -29,11 +27,7 @@ def _behind(count: int = 2) -> Pair:
 
 
 def _quotas(pair: Pair, side: str) -> list[ReplicationQuota]:
-    return {
-        "leader": [pair.leading],
-        "follower": [pair.following],
-        "both": [pair.leading, pair.following],
-    }[side]
+    return {"leader": [pair.leading], "follower": [pair.following], "both": [pair.leading, pair.following]}[side]
 
 
 def _held(partition: Partition) -> int:

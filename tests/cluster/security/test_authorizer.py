@@ -6,24 +6,19 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.handlers.admin import AdminHandler, ProducerIdManager
-from ottla.cluster.handlers.delete_records import DeleteRecordsHandler
-from ottla.cluster.handlers.fetch import FetchFrom, FetchHandler
-from ottla.cluster.handlers.group_location import GroupLocation
-from ottla.cluster.handlers.groups import GroupHandler
-from ottla.cluster.handlers.offsets import OffsetsHandler, OffsetSpec
-from ottla.cluster.handlers.produce import ACKS_ALL, PartitionBatches, ProduceHandler
-from ottla.cluster.handlers.quorum import QuorumHandler
-from ottla.cluster.handlers.served_partitions import ServedPartitions
-from ottla.cluster.security.authorizer import (
-    CLUSTER,
-    AuthorizationError,
-    Kind,
-    Operation,
-    Resource,
-)
+from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.peers.rpc import PeerRpc
+from ottla.cluster.security.authorizer import CLUSTER, AuthorizationError, Operation, Resource, ResourceKind
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.security.rights import rights_for
+from ottla.cluster.services.admin import AdminService, ProducerIdManager
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator
+from ottla.cluster.services.delete_records import DeleteRecordsService
+from ottla.cluster.services.fetch import FetchPosition, FetchService
+from ottla.cluster.services.groups import GroupService
+from ottla.cluster.services.offsets import OffsetQuery, OffsetService
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
+from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.requests import (
@@ -46,8 +41,8 @@ from tests.callers import ANYBODY
 from tests.clocks import SetClock
 from tests.storage.batches import batch
 
-TOPIC = Resource(Kind.TOPIC, "t")
-GROUP = Resource(Kind.GROUP, "g")
+TOPIC = Resource(ResourceKind.TOPIC, "t")
+GROUP = Resource(ResourceKind.GROUP, "g")
 
 
 class Nobody:
@@ -68,23 +63,23 @@ def partitions(nobody: Nobody) -> ServedPartitions:
 
 
 async def produce(nobody: Nobody) -> OttlaError | None:
-    handler = ProduceHandler(partitions(nobody), SetClock())
+    handler = ProduceService(partitions(nobody), SetClock())
     (result,) = handler.begin(ANYBODY, [PartitionBatches("t", 0, batch(b"a"))], ACKS_ALL)
     return result.error
 
 
 async def fetch(nobody: Nobody) -> OttlaError | None:
-    found = FetchHandler(partitions(nobody)).read(ANYBODY, FetchFrom("t", 0, 0, -1, 1), 1)
+    found = FetchService(partitions(nobody)).read(ANYBODY, FetchPosition("t", 0, 0, -1, 1), 1)
     return found.error
 
 
 async def find_offset(nobody: Nobody) -> OttlaError | None:
-    handler = OffsetsHandler(partitions(nobody))
-    return (await handler.find(ANYBODY, "t", 0, OffsetSpec.LATEST, -1)).error
+    handler = OffsetService(partitions(nobody))
+    return (await handler.find(ANYBODY, "t", 0, OffsetQuery.LATEST, -1)).error
 
 
 async def delete_records(nobody: Nobody) -> OttlaError | None:
-    return (await DeleteRecordsHandler(partitions(nobody)).delete(ANYBODY, "t", 0, 1)).error
+    return (await DeleteRecordsService(partitions(nobody)).delete(ANYBODY, "t", 0, 1)).error
 
 
 def _raised(work: Callable[[Nobody], Awaitable[object]]) -> Callable[[Nobody], Awaitable[object]]:
@@ -100,7 +95,7 @@ def _raised(work: Callable[[Nobody], Awaitable[object]]) -> Callable[[Nobody], A
 
 def _change(nobody: Nobody) -> Awaitable[object]:
     nothing: Any = None
-    admin = AdminHandler(1, nothing, nothing, {}, nothing, nothing, nobody)
+    admin = AdminService(1, nothing, nothing, {}, nothing, nothing, nobody)
     return admin.change(ANYBODY, DeleteTopics(names=("t",)), None)
 
 
@@ -109,19 +104,19 @@ def _producer_id(nobody: Nobody) -> Awaitable[object]:
     return ProducerIdManager(nothing, nothing, nobody).next(ANYBODY, None)
 
 
-def _quorum(nobody: Nobody) -> QuorumHandler:
+def _quorum(nobody: Nobody) -> QuorumService:
     nothing: Any = None
-    return QuorumHandler(1, nothing, nothing, nothing, nothing, SetClock(), nobody)
+    return QuorumService(nothing, nothing, PeerRpc(1, nothing, nothing), nothing, SetClock(), nobody)
 
 
-def _groups(nobody: Nobody) -> GroupHandler:
+def _groups(nobody: Nobody) -> GroupService:
     nothing: Any = None
-    return GroupHandler(nothing, nothing, nothing, SetClock(), nobody)
+    return GroupService(nothing, nothing, nothing, SetClock(), nobody)
 
 
 def _coordinator(nobody: Nobody) -> Awaitable[object]:
     nothing: Any = None
-    return GroupLocation(nothing, nothing, nothing, nobody).coordinator(ANYBODY, "g")
+    return CoordinatorLocator(nothing, nothing, nothing, nobody).coordinator(ANYBODY, "g")
 
 
 async def _positions(nobody: Nobody) -> object:
@@ -143,11 +138,7 @@ def _heartbeat(nobody: Nobody) -> Awaitable[object]:
         (_raised(_positions), Operation.DESCRIBE, GROUP),
         (_raised(_heartbeat), Operation.READ, GROUP),
         (_raised(_list_groups), Operation.DESCRIBE, CLUSTER),
-        (
-            _raised(lambda nobody: _groups(nobody).delete(ANYBODY, "g")),
-            Operation.DELETE,
-            GROUP,
-        ),
+        (_raised(lambda nobody: _groups(nobody).delete(ANYBODY, "g")), Operation.DELETE, GROUP),
         (produce, Operation.WRITE, TOPIC),
         (fetch, Operation.READ, TOPIC),
         (find_offset, Operation.DESCRIBE, TOPIC),
@@ -172,9 +163,9 @@ def test_who_may_not_is_refused_before_anything_is_looked_at(
         assert nobody.asked == [(operation, resource)]
         assert not error.retriable
         wanted = {
-            Kind.TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-            Kind.GROUP: ErrorCode.GROUP_AUTHORIZATION_FAILED,
-            Kind.CLUSTER: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+            ResourceKind.TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+            ResourceKind.GROUP: ErrorCode.GROUP_AUTHORIZATION_FAILED,
+            ResourceKind.CLUSTER: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
         }
         assert error.code == wanted[resource.kind]
 
@@ -190,15 +181,12 @@ def _configs(kind: ResourceType, name: str) -> AlterConfigs:
     [
         (
             CreateTopics(topics=(NewTopic(name="a"), NewTopic(name="b"))),
-            [(Operation.CREATE, Resource(Kind.TOPIC, name)) for name in "ab"],
+            [(Operation.CREATE, Resource(ResourceKind.TOPIC, name)) for name in "ab"],
         ),
         (DeleteTopics(names=("t",)), [(Operation.DELETE, TOPIC)]),
         (CreatePartitions(topic="t", total_count=2), [(Operation.ALTER, TOPIC)]),
         (_configs(ResourceType.TOPIC, "t"), [(Operation.ALTER_CONFIGS, TOPIC)]),
-        (
-            _configs(ResourceType.GROUP, "g"),
-            [(Operation.ALTER_CONFIGS, Resource(Kind.GROUP, "g"))],
-        ),
+        (_configs(ResourceType.GROUP, "g"), [(Operation.ALTER_CONFIGS, Resource(ResourceKind.GROUP, "g"))]),
         (_configs(ResourceType.BROKER, "1"), [(Operation.ALTER_CONFIGS, CLUSTER)]),
         (_configs(ResourceType.CLIENT_METRICS, "m"), [(Operation.ALTER_CONFIGS, CLUSTER)]),
         (AlterClientQuotas(alterations=()), [(Operation.ALTER_CONFIGS, CLUSTER)]),

@@ -14,21 +14,21 @@ import uvloop
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
-from ottla.cluster.listeners.grpc.server import GrpcDoor
+from ottla.cluster.listeners.grpc.server import GrpcListener
 from ottla.cluster.listeners.http.hosts import AllowedHosts
-from ottla.cluster.listeners.http.server import HttpDoor
-from ottla.cluster.listeners.http.site import HttpRequest, HttpResponse, Site
-from ottla.cluster.listeners.kafka.server import KafkaDoor, KafkaLimits
-from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
+from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter
+from ottla.cluster.listeners.http.server import HttpListener
+from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerStream
+from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.security.credentials import Credentials
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.local.ports import free_base_port
 from ottla.v1 import admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc
 from ottla.wire.headers import RequestHeader
-from tests.cluster.listeners.test_http_door import GET
+from tests.cluster.listeners.test_http_listener import GET
 from tests.cluster.listeners.test_kafka_connection import heartbeat
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 HOST = "127.0.0.1"
 CA = trustme.CA()
@@ -41,11 +41,15 @@ def _credentials() -> Credentials:
     """gRPC asks for a certificate, too, as nodes may of each other."""
     sockets = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     OWN.configure_cert(sockets)
+    socket_client = ssl.create_default_context()
+    CA.configure_trust(socket_client)
+    OWN.configure_cert(socket_client)
     root = CA.cert_pem.bytes()
     return Credentials(
         grpc.ssl_server_credentials([(KEY, CHAIN)], root, require_client_auth=True),
         sockets,
         grpc.ssl_channel_credentials(root, KEY, CHAIN),
+        socket_client,
     )
 
 
@@ -82,12 +86,12 @@ def test_the_kafka_door(loop: Any) -> None:
         return RequestHeader(12, 3, 1, "me", 0)
 
     async def run() -> None:
-        door = KafkaDoor(Endpoint("KAFKA", HOST, 0), KafkaLimits(), credentials=_credentials())
+        listener = KafkaListener(Endpoint("KAFKA", HOST, 0), KafkaLimits(), credentials=_credentials())
         dispatcher: Any = SimpleNamespace(header=header, serve=serve, broke=lambda _: None)
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            serving = tasks.create_task(door.run(dispatcher))
-            await door.opened.wait()
-            await _only_who_trusts(door.port, heartbeat(1))
+            serving = tasks.create_task(listener.run(dispatcher))
+            await listener.opened.wait()
+            await _only_who_trusts(listener.port, heartbeat(1))
             serving.cancel()
 
     loop.run(run())
@@ -100,12 +104,12 @@ def test_the_http_door(loop: Any) -> None:
             return HttpResponse(200, "text/plain", [LONG])
 
     async def run() -> None:
-        door = HttpDoor(Endpoint("HTTP", HOST, 0), _credentials())
-        site = Site(AllowedHosts([]), {"/page": Long()})
+        listener = HttpListener(Endpoint("HTTP", HOST, 0), _credentials())
+        site = HttpRouter(AllowedHosts([]), {"/page": Long()})
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            serving = tasks.create_task(door.run(site))
-            await door.opened.wait()
-            await _only_who_trusts(door.port, GET)
+            serving = tasks.create_task(listener.run(site))
+            await listener.opened.wait()
+            await _only_who_trusts(listener.port, GET)
             serving.cancel()
 
     loop.run(run())
@@ -119,7 +123,7 @@ def test_the_grpc_door() -> None:
 
     async def run() -> None:
         credentials = _credentials()
-        door = GrpcDoor(Endpoint("GRPC", HOST, 0), credentials)
+        listener = GrpcListener(Endpoint("GRPC", HOST, 0), credentials)
         kinds: Any = (
             log_pb2_grpc.LogServiceServicer,
             admin_pb2_grpc.AdminServiceServicer,
@@ -127,19 +131,16 @@ def test_the_grpc_door() -> None:
         )
         nobody: Any = None
         log, admin, groups = [kind() for kind in kinds]
-        await door.start(log, admin, groups, GrpcMessaging("GRPC", nobody, nobody, nobody))
-        address = f"{HOST}:{door.port}"
+        await listener.start(log, admin, groups, GrpcMessaging("GRPC", nobody, nobody, nobody))
+        address = f"{HOST}:{listener.port}"
         proves_nothing = grpc.ssl_channel_credentials(CA.cert_pem.bytes())
         async with asyncio.timeout(LIMIT_S):
             assert await health(grpc.aio.secure_channel(address, credentials.grpc_channel))
-            for stranger in (
-                grpc.aio.insecure_channel(address),
-                grpc.aio.secure_channel(address, proves_nothing),
-            ):
+            for stranger in (grpc.aio.insecure_channel(address), grpc.aio.secure_channel(address, proves_nothing)):
                 with pytest.raises(grpc.aio.AioRpcError) as refused:
                     await health(stranger)
                 assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
-        await door.close()
+        await listener.close()
 
     asyncio.run(run())
 
@@ -150,20 +151,23 @@ class _Answers:
     async def call(self, _source: int, _method: str, request: bytes) -> bytes:
         return request
 
-    async def stream(self, _method: str, _stream: PeerStream) -> None:
-        raise NotImplementedError
+    async def stream(self, _method: str, stream: PeerStream) -> None:
+        await stream.send(await stream.receive())
 
 
 def test_the_peer_listener() -> None:
     async def run() -> None:
         port = free_base_port(1, random.Random())
         peer = Peer(2, f"{HOST}:{port}")
-        there = GrpcPeerNetwork(2, peer.address, lambda: "c", _credentials())
-        here = GrpcPeerNetwork(1, f"{HOST}:0", lambda: "c", _credentials())
-        stranger = GrpcPeerNetwork(1, f"{HOST}:0", lambda: "c")
+        there = NodeNetwork(2, peer.address, lambda: "c", _credentials())
+        here = NodeNetwork(1, f"{HOST}:0", lambda: "c", _credentials())
+        stranger = NodeNetwork(1, f"{HOST}:0", lambda: "c")
         await there.serve(_Answers())
         assert await here.call(peer, "Echo", b"x", LIMIT_S) == b"x"
-        with pytest.raises(PeerGoneError, match="UNAVAILABLE"):
+        async with here.open_stream(peer, "Raft") as stream:
+            await stream.send(b"y")
+            assert await stream.receive() == b"y"
+        with pytest.raises(PeerGoneError):
             await stranger.call(peer, "Echo", b"x", LIMIT_S)
         for each in (here, stranger, there):
             await each.close()

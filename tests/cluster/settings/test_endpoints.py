@@ -17,12 +17,7 @@ from ottla.cluster.settings.node_config import NodeConfig
 
 
 def config(listen: str, told: str = "") -> NodeConfig:
-    return NodeConfig(
-        node_id=1,
-        controller_quorum_voters="1@a:1",
-        listeners=listen,
-        advertised_listeners=told,
-    )
+    return NodeConfig(node_id=1, controller_quorum_voters="1@a:1", listeners=listen, advertised_listeners=told)
 
 
 def test_names_hosts_and_ports() -> None:
@@ -35,8 +30,7 @@ def test_names_hosts_and_ports() -> None:
 
 
 @pytest.mark.parametrize(
-    "text",
-    ["a:1", "PEER://a", "PEER://a:x", "PEER://a:65536", "WEB://a:1", "PEER://a:1,PEER://b:2"],
+    "text", ["a:1", "PEER://a", "PEER://a:x", "PEER://a:65536", "WEB://a:1", "PEER://a:1,PEER://b:2"]
 )
 def test_what_is_wrong_is_named(text: str) -> None:
     with pytest.raises(ConfigurationError, match="listeners") as raised:
@@ -51,9 +45,7 @@ def test_a_node_needs_a_door_for_its_peers() -> None:
 
 def test_what_others_are_told() -> None:
     told = advertised(
-        config("GRPC://0.0.0.0:0,PEER://a:2,GRPC_X://b:3", "GRPC_X://outside:4"),
-        {"GRPC": 1234},
-        "machine",
+        config("GRPC://0.0.0.0:0,PEER://a:2,GRPC_X://b:3", "GRPC_X://outside:4"), {"GRPC": 1234}, "machine"
     )
     assert {name: each.address for name, each in told.items()} == {
         "GRPC": "machine:1234",
@@ -101,9 +93,7 @@ HOSTS = st.from_regex(r"[a-z][a-z0-9.-]{0,20}", fullmatch=True)
 PORTS = st.integers(0, 65535)
 
 
-@given(
-    hosts=st.dictionaries(st.from_regex(r"PEER|GRPC[A-Z_]{0,5}", fullmatch=True), HOSTS), port=PORTS
-)
+@given(hosts=st.dictionaries(st.from_regex(r"PEER|GRPC[A-Z_]{0,5}", fullmatch=True), HOSTS), port=PORTS)
 def test_endpoints_come_back_as_they_were_written(hosts: dict[str, str], port: int) -> None:
     text = ",".join(f"{name}://{host}:{port}" for name, host in hosts.items())
     wanted = {name: Endpoint(name, host, port) for name, host in hosts.items()}

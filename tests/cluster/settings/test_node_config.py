@@ -43,11 +43,7 @@ def test_each_layer_goes_over_the_one_before(tmp_path: Path) -> None:
     file = write(tmp_path, 'log.dir = "file"\nbroker.rack = "file"\nlog.level = "debug"\n')
     environment = {"OTTLA_BROKER_RACK": "environment", "OTTLA_LOG_LEVEL": "warning"}
     config = load(file, environment, [*LEAST, "log.level=error"])
-    assert (config.log_dir, config.broker_rack, config.log_level) == (
-        "file",
-        "environment",
-        "error",
-    )
+    assert (config.log_dir, config.broker_rack, config.log_level) == ("file", "environment", "error")
 
 
 def test_a_toml_table_is_a_prefix(tmp_path: Path) -> None:
@@ -56,9 +52,7 @@ def test_a_toml_table_is_a_prefix(tmp_path: Path) -> None:
 
 
 def test_an_unknown_key_is_told_with_its_origin_and_the_nearest_one(tmp_path: Path) -> None:
-    with pytest.raises(
-        ConfigurationError, match=r"broker\.rak in --set; did you mean broker\.rack"
-    ):
+    with pytest.raises(ConfigurationError, match=r"broker\.rak in --set; did you mean broker\.rack"):
         load(None, {}, [*LEAST, "broker.rak=a"])
     file = write(tmp_path, "nonsense = 1\n")
     with pytest.raises(ConfigurationError, match=rf"nonsense in .*{file.name}"):
@@ -66,14 +60,7 @@ def test_an_unknown_key_is_told_with_its_origin_and_the_nearest_one(tmp_path: Pa
 
 
 @pytest.mark.parametrize(
-    "assignment",
-    [
-        "node.id=-1",
-        "node.id=one",
-        "broker.session.timeout.ms=7",
-        "log.level=loud",
-        "process.roles=cook",
-    ],
+    "assignment", ["node.id=-1", "node.id=one", "broker.session.timeout.ms=7", "log.level=loud", "process.roles=cook"]
 )
 def test_a_bad_value_is_told_with_key_value_and_origin(assignment: str) -> None:
     key, _, value = assignment.partition("=")
@@ -119,9 +106,7 @@ def test_it_does_not_matter_where_a_value_stands(values: dict[str, int], seed: i
     by_set = [f"{key}={value}" for key, value in values.items()]
     split = {key: rng.random() < 0.5 for key in values}
     environment = {
-        ENVIRONMENT_PREFIX + key.upper().replace(".", "_"): str(value)
-        for key, value in values.items()
-        if split[key]
+        ENVIRONMENT_PREFIX + key.upper().replace(".", "_"): str(value) for key, value in values.items() if split[key]
     }
     rest = [f"{key}={value}" for key, value in values.items() if not split[key]]
     config = load(None, {}, [*LEAST, *by_set])

@@ -38,13 +38,7 @@ def run(command: Sequence[str], kill_leader: Callable[[str], None], log: Path) -
     with (
         log.open("w") as errors,
         subprocess.Popen(
-            command,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=errors,
-            text=True,
-            cwd=ROOT,
-            env=environment,
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, text=True, cwd=ROOT, env=environment
         ) as process,
     ):
         limit = threading.Timer(LIMIT_S, process.kill)
@@ -152,12 +146,7 @@ def tool(name: str) -> str:
 def fetch(command: Sequence[str], folder: Path) -> None:
     """Run what needs a registry. Skips where that is out of reach."""
     done = subprocess.run(
-        [tool(command[0]), *command[1:]],
-        cwd=folder,
-        capture_output=True,
-        text=True,
-        timeout=BUILD_S,
-        check=False,
+        [tool(command[0]), *command[1:]], cwd=folder, capture_output=True, text=True, timeout=BUILD_S, check=False
     )
     if done.returncode:
         pytest.skip(f"{' '.join(command)}: {(done.stderr or done.stdout)[-300:]}")

@@ -13,17 +13,9 @@ from confluent_kafka.cimpl import NewTopic
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from tests.compat.clients.programs import (
-    AT_LEAST_ONCE,
-    BUILDERS,
-    EVERYTHING,
-    FAILOVER,
-    built,
-    python,
-    run,
-)
+from tests.compat.clients.programs import AT_LEAST_ONCE, BUILDERS, EVERYTHING, FAILOVER, built, python, run
 from tests.compat.target import Target
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.integration
 
@@ -36,10 +28,7 @@ FRAMEWORKS = {
         "group: shares and rebalances",
         "commit: goes on after the last ack",
     ],
-    "quix": [
-        "a pipeline from topic to topic",
-        "state: kept in a changelog, and recovered from it",
-    ],
+    "quix": ["a pipeline from topic to topic", "state: kept in a changelog, and recovered from it"],
     "streams": ["a word count, and its store recovered from the changelog"],
 }
 
@@ -89,9 +78,7 @@ def _settled(target: Target) -> bool:
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     folder = tmp_path_factory.mktemp("clients") / "cluster"
-    made = LocalCluster.init(
-        folder, base_port=free_base_port(3, random.Random()), settings=SETTINGS
-    )
+    made = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()), settings=SETTINGS)
     try:
         asyncio.run(made.up())
         yield Cluster(made)
@@ -106,16 +93,16 @@ def made(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     return [name, *built(name, tmp_path_factory.mktemp("built") / name)]
 
 
-@pytest.mark.parametrize("name", IN_HERE)
+@pytest.mark.parametrize(
+    "name", [IN_HERE[0], *(pytest.param(name, marks=pytest.mark.extended) for name in IN_HERE[1:])]
+)
 def test_a_client_finds_what_it_expects(name: str, cluster: Cluster, tmp_path: Path) -> None:
     _look(name, python(name), cluster, tmp_path)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", IN_HERE)
-def test_a_client_goes_on_when_its_leader_is_killed(
-    name: str, cluster: Cluster, tmp_path: Path
-) -> None:
+def test_a_client_goes_on_when_its_leader_is_killed(name: str, cluster: Cluster, tmp_path: Path) -> None:
     _fail_over(name, python(name), cluster, tmp_path)
 
 
@@ -127,6 +114,7 @@ def test_a_client_in_another_house(made: list[str], cluster: Cluster, tmp_path: 
     _fail_over(name, command, cluster, tmp_path)
 
 
+@pytest.mark.extended
 def test_librdkafkas_admin_client_finds_the_next_controller(cluster: Cluster) -> None:
     """It asks who that is only when it connects or refreshes, at Apache Kafka, too; so it is told to refresh. What it
     sends before it has seen the old connection break is lost, and its admin requests are not sent twice.

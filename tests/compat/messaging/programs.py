@@ -29,9 +29,7 @@ class Programs(NamedTuple):
 
 def blocks(language: str) -> list[str]:
     """All code of a language, in the order of the page."""
-    found = re.findall(
-        rf"^```{language}\n(.*?)^```", PAGE.read_text("utf-8"), re.DOTALL | re.MULTILINE
-    )
+    found = re.findall(rf"^```{language}\n(.*?)^```", PAGE.read_text("utf-8"), re.DOTALL | re.MULTILINE)
     assert found, language
     return found
 
@@ -65,6 +63,22 @@ def in_node(folder: Path) -> Programs:
     shutil.copytree(PROTO, folder / "proto")
     _write(folder, "javascript", "publish.mjs", "consume.mjs")
     return Programs(folder, [*command, "publish.mjs"], [*command, "consume.mjs"])
+
+
+def in_typescript(folder: Path) -> Programs:
+    """With Connect-ES. The compiler checks the types, and makes what every Node runs."""
+    command = node(HERE / "connect", folder)
+    shutil.copytree(PROTO, folder / "proto")
+    _write(folder, "typescript", "publish.ts", "consume.ts")
+    binaries = folder / "node_modules" / ".bin"
+    plugin = '{"version":"v2","plugins":[{"local":"protoc-gen-es","out":".","opt":"import_extension=js"}]}'
+    assert plugin in PAGE.read_text("utf-8")
+    buf = Path(sys.executable).with_name("buf")
+    path = f"{binaries}:{os.environ['PATH']}"
+    _run([buf, "generate", "proto", "--template", plugin], folder, PATH=path)
+    options = ["--strict", "--module", "nodenext", "--target", "es2023", "--skipLibCheck"]
+    _run([binaries / "tsc", *options, "publish.ts", "consume.ts"], folder)
+    return Programs(folder, [*command, "publish.js"], [*command, "consume.js"])
 
 
 def in_go(folder: Path) -> Programs:
@@ -106,6 +120,47 @@ def in_rust(folder: Path) -> Programs:
     protoc.chmod(0o755)
     _run(["cargo", "build", "--quiet", "--target-dir", "target"], folder, PROTOC=str(protoc))
     return Programs(folder, ["target/debug/publish"], ["target/debug/consume"])
+
+
+def in_cpp(folder: Path) -> Programs:
+    """With Debian's gRPC. Skips without it."""
+    protoc, plugin, compiler = tool("protoc"), tool("grpc_cpp_plugin"), tool("g++")
+    shutil.copytree(PROTO, folder / "proto")
+    _write(folder, "cpp", "publish.cc", "consume.cc")
+    protos = [f"proto/ottla/v1/{each}.proto" for each in ("common", "log", "messaging")]
+    made = ["-Iproto", "--cpp_out=.", "--grpc_out=.", f"--plugin=protoc-gen-grpc={plugin}"]
+    _run([protoc, *made, *protos], folder)
+    # Both programs need the generated code: it is compiled once.
+    sources = [each.relative_to(folder) for each in folder.glob("ottla/v1/*.cc")]
+    _run([compiler, "-std=c++17", "-I.", "-c", *sources], folder)
+    objects = [each.relative_to(folder) for each in folder.glob("*.o")]
+    libraries = subprocess.check_output(
+        [tool("pkg-config"), "--cflags", "--libs", "grpc++", "protobuf"], text=True
+    ).split()
+    for name in ("publish", "consume"):
+        build = [compiler, "-std=c++17", "-I.", f"{name}.cc", *objects, *libraries, "-o", name]
+        _run(build, folder)
+    return Programs(folder, ["./publish"], ["./consume"])
+
+
+def in_ruby(folder: Path) -> Programs:
+    """With the gems grpc and grpc-tools, or Debian's packages of them. Skips without them."""
+    ruby, protoc = tool("ruby"), tool("grpc_tools_ruby_protoc")
+    shutil.copytree(PROTO, folder / "proto")
+    _write(folder, "ruby", "publish.rb", "consume.rb")
+    protos = [each.relative_to(folder) for each in folder.glob("proto/ottla/v1/*.proto")]
+    _run([protoc, "-Iproto", "--ruby_out=.", "--grpc_out=.", *protos], folder)
+    return Programs(folder, [ruby, "-I.", "publish.rb"], [ruby, "-I.", "consume.rb"])
+
+
+def in_php(folder: Path) -> Programs:
+    """Over HTTP. Skips without PHP and its extension for curl."""
+    php = tool("php")
+    if "curl" not in subprocess.check_output([php, "-m"], text=True).split():
+        pytest.skip("PHP has no extension curl (Debian's php-curl)")
+    folder.mkdir()
+    _write(folder, "php", "publish.php", "consume.php")
+    return Programs(folder, [php, "publish.php"], [php, "consume.php"])
 
 
 def in_csharp(folder: Path) -> Programs:

@@ -5,7 +5,7 @@ import subprocess
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from signal import SIGSTOP
 
@@ -15,15 +15,18 @@ from ottla.lab.cluster import Cluster
 from tests.compat.messaging.balancer import balanced
 from tests.compat.messaging.programs import (
     Programs,
+    in_cpp,
     in_go,
     in_java,
     in_node,
     in_python,
+    in_ruby,
     in_rust,
+    in_typescript,
 )
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 GROUP = "billing"
 
@@ -36,9 +39,7 @@ class Worker:
             command = [*programs.consume, *arguments]
             # Python writes a line in pieces with it, and those of two workers would mix.
             whole_lines = os.environ | {"PYTHONUNBUFFERED": ""}
-            self.process = subprocess.Popen(
-                command, cwd=programs.folder, stdout=lines, stderr=errors, env=whole_lines
-            )
+            self.process = subprocess.Popen(command, cwd=programs.folder, stdout=lines, stderr=errors, env=whole_lines)
 
     def kill(self) -> None:
         """It ends in the middle of whatever it does."""
@@ -90,25 +91,35 @@ def until_all_are_done(cluster: Cluster, topic: str, output: Path, count: int) -
     assert len(set(received(output))) == count
 
 
+@contextmanager
+def listed(nodes: Sequence[str]) -> Iterator[str]:
+    """The address of several nodes for clients that know `ipv4:`."""
+    yield f"ipv4:{','.join(nodes)}"
+
+
+Reached = Callable[[Sequence[str]], AbstractContextManager[str]]
+
+
 @pytest.mark.parametrize(
-    "built",
+    ("built", "reached"),
     [
-        in_python,
-        pytest.param(in_node, marks=pytest.mark.slow),
-        pytest.param(in_go, marks=pytest.mark.slow),
-        pytest.param(in_java, marks=pytest.mark.slow),
-        pytest.param(in_rust, marks=pytest.mark.slow),
+        (in_python, balanced),
+        pytest.param(in_python, listed, marks=pytest.mark.slow),
+        pytest.param(in_node, listed, marks=pytest.mark.slow),
+        pytest.param(in_typescript, balanced, marks=pytest.mark.slow),
+        pytest.param(in_go, balanced, marks=pytest.mark.slow),
+        pytest.param(in_java, balanced, marks=pytest.mark.slow),
+        pytest.param(in_rust, balanced, marks=pytest.mark.slow),
+        pytest.param(in_cpp, listed, marks=pytest.mark.slow),
+        pytest.param(in_ruby, listed, marks=pytest.mark.slow),
     ],
 )
 def test_the_programs_of_the_page_go_on_when_nodes_and_workers_die(
-    built: Callable[[Path], Programs], ottla_cluster: Cluster, tmp_path: Path
+    built: Callable[[Path], Programs], reached: Reached, ottla_cluster: Cluster, tmp_path: Path
 ) -> None:
     programs = built(tmp_path / "programs")
     topic, output = ottla_cluster.topic(partitions=3), tmp_path / "lines"
-    with (
-        balanced(ottla_cluster.grpc.split(",")) as address,
-        working(programs, [address, topic], output) as (first, _),
-    ):
+    with reached(ottla_cluster.grpc.split(",")) as address, working(programs, [address, topic], output) as (first, _):
         with publishing(programs, [address, topic]) as publisher:
             ottla_cluster.read(topic, 10)
             with ottla_cluster.kill(ottla_cluster.nodes[0]):

@@ -14,7 +14,7 @@ from tests.compat.messaging.programs import blocks, in_python
 from tests.compat.messaging.test_grpc_page import publishing, received, working
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.compat.proxies.running import SILENCE_S, running
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -37,9 +37,7 @@ def until(output: Path, count: int) -> None:
         time.sleep(0.05)
 
 
-@pytest.mark.parametrize(
-    ("proxy", "fault"), [("nginx", LocalCluster.kill), ("haproxy", LocalCluster.pause)]
-)
+@pytest.mark.parametrize(("proxy", "fault"), [("nginx", LocalCluster.kill), ("haproxy", LocalCluster.pause)])
 def test_programs_go_on_behind_a_load_balancer(
     proxy: str, fault: Callable[[LocalCluster, int], int], tmp_path: Path
 ) -> None:
@@ -51,10 +49,7 @@ def test_programs_go_on_behind_a_load_balancer(
     create = ("topics", "create", "orders", "--partitions", "3", "--replication-factor", "3")
     with three_nodes(tmp_path / "cluster") as cluster:
         ottla(cluster, *create)
-        with (
-            running(proxy, shown(proxy, cluster, port), port, folder),
-            working(programs, arguments, output),
-        ):
+        with running(proxy, shown(proxy, cluster, port), port, folder), working(programs, arguments, output):
             with publishing(programs, arguments):
                 until(output, 1)
             until(output, 100)

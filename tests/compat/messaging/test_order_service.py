@@ -25,8 +25,8 @@ from tests.compat.messaging.test_grpc_page import GROUP, Worker, publishing, rec
 from tests.compat.messaging.test_load_balancers import shown
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.compat.proxies.running import running
-from tests.patience import LIMIT_S
 from tests.soak import histories
+from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 

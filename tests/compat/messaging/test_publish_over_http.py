@@ -19,10 +19,10 @@ from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import node, tool
 from tests.compat.messaging.programs import blocks
 from tests.integration.node_logs import assert_quiet
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 CONNECT = Path(__file__).parent / "connect"
 PUBLISHES, PULLS = blocks("sh")
@@ -32,9 +32,7 @@ PUBLISH = "/ottla.v1.MessagingService/Publish"
 def ottla(cluster: LocalCluster, *words: str) -> str:
     """What a command prints."""
     command = [sys.executable, "-m", "ottla", *words, "--bootstrap", cluster.bootstrap]
-    return subprocess.run(
-        command, check=True, capture_output=True, text=True, timeout=LIMIT_S
-    ).stdout
+    return subprocess.run(command, check=True, capture_output=True, text=True, timeout=LIMIT_S).stdout
 
 
 @contextmanager
@@ -92,9 +90,7 @@ def test_a_script_deals_once_with_all_that_there_is(cluster: LocalCluster) -> No
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("orders")
-def test_the_client_of_connect_publishes_and_understands_refusals(
-    cluster: LocalCluster, tmp_path: Path
-) -> None:
+def test_the_client_of_connect_publishes_and_understands_refusals(cluster: LocalCluster, tmp_path: Path) -> None:
     """In protobuf and JSON, compressed and not."""
     command = node(CONNECT, tmp_path)
     of_google = Path(next(iter(google.rpc.__path__))).parents[1]

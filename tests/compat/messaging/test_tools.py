@@ -10,7 +10,7 @@ import pytest
 from ottla.lab.cluster import Cluster
 from tests.compat.clients.programs import go
 from tests.compat.messaging.programs import PAGE
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -20,14 +20,10 @@ GRPCURL = "github.com/fullstorydev/grpcurl/cmd/grpcurl"
 ENVOY = (ROOT / "docs" / "envoy.yaml").read_text("utf-8")
 
 
-def test_grpcurl_publishes_and_reads_as_the_page_says(
-    ottla_cluster: Cluster, tmp_path: Path
-) -> None:
+def test_grpcurl_publishes_and_reads_as_the_page_says(ottla_cluster: Cluster, tmp_path: Path) -> None:
     (grpcurl,) = go(MODULE, GRPCURL, tmp_path / "grpcurl")
     topic = ottla_cluster.topic()
-    found = re.search(
-        r"^```\n(grpcurl .*?)^(grpcurl .*?)^```", PAGE.read_text("utf-8"), re.MULTILINE | re.DOTALL
-    )
+    found = re.search(r"^```\n(grpcurl .*?)^(grpcurl .*?)^```", PAGE.read_text("utf-8"), re.MULTILINE | re.DOTALL)
     assert found
     publishes, consumes = (
         each.replace("grpcurl", grpcurl, 1)
@@ -35,13 +31,9 @@ def test_grpcurl_publishes_and_reads_as_the_page_says(
         .replace('"orders"', f'"{topic}"')
         for each in found.groups()
     )
-    said = subprocess.run(
-        publishes, shell=True, check=True, capture_output=True, text=True, timeout=LIMIT_S
-    ).stdout
+    said = subprocess.run(publishes, shell=True, check=True, capture_output=True, text=True, timeout=LIMIT_S).stdout
     assert '"records": [' in said
-    with subprocess.Popen(
-        f"exec {consumes}", shell=True, stdout=subprocess.PIPE, text=True
-    ) as reader:
+    with subprocess.Popen(f"exec {consumes}", shell=True, stdout=subprocess.PIPE, text=True) as reader:
         assert reader.stdout is not None
         try:
             assert any('"hello"' in line for line in reader.stdout)
@@ -51,9 +43,7 @@ def test_grpcurl_publishes_and_reads_as_the_page_says(
 
 def judged(checker: Sequence[str], text: str) -> str:
     """What Envoy's protos have against a configuration."""
-    return subprocess.run(
-        checker, input=text, capture_output=True, text=True, timeout=LIMIT_S, check=False
-    ).stderr
+    return subprocess.run(checker, input=text, capture_output=True, text=True, timeout=LIMIT_S, check=False).stderr
 
 
 def test_envoy_would_take_its_file(tmp_path: Path) -> None:

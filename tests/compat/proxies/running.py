@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 SILENCE_S = 12
 """After which they end a call. More than the ten seconds after which an idle stream gives a sign of life."""

@@ -22,7 +22,7 @@ from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import ROOT, go, node
 from tests.compat.messaging.programs import blocks
 from tests.compat.proxies.running import running
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -34,9 +34,7 @@ PROGRAMS_SILENCE_S = 25
 
 def _block(language: str) -> str:
     """The code of a language that the document shows first."""
-    found = re.search(
-        rf"^```{language}\n(.*?)^```", DOCUMENT.read_text("utf-8"), re.DOTALL | re.MULTILINE
-    )
+    found = re.search(rf"^```{language}\n(.*?)^```", DOCUMENT.read_text("utf-8"), re.DOTALL | re.MULTILINE)
     assert found is not None, language
     return found[1]
 
@@ -65,9 +63,7 @@ class Proxied:
         """What the document says for one node, for all."""
         made = ""
         for each in self.cluster.nodes:
-            text = block.replace("127.0.0.1:19091", each.grpc).replace(
-                "node1", f"node{each.node_id}"
-            )
+            text = block.replace("127.0.0.1:19091", each.grpc).replace("node1", f"node{each.node_id}")
             made += re.sub(r":?\b9091\b", f"127.0.0.1:{self.ports[each.node_id]}", text)
         return made
 
@@ -117,9 +113,7 @@ def in_go(tmp_path_factory: pytest.TempPathFactory) -> Programs:
 
 @contextmanager
 def _running(command: list[str], folder: Path) -> Iterator["subprocess.Popen[str]"]:
-    with subprocess.Popen(
-        command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-    ) as process:
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         try:
             yield process
         finally:

@@ -26,7 +26,7 @@ from confluent_kafka.cimpl import NewTopic
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import java
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -82,9 +82,7 @@ class Side:
         assert producer.flush(LIMIT_S) == 0
         reader = Consumer({**self._settings, "group.id": group, "enable.auto.commit": False})
         try:
-            ends = [
-                TopicPartition(topic, each, RECORDS // PARTITIONS) for each in range(PARTITIONS)
-            ]
+            ends = [TopicPartition(topic, each, RECORDS // PARTITIONS) for each in range(PARTITIONS)]
             reader.commit(offsets=ends, asynchronous=False)
         finally:
             reader.close()
@@ -167,9 +165,7 @@ def mirror_maker(here: Side, there: Side, folder: Path) -> Iterator[None]:
             process.kill()
 
 
-def test_records_settings_and_positions_arrive_on_the_other_side(
-    sides: tuple[Side, Side], tmp_path: Path
-) -> None:
+def test_records_settings_and_positions_arrive_on_the_other_side(sides: tuple[Side, Side], tmp_path: Path) -> None:
     here, there = sides
     here.fill("fruit", "eaters")
     there.fill("wine", "drinkers")

@@ -15,7 +15,7 @@ from ottla.client.producer import Producer
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import go, java
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -25,11 +25,11 @@ RATE = 1_000_000
 SECONDS = 6
 TOPICCTL = "github.com/segmentio/topicctl/cmd/topicctl"
 CLUSTER = """
-meta: {{name: house, environment: test, region: here, description: Three nodes.}}
+meta: {{name: harness, environment: test, region: here, description: Three nodes.}}
 spec: {{bootstrapAddrs: ["{bootstrap}"]}}
 """
 TOPIC = """
-meta: {{name: {name}, cluster: house, environment: test, region: here, description: Fruit.}}
+meta: {{name: {name}, cluster: harness, environment: test, region: here, description: Fruit.}}
 spec:
   partitions: {partitions}
   replicationFactor: 2
@@ -71,9 +71,7 @@ async def _settings(bootstrap: str, topic: str) -> dict[str, str]:
         return dict(found.configs)
 
 
-def test_kafkas_tool_moves_partitions_with_a_throttle(
-    cluster: LocalCluster, tmp_path: Path
-) -> None:
+def test_kafkas_tool_moves_partitions_with_a_throttle(cluster: LocalCluster, tmp_path: Path) -> None:
     asyncio.run(_fill(cluster.bootstrap, "moves"))
     moves = tmp_path / "moves.json"
     wanted = {"topic": "moves", "partition": 0, "replicas": [3, 2]}
@@ -97,14 +95,12 @@ def test_kafkas_tool_moves_partitions_with_a_throttle(
 
 def test_topicctl_makes_changes_and_moves_a_topic(cluster: LocalCluster, tmp_path: Path) -> None:
     tool = go(HERE / "topicctl", TOPICCTL, tmp_path / "topicctl")
-    house, topic = tmp_path / "cluster.yaml", tmp_path / "topic.yaml"
-    house.write_text(CLUSTER.format(bootstrap=cluster.nodes[0].kafka))
-    where = ["--cluster-config", str(house)]
+    harness, topic = tmp_path / "cluster.yaml", tmp_path / "topic.yaml"
+    harness.write_text(CLUSTER.format(bootstrap=cluster.nodes[0].kafka))
+    where = ["--cluster-config", str(harness)]
     placement = "{strategy: static, staticAssignments: [[3, 2], [1, 3], [2, 1]]}"
     for partitions, minutes, placed in ((2, 100, "{strategy: any}"), (3, 200, placement)):
-        topic.write_text(
-            TOPIC.format(name="fruit", partitions=partitions, minutes=minutes, placement=placed)
-        )
+        topic.write_text(TOPIC.format(name="fruit", partitions=partitions, minutes=minutes, placement=placed))
         apply = ["apply", "--skip-confirm", "--sleep-loop-duration", "1s"]
         assert "Apply completed successfully!" in _run([*tool, *apply, *where, str(topic)])
     settings = asyncio.run(_settings(cluster.bootstrap, "fruit"))

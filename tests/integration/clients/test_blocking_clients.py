@@ -17,7 +17,7 @@ from ottla import Consumer
 from ottla.client.errors import RecordTooLargeError
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.local.cluster import LocalCluster
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.integration
 
@@ -99,10 +99,7 @@ def test_a_record_that_is_too_large_is_refused_by_send(cluster: LocalCluster) ->
 def test_a_running_producer_hears_of_new_limits_and_partitions(cluster: LocalCluster) -> None:
     """It said to raise the limit, and went on refusing until it was started anew."""
     _create(cluster, "altered", max_message_bytes="2000")
-    with (
-        ottla.sync.Admin(cluster.bootstrap) as admin,
-        ottla.sync.Producer(cluster.bootstrap, linger_ms=50) as producer,
-    ):
+    with ottla.sync.Admin(cluster.bootstrap) as admin, ottla.sync.Producer(cluster.bootstrap, linger_ms=50) as producer:
         producer.send_and_wait("altered", b"x")
         admin.alter_topic_configs("altered", set_={"max.message.bytes": "5000"})
         admin.create_partitions("altered", 2)
@@ -145,12 +142,7 @@ def test_records_without_a_key_are_spread(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("when", "says"),
-    [
-        ("unused", ["works"]),
-        ("made", ["works", "works"]),
-        ("used", ["ForkedError", "ForkedError"]),
-    ],
+    ("when", "says"), [("unused", ["works"]), ("made", ["works", "works"]), ("used", ["ForkedError", "ForkedError"])]
 )
 def test_after_a_fork_clients_work_or_say_why_not(
     cluster: LocalCluster, tmp_path: Path, when: str, says: list[str]
@@ -167,9 +159,7 @@ def test_after_a_fork_clients_work_or_say_why_not(
         check=False,
         env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])},
     )
-    assert (done.returncode, done.stdout.split("\n")[:-1]) == (0, [*says, "ended with 0"]), (
-        done.stderr
-    )
+    assert (done.returncode, done.stdout.split("\n")[:-1]) == (0, [*says, "ended with 0"]), done.stderr
 
 
 def test_who_lets_go_at_the_end_may_commit(cluster: LocalCluster) -> None:

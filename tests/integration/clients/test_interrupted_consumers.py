@@ -10,9 +10,9 @@ import pytest
 from ottla import Admin, Consumer, OffsetAndMetadata, TopicPartition
 from ottla.local.cluster import LocalCluster
 from tests.integration.groups_lab import filled, quick_cluster
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")
@@ -21,9 +21,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     yield from quick_cluster(tmp_path_factory.mktemp("cluster"))
 
 
-def test_who_is_cancelled_while_it_waits_has_done_the_rest_and_while_it_works_has_not(
-    cluster: LocalCluster,
-) -> None:
+def test_who_is_cancelled_while_it_waits_has_done_the_rest_and_while_it_works_has_not(cluster: LocalCluster) -> None:
     """Ctrl-C cancels a program's main task, mostly in `poll`."""
 
     async def run() -> None:
@@ -34,9 +32,7 @@ def test_who_is_cancelled_while_it_waits_has_done_the_rest_and_while_it_works_ha
         at_work, waiting = asyncio.Event(), asyncio.Event()
 
         async def work() -> None:
-            async with Consumer(
-                cluster.bootstrap, group_id=group, auto_commit_interval_ms=600_000
-            ) as consumer:
+            async with Consumer(cluster.bootstrap, group_id=group, auto_commit_interval_ms=600_000) as consumer:
                 await consumer.subscribe(topic)
                 async for record in consumer:
                     if record.offset == 9 and not at_work.is_set():
@@ -78,10 +74,10 @@ asyncio.run(main())
 BLOCKING = """
 import os, signal, sys, threading, time
 from ottla import sync
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 signal.signal(signal.SIGINT, signal.default_int_handler)
 def interrupt():
-    membership, looks = consumer._consumer._group.membership, 0
+    membership, looks = consumer._client._group.membership, 0
     while looks < 2:
         time.sleep(0.05)
         looks = looks + 1 if membership.polling else 0
@@ -95,9 +91,7 @@ with sync.Consumer(sys.argv[1], group_id=sys.argv[2], auto_commit_interval_ms=60
 
 
 @pytest.mark.parametrize(
-    ("topic", "program"),
-    [("ctrl-c-asyncio", WITH_ASYNCIO), ("ctrl-c-blocking", BLOCKING)],
-    ids=["asyncio", "blocking"],
+    ("topic", "program"), [("ctrl-c-asyncio", WITH_ASYNCIO), ("ctrl-c-blocking", BLOCKING)], ids=["asyncio", "blocking"]
 )
 def test_ctrl_c_while_it_waits_commits_what_the_program_has_dealt_with(
     cluster: LocalCluster, topic: str, program: str

@@ -9,7 +9,7 @@ from ottla import Admin, Consumer, Producer
 from ottla.local.cluster import LocalCluster
 from tests.integration.load import full_isr, leader
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 LIMIT_S = 60.0
 
@@ -19,11 +19,7 @@ def test_a_reader_goes_on_with_the_next_leader(own_cluster: LocalCluster) -> Non
 
     async def scenario() -> float:
         bootstrap = own_cluster.bootstrap
-        async with (
-            Admin(bootstrap) as admin,
-            Producer(bootstrap) as producer,
-            Consumer(bootstrap) as consumer,
-        ):
+        async with Admin(bootstrap) as admin, Producer(bootstrap) as producer, Consumer(bootstrap) as consumer:
             await admin.create_topic("t", partitions=1, replication_factor=3)
             await full_isr(admin, "t")
             consumer.assign([("t", 0)])

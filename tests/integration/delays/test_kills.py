@@ -11,12 +11,12 @@ from confluent_kafka import Consumer, TopicPartition
 
 import ottla
 from ottla.cluster.coordination.placement import partition_for
-from ottla.cluster.delays.records import Where
+from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.local.cluster import LocalCluster
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 RECORDS = 500
 AHEAD = timedelta(seconds=5)
@@ -27,7 +27,7 @@ CONFIGS = {"message.timestamp.type": "LogAppendTime", "min.insync.replicas": "2"
 async def keeper_of(admin: ottla.Admin, topic: str) -> int:
     """The node that keeps what is for partition 0 of a topic."""
     (delays,) = await admin.topics([DELAYS_TOPIC])
-    number = partition_for(str(Where(topic, 0)), len(delays.partitions))
+    number = partition_for(str(DelayTarget(topic, 0)), len(delays.partitions))
     return next(each.leader_id for each in delays.partitions if each.partition == number)
 
 
@@ -53,16 +53,11 @@ def polled(cluster: LocalCluster, topic: str) -> Iterator[tuple[int, int]]:
         consumer.close()
 
 
-def test_a_plain_consumer_sees_each_record_once_whoever_is_killed(
-    own_cluster: LocalCluster,
-) -> None:
+def test_a_plain_consumer_sees_each_record_once_whoever_is_killed(own_cluster: LocalCluster) -> None:
     topic = "reminders"
 
     async def send() -> datetime:
-        async with (
-            ottla.Admin(own_cluster.bootstrap) as admin,
-            ottla.Producer(own_cluster.bootstrap) as producer,
-        ):
+        async with ottla.Admin(own_cluster.bootstrap) as admin, ottla.Producer(own_cluster.bootstrap) as producer:
             await admin.create_topic(topic, partitions=1, replication_factor=3, configs=CONFIGS)
             first = datetime.now(UTC) + AHEAD
             for number in range(RECORDS):

@@ -20,10 +20,7 @@ def test_records_for_later_come_later_and_in_order(ottla_cluster: Cluster) -> No
     async def send() -> datetime:
         async with ottla.Producer(ottla_cluster.grpc) as producer:
             due = datetime.now(UTC) + DELAY
-            sent = [
-                await producer.send(topic, b"%d" % number, key=b"a", deliver_at=due)
-                for number in range(RECORDS)
-            ]
+            sent = [await producer.send(topic, b"%d" % number, key=b"a", deliver_at=due) for number in range(RECORDS)]
             assert {await each for each in sent} == {
                 (topic, partition_for_key(b"a", 3), -1, int(due.timestamp() * 1000) + 1)
             }
@@ -41,16 +38,13 @@ def test_so_they_do_without_asyncio(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     with ottla.sync.Producer(ottla_cluster.grpc) as producer:
         futures = [
-            producer.send(topic, b"%d" % each, key=b"a", headers=[("h", b"x")], delay=DELAY)
-            for each in range(RECORDS)
+            producer.send(topic, b"%d" % each, key=b"a", headers=[("h", b"x")], delay=DELAY) for each in range(RECORDS)
         ]
         assert producer.send_and_wait(topic, b"later", delay=2 * DELAY).offset == -1
         assert all(each.result().offset == -1 for each in futures)
         assert producer.send_and_wait(topic, b"now").offset >= 0
     found = ottla_cluster.read(topic, RECORDS + 2)
-    assert [each.value for each in found if each.headers] == [
-        b"%d" % each for each in range(RECORDS)
-    ]
+    assert [each.value for each in found if each.headers] == [b"%d" % each for each in range(RECORDS)]
     assert found[-1].value == b"later"
 
 

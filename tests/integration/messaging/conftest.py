@@ -11,7 +11,7 @@ from ottla.v1 import messaging_pb2_grpc as rpc
 
 
 @pytest.fixture
-def doors(ottla_cluster: Cluster) -> Iterator[list[Any]]:
+def listeners(ottla_cluster: Cluster) -> Iterator[list[Any]]:
     """A client of each node, which knows no other."""
     # Else it would share a connection with earlier tests, which may wait to try again where a node was dead.
     options = [("grpc.use_local_subchannel_pool", 1)]

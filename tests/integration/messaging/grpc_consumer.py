@@ -9,13 +9,13 @@ from typing import Any
 import grpc
 
 from ottla.v1 import messaging_pb2 as pb
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 
 class Stream:
     """One call. What comes is gathered in a thread, in lists that tests wait for."""
 
-    def __init__(self, door: Any, group: str, topics: Sequence[str] = (), **wanted: Any) -> None:
+    def __init__(self, listener: Any, group: str, topics: Sequence[str] = (), **wanted: Any) -> None:
         self._say: queue.SimpleQueue[pb.ConsumeRequest | None] = queue.SimpleQueue()
         self.records: list[pb.ReceivedRecord] = []
         self.acked: list[str] = []
@@ -24,7 +24,7 @@ class Stream:
         self.leaving = False
         self.ended: grpc.RpcError | None = None
         self.say(subscribe=pb.Subscription(group=group, topics=topics, text=True, **wanted))
-        self._call = door.Consume(iter(self._say.get, None))
+        self._call = listener.Consume(iter(self._say.get, None))
         self._thread = threading.Thread(target=self._read, daemon=True)
         self._thread.start()
 
@@ -51,6 +51,11 @@ class Stream:
     def half_close(self) -> None:
         """Say nothing more."""
         self._say.put(None)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the call is over, for whatever reason."""
+        return not self._thread.is_alive()
 
     @property
     def texts(self) -> list[str]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from collections import Counter
 from typing import Any
 
 import grpc
@@ -10,26 +11,25 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from grpc_status import rpc_status
 
 import ottla
-from ottla.dispatch import names
 from ottla.lab.cluster import Cluster
+from ottla.retries import topic_names
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
+from ottla.v1 import messaging_pb2_grpc as rpc
 from tests.integration.messaging.grpc_consumer import Stream
 
 
-def publish(door: Any, topic: str, key: str, *texts: str) -> None:
+def publish(listener: Any, topic: str, key: str, *texts: str) -> None:
     """Records of one key."""
     records = [log_pb2.Record(key_text=key, value_text=text) for text in texts]
-    door.Publish(pb.PublishRequest(topic=topic, records=records))
+    listener.Publish(pb.PublishRequest(topic=topic, records=records))
 
 
-def test_each_record_comes_once_and_is_acknowledged(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_each_record_comes_once_and_is_acknowledged(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=3), ottla_cluster.group()
     for number in range(30):
-        publish(doors[number % 3], topic, f"key {number % 5}", str(number))
-    stream = Stream(doors[0], group, [topic], show_assignments=True)
+        publish(listeners[number % 3], topic, f"key {number % 5}", str(number))
+    stream = Stream(listeners[0], group, [topic], show_assignments=True)
     for count in range(1, 31):
         stream.ack([stream.take(count)[-1]])
     stream.until(lambda: len(stream.acked) == 30)
@@ -40,11 +40,11 @@ def test_each_record_comes_once_and_is_acknowledged(
     stream.cancel()
 
 
-def test_the_next_of_a_key_waits_for_the_last_one(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_the_next_of_a_key_waits_for_the_last_one(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=1)
-    publish(doors[0], topic, "a", "a1", "a2")
-    publish(doors[0], topic, "b", "b1")
-    stream = Stream(doors[1], ottla_cluster.group(), [topic])
+    publish(listeners[0], topic, "a", "a1", "a2")
+    publish(listeners[0], topic, "b", "b1")
+    stream = Stream(listeners[1], ottla_cluster.group(), [topic])
     a1, b1 = stream.take(2)
     assert stream.texts == ["a1", "b1"]
     stream.ack([b1])
@@ -55,11 +55,11 @@ def test_the_next_of_a_key_waits_for_the_last_one(ottla_cluster: Cluster, doors:
     stream.cancel()
 
 
-def test_a_nack_holds_back_its_key_alone(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_a_nack_holds_back_its_key_alone(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=1)
-    publish(doors[0], topic, "a", "a1", "a2")
-    publish(doors[0], topic, "b", "b1", "b2")
-    stream = Stream(doors[0], ottla_cluster.group(), [topic])
+    publish(listeners[0], topic, "a", "a1", "a2")
+    publish(listeners[0], topic, "b", "b1", "b2")
+    stream = Stream(listeners[0], ottla_cluster.group(), [topic])
     a1, b1 = stream.take(2)
     began_s = time.monotonic()
     stream.say(nack=[pb.Nack(ack_id=a1.ack_id, delay_ms=400)])
@@ -75,18 +75,18 @@ def test_a_nack_holds_back_its_key_alone(ottla_cluster: Cluster, doors: list[Any
 
 
 def test_a_record_waits_in_the_parking_log_while_its_consumers_change(
-    ottla_cluster: Cluster, doors: list[Any]
+    ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a", "a1", "a2")
-    first = Stream(doors[0], group, [topic])
+    publish(listeners[0], topic, "a", "a1", "a2")
+    first = Stream(listeners[0], group, [topic])
     (a1,) = first.take(1)
     # Longer than a record stays in memory.
     first.say(nack=[pb.Nack(ack_id=a1.ack_id, delay_ms=6000)])
-    parked = names.parked(group, topic)
-    ottla_cluster.wait_until(lambda: len(ottla_cluster.read(parked, 3)) == 3)
+    retry_log_topic = topic_names.retry_log(group, topic)
+    ottla_cluster.wait_until(lambda: len(ottla_cluster.read(retry_log_topic, 3)) == 3)
     first.cancel()
-    second = Stream(doors[1], group, [topic])
+    second = Stream(listeners[1], group, [topic])
     second.ack(second.take(1))
     second.ack([second.take(2)[1]])
     second.until(lambda: len(second.acked) == 2)
@@ -94,45 +94,39 @@ def test_a_record_waits_in_the_parking_log_while_its_consumers_change(
     second.cancel()
 
 
-def test_what_is_rejected_goes_to_the_dead_letters(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_what_is_rejected_goes_to_the_dead_letters(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a", "bad", "good")
-    stream = Stream(doors[0], group, [topic])
+    publish(listeners[0], topic, "a", "bad", "good")
+    stream = Stream(listeners[0], group, [topic])
     (bad,) = stream.take(1)
     stream.say(nack=[pb.Nack(ack_id=bad.ack_id, reject=True)])
     assert stream.take(2)[1].record.value_text == "good"
-    (letter,) = ottla_cluster.read(names.dead_letters(group), 1)
-    assert letter.value == b"bad"
+    (dead_letter,) = ottla_cluster.read(topic_names.dead_letters(group), 1)
+    assert dead_letter.value == b"bad"
     stream.cancel()
 
 
-def test_after_so_many_deliveries_a_record_is_given_up(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_after_so_many_deliveries_a_record_is_given_up(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a", "bad", "good")
-    stream = Stream(doors[0], group, [topic], max_deliveries=3)
+    publish(listeners[0], topic, "a", "bad", "good")
+    stream = Stream(listeners[0], group, [topic], max_deliveries=3)
     for count in (1, 2, 3):
         record = stream.take(count)[-1]
         assert (record.record.value_text, record.delivery) == ("bad", count)
         stream.say(nack=[pb.Nack(ack_id=record.ack_id)])
     assert stream.take(4)[3].record.value_text == "good"
-    assert len(ottla_cluster.read(names.dead_letters(group), 1)) == 1
+    assert len(ottla_cluster.read(topic_names.dead_letters(group), 1)) == 1
     stream.cancel()
 
 
-def test_what_a_dead_client_had_goes_to_others_at_once(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_what_a_dead_client_had_goes_to_others_at_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=2), ottla_cluster.group()
-    one = Stream(doors[0], group, [topic], show_assignments=True)
-    other = Stream(doors[1], group, [topic], show_assignments=True)
+    one = Stream(listeners[0], group, [topic], show_assignments=True)
+    other = Stream(listeners[1], group, [topic], show_assignments=True)
     one.until(lambda: len(one.assigned) == len(other.assigned) == 1)
     assert {*one.assigned, *other.assigned} == {(topic, 0), (topic, 1)}
     for number in range(20):
-        publish(doors[2], topic, f"key {number}", str(number))
+        publish(listeners[2], topic, f"key {number}", str(number))
     one.until(lambda: len(one.records) + len(other.records) == 20)
     done = one.records[:1]
     one.ack(done)
@@ -143,23 +137,23 @@ def test_what_a_dead_client_had_goes_to_others_at_once(
     other.cancel()
 
 
-def test_acks_of_another_stream_are_lost(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_acks_of_another_stream_are_lost(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a", "a1")
-    first = Stream(doors[0], group, [topic])
+    publish(listeners[0], topic, "a", "a1")
+    first = Stream(listeners[0], group, [topic])
     old = first.take(1)
     first.cancel()
-    second = Stream(doors[0], group, [topic])
+    second = Stream(listeners[0], group, [topic])
     second.take(1)
     second.ack(old)
     second.until(lambda: second.lost == [old[0].ack_id])
     second.cancel()
 
 
-def test_to_acknowledge_twice_is_no_error(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_to_acknowledge_twice_is_no_error(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=1)
-    publish(doors[0], topic, "a", "a1")
-    stream = Stream(doors[0], ottla_cluster.group(), [topic])
+    publish(listeners[0], topic, "a", "a1")
+    stream = Stream(listeners[0], ottla_cluster.group(), [topic])
     records = stream.take(1)
     stream.ack(records)
     stream.until(lambda: len(stream.acked) == 1)
@@ -169,10 +163,10 @@ def test_to_acknowledge_twice_is_no_error(ottla_cluster: Cluster, doors: list[An
     stream.cancel()
 
 
-def test_one_ack_for_all_of_a_partition(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_one_ack_for_all_of_a_partition(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a", *map(str, range(50)))
-    stream = Stream(doors[0], group, [topic], order=pb.DELIVERY_ORDER_PIPELINED)
+    publish(listeners[0], topic, "a", *map(str, range(50)))
+    stream = Stream(listeners[0], group, [topic], order=pb.DELIVERY_ORDER_PIPELINED)
     records = stream.take(50)
     assert stream.texts == [str(each) for each in range(50)]
     stream.say(ack_through=[records[39].ack_id])
@@ -182,11 +176,11 @@ def test_one_ack_for_all_of_a_partition(ottla_cluster: Cluster, doors: list[Any]
     stream.cancel()
 
 
-def test_no_more_is_out_than_was_asked_for(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_no_more_is_out_than_was_asked_for(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=2)
     for number in range(20):
-        publish(doors[0], topic, f"key {number}", str(number))
-    stream = Stream(doors[0], ottla_cluster.group(), [topic], max_outstanding_records=3)
+        publish(listeners[0], topic, f"key {number}", str(number))
+    stream = Stream(listeners[0], ottla_cluster.group(), [topic], max_outstanding_records=3)
     for count in range(3, 20):
         records = stream.take(count)
         assert len(stream.records) == count
@@ -194,10 +188,10 @@ def test_no_more_is_out_than_was_asked_for(ottla_cluster: Cluster, doors: list[A
     stream.cancel()
 
 
-def test_a_drained_stream_ends_well(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_a_drained_stream_ends_well(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a", "a1", "a2")
-    stream = Stream(doors[0], group, [topic])
+    publish(listeners[0], topic, "a", "a1", "a2")
+    stream = Stream(listeners[0], group, [topic])
     records = stream.take(1)
     stream.say(drain=True)
     stream.ack(records)
@@ -206,46 +200,44 @@ def test_a_drained_stream_ends_well(ottla_cluster: Cluster, doors: list[Any]) ->
     assert stream.texts == ["a1"]
 
 
-def test_new_partitions_are_read_soon(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_new_partitions_are_read_soon(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """The members of a group say nothing for a quarter of an hour when they are not asked."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a", "before")
-    stream = Stream(doors[0], group, [topic])
+    publish(listeners[0], topic, "a", "before")
+    stream = Stream(listeners[0], group, [topic])
     stream.ack(stream.take(1))
     with ottla.sync.Admin(ottla_cluster.grpc) as admin:
         admin.create_partitions(topic, 2)
     record = log_pb2.Record(value_text="after")
-    doors[0].Publish(pb.PublishRequest(topic=topic, partition=1, records=[record]))
+    listeners[0].Publish(pb.PublishRequest(topic=topic, partition=1, records=[record]))
     began_s = time.monotonic()
     assert stream.take(2)[1].record.value_text == "after"
     assert time.monotonic() - began_s < 60
     stream.cancel()
 
 
-def test_who_can_acknowledge_nothing_looks_on(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_who_can_acknowledge_nothing_looks_on(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """As grpcurl does, which ends its side with its last message."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a", "a1")
-    stream = Stream(doors[0], group, [topic])
+    publish(listeners[0], topic, "a", "a1")
+    stream = Stream(listeners[0], group, [topic])
     stream.half_close()
     assert stream.end() is None
     assert stream.texts == ["a1"]
 
 
-def test_who_says_nothing_more_leaves_to_others_what_is_out(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_who_says_nothing_more_leaves_to_others_what_is_out(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a", "a1")
-    publish(doors[0], topic, "b", "b1")
-    stream = Stream(doors[0], group, [topic])
+    publish(listeners[0], topic, "a", "a1")
+    publish(listeners[0], topic, "b", "b1")
+    stream = Stream(listeners[0], group, [topic])
     done, _ = stream.take(2)
     stream.ack([done])
     stream.half_close()
     assert stream.end() is None
     assert stream.acked == [done.ack_id]
     assert not stream.leaving
-    after = Stream(doors[1], group, [topic])
+    after = Stream(listeners[1], group, [topic])
     assert after.take(1)[0].record.value_text == "b1"
     after.cancel()
 
@@ -262,52 +254,95 @@ def refused(stream: Stream) -> tuple[grpc.StatusCode, str, str]:
     return error.code(), info.reason, status.message
 
 
-def test_bad_input_is_told_what_is_wrong(ottla_cluster: Cluster, doors: list[Any]) -> None:
-    door, group = doors[0], ottla_cluster.group()
+def test_bad_input_is_told_what_is_wrong(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+    listener, group = listeners[0], ottla_cluster.group()
     topic = ottla_cluster.topic(partitions=1)
     invalid, not_found = grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.NOT_FOUND
-    assert refused(Stream(door, group, ["nowhere"]))[0] is not_found
-    assert refused(Stream(door, group, topic_pattern="nowhere.*"))[0] is not_found
-    assert refused(Stream(door, group, topic_pattern="("))[0] is invalid
-    assert refused(Stream(door, "", [topic]))[0] is invalid
-    assert refused(Stream(door, group))[0] is invalid
-    assert refused(Stream(door, group, [topic], max_outstanding_records=-1))[0] is invalid
+    assert refused(Stream(listener, group, ["nowhere"]))[0] is not_found
+    assert refused(Stream(listener, group, topic_pattern="nowhere.*"))[0] is not_found
+    assert refused(Stream(listener, group, topic_pattern="("))[0] is invalid
+    assert refused(Stream(listener, "", [topic]))[0] is invalid
+    assert refused(Stream(listener, group))[0] is invalid
+    assert refused(Stream(listener, group, [topic], max_outstanding_records=-1))[0] is invalid
     with pytest.raises(grpc.RpcError) as error:
-        list(door.Consume(iter([pb.ConsumeRequest(ack=["1"])])))
+        list(listener.Consume(iter([pb.ConsumeRequest(ack=["1"])])))
     assert error.value.code() is invalid
     with pytest.raises(grpc.RpcError) as error:
-        list(door.Consume(iter([])))
+        list(listener.Consume(iter([])))
     assert error.value.code() is invalid
     for said in (
         {"subscribe": pb.Subscription(group=group, topics=[topic])},
         {"ack": ["no such thing"]},
         {"nack": [pb.Nack(ack_id="x-1.0.1", delay_ms=-1)]},
     ):
-        stream = Stream(door, group, [topic])
+        stream = Stream(listener, group, [topic])
         stream.say(**said)
         assert refused(stream)[0] is invalid, said
 
 
-def test_a_record_that_the_client_does_not_take_ends_the_call(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_a_record_that_the_client_does_not_take_ends_the_call(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=1)
-    publish(doors[0], topic, "a", "x" * 20_000)
-    stream = Stream(doors[0], ottla_cluster.group(), [topic], max_response_bytes=10_000)
+    publish(listeners[0], topic, "a", "x" * 20_000)
+    stream = Stream(listeners[0], ottla_cluster.group(), [topic], max_response_bytes=10_000)
     code, _, message = refused(stream)
     assert code is grpc.StatusCode.RESOURCE_EXHAUSTED
     assert f"offset 0 of {topic}-0" in message
     assert "max_response_bytes" in message
 
 
-def test_apps_and_streams_share_a_group(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_a_record_that_the_client_does_not_take_becomes_a_dead_letter_and_others_go_on(
+    ottla_cluster: Cluster, listeners: list[Any]
+) -> None:
+    topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
+    for key, text in (("a", "1"), ("b", "x" * 20_000), ("b", "2"), ("c", "3")):
+        publish(listeners[0], topic, key, text)
+    stream = Stream(listeners[0], group, [topic], max_response_bytes=10_000, max_deliveries=2)
+    stream.ack(stream.take(2))
+    assert stream.texts == ["1", "3"]
+    stream.ack([stream.take(3)[2]])
+    stream.until(lambda: len(stream.acked) == 3)
+    assert stream.texts == ["1", "3", "2"]
+    (dead_letter,) = ottla_cluster.read(topic_names.dead_letters(group), 1)
+    assert b"max_response_bytes" in (dict(dead_letter.headers)["kafka_dlt-exception-message"] or b"")
+    assert dict(dead_letter.headers)["kafka_dlt-attempts"] == b"2"
+    stream.cancel()
+
+
+def test_a_record_that_ends_each_stream_is_given_up_and_its_neighbours_are_not(ottla_cluster: Cluster) -> None:
+    """The client takes less than it has told: its gRPC ends the call, and the node does not hear why."""
+    topic, group = ottla_cluster.topic(partitions=2), ottla_cluster.group()
+    options = [("grpc.max_receive_message_length", 100_000), ("grpc.use_local_subchannel_pool", 1)]
+    seen: Counter[str] = Counter()
+    with grpc.insecure_channel(ottla_cluster.grpc.split(",")[0], options) as channel:
+        listener = rpc.MessagingServiceStub(channel)
+        for number in range(20):
+            publish(listener, topic, f"key {number}", "x" * 200_000 if number == 5 else str(number))
+        streams = 0
+        while len(seen) < 19:
+            stream = Stream(listener, group, [topic], max_deliveries=3)
+            streams += 1
+            done = 0
+            while not stream.has_ended and len(seen) < 19:
+                records = stream.records[done:]
+                done += len(records)
+                seen.update(each.record.value_text for each in records)
+                # Few at first: most records are out when the stream ends. The last delivery waits until none is.
+                stream.ack(each for each in records if each.delivery > 1 or streams > 2)
+                time.sleep(0.002)
+            stream.cancel()
+        dead_letters = ottla_cluster.read(topic_names.dead_letters(group), 1)
+        assert [dead_letter.value for dead_letter in dead_letters] == [b"x" * 200_000]
+    assert max(seen.values()) <= 3
+
+
+def test_apps_and_streams_share_a_group(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """What a stream has parked an app gets, in the order of the key."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a", "a1", "a2")
-    stream = Stream(doors[0], group, [topic])
+    publish(listeners[0], topic, "a", "a1", "a2")
+    stream = Stream(listeners[0], group, [topic])
     (a1,) = stream.take(1)
     stream.say(nack=[pb.Nack(ack_id=a1.ack_id, delay_ms=6000)])
-    ottla_cluster.wait_until(lambda: len(ottla_cluster.read(names.parked(group, topic), 3)) == 3)
+    ottla_cluster.wait_until(lambda: len(ottla_cluster.read(topic_names.retry_log(group, topic), 3)) == 3)
     stream.cancel()
     handled: list[bytes] = []
     app = ottla.App(group, bootstrap=ottla_cluster.grpc)

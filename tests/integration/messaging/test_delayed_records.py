@@ -13,7 +13,7 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from ottla.cluster.coordination.placement import partition_for
-from ottla.cluster.delays.records import Where
+from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.lab.cluster import Cluster
 from ottla.records.key_partition import partition_for_key
@@ -36,49 +36,47 @@ def at(wall_ms: int) -> Timestamp:
     return Timestamp(seconds=wall_ms // 1000, nanos=wall_ms % 1000 * 1_000_000)
 
 
-def test_a_delayed_record_is_seen_when_it_is_due(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_a_delayed_record_is_seen_when_it_is_due(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """By each node, and by a delay as by a time; what is sent for now does not wait for it."""
     topic = ottla_cluster.topic(partitions=3, configs=STAMPED)
     due_ms = now_ms() + DELAY_MS
-    for number, door in enumerate(doors):
+    for number, listener in enumerate(listeners):
         later = request(topic, f"{number}", key="a", deliver_at=at(due_ms))
-        assert places(insist([door], 0, later)) == [(partition_for_key(b"a", 3), -1)]
+        assert places(insist([listener], 0, later)) == [(partition_for_key(b"a", 3), -1)]
     began_ms = now_ms()
     last = request(topic, "last", "of all", key="a", delay_ms=DELAY_MS)
-    assert [each.offset for each in doors[0].Publish(last).records] == [-1, -1]
-    doors[0].Publish(request(topic, "now", key="a"))
+    assert [each.offset for each in listeners[0].Publish(last).records] == [-1, -1]
+    listeners[0].Publish(request(topic, "now", key="a"))
     found = ottla_cluster.read(topic, 6)
     assert [each.value for each in found] == [b"now", b"0", b"1", b"2", b"last", b"of all"]
     assert all(each.timestamp_ms >= due_ms for each in found[1:])
     assert found[-1].timestamp_ms >= began_ms + DELAY_MS
 
 
-def test_a_time_that_is_over_is_now(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_a_time_that_is_over_is_now(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic()
     sent = request(topic, "x", deliver_at=at(now_ms() - 1000))
-    assert places(doors[0].Publish(sent)) == [(0, 0)]
+    assert places(listeners[0].Publish(sent)) == [(0, 0)]
 
 
-def test_a_delayed_request_that_comes_again_is_kept_once(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_a_delayed_request_that_comes_again_is_kept_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """While it waits, and when it has been delivered."""
     topic = ottla_cluster.topic()
     sent = request(topic, "once", name=str(uuid.uuid4()), delay_ms=DELAY_MS)
-    for door in range(6):
-        assert places(insist(doors, door, sent)) == [(0, -1)]
+    for listener in range(6):
+        assert places(insist(listeners, listener, sent)) == [(0, -1)]
     other = request(topic, "other", name=sent.request_id, delay_ms=DELAY_MS)
-    told = refusal(lambda: insist(doors, 0, other))
+    told = refusal(lambda: insist(listeners, 0, other))
     assert told == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_RECORD", False)
     assert len(ottla_cluster.read(topic, 1)) == 1
     sent.delay_ms = 1
-    insist(doors, 0, sent)
-    insist(doors, 0, request(topic, "after", delay_ms=100))
+    insist(listeners, 0, sent)
+    insist(listeners, 0, request(topic, "after", delay_ms=100))
     assert [each.value for each in ottla_cluster.read(topic, 2)] == [b"once", b"after"]
 
 
 def test_what_the_topic_would_refuse_when_it_is_due_is_refused_at_once(
-    ottla_cluster: Cluster, doors: list[Any]
+    ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:
     small = ottla_cluster.topic(configs={"max.message.bytes": "1000"})
     compacted = ottla_cluster.topic(configs={"cleanup.policy": "compact"})
@@ -95,47 +93,43 @@ def test_what_the_topic_would_refuse_when_it_is_due_is_refused_at_once(
         (request(DELAYS_TOPIC, "x"), invalid, "INVALID_TOPIC_EXCEPTION"),
         (request(compacted, "no key", delay_ms=5), invalid, "INVALID_RECORD"),
     ):
-        assert refusal(lambda s=sent: doors[0].Publish(s)) == (status, reason, False)
+        assert refusal(lambda s=sent: listeners[0].Publish(s)) == (status, reason, False)
 
 
-def test_a_stream_takes_records_for_now_and_for_later(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_a_stream_takes_records_for_now_and_for_later(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic()
     sent = [
-        pb.StreamPublishRequest(
-            publish=request(topic, f"{number}", delay_ms=DELAY_MS * (number % 2))
-        )
+        pb.StreamPublishRequest(publish=request(topic, f"{number}", delay_ms=DELAY_MS * (number % 2)))
         for number in range(100)
     ]
-    answers = [places(each.published) for each in doors[1].StreamPublish(iter(sent))]
+    answers = [places(each.published) for each in listeners[1].StreamPublish(iter(sent))]
     assert [offset < 0 for ((_, offset),) in answers] == [False, True] * 50
     found = [int(each.value or b"") for each in ottla_cluster.read(topic, 100)]
-    assert found == [*range(0, 100, 2), *range(1, 100, 2)]
+    # The first delayed records may be due before the last ones are sent.
+    assert sorted(found, key=lambda number: number % 2) == [*range(0, 100, 2), *range(1, 100, 2)]
 
 
 def test_the_pages_program_does_what_it_says(
-    ottla_cluster: Cluster, doors: list[Any], monkeypatch: pytest.MonkeyPatch
+    ottla_cluster: Cluster, listeners: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     page = (ROOT / "docs/grpc.md").read_text("utf-8").partition("## Records for later")[2]
     program = re.search(r"^```python\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
     assert program is not None
     topic = ottla_cluster.topic()
     monkeypatch.setattr(sys, "argv", ["program.py", "", topic])
-    exec(program[1], {"client": doors[0], "pb": pb, "sys": sys, "uuid": uuid})
+    exec(program[1], {"client": listeners[0], "pb": pb, "sys": sys, "uuid": uuid})
     found = [each.value for each in ottla_cluster.read(topic, 2)]
     assert found == [b"your table is ready", b"how was it?"]
 
 
+@pytest.mark.extended
 @pytest.mark.ottla(fresh=True)
-def test_delayed_records_are_there_once_whoever_keeps_them_dies(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_delayed_records_are_there_once_whoever_keeps_them_dies(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """The node that keeps them is killed when they are taken, and the next one when they are due."""
     topic = ottla_cluster.topic(configs=STAMPED)
-    insist(doors, 0, request(topic, "warm", delay_ms=1))
+    insist(listeners, 0, request(topic, "warm", delay_ms=1))
     ottla_cluster.read(topic, 1)
-    keeper = partition_for(str(Where(topic, 0)), 12)
+    keeper = partition_for(str(DelayTarget(topic, 0)), 12)
     due_ms = now_ms() + 5 * DELAY_MS
     numbers = itertools.count()
 
@@ -143,10 +137,8 @@ def test_delayed_records_are_there_once_whoever_keeps_them_dies(
         for _ in range(REQUESTS // WORKERS):
             number = next(numbers)
             # Some every ten milliseconds: whenever the node dies, some are on their way.
-            sent = request(
-                topic, f"{number}", name=str(uuid.uuid4()), deliver_at=at(due_ms + 10 * number)
-            )
-            insist(doors, worker, sent)
+            sent = request(topic, f"{number}", name=str(uuid.uuid4()), deliver_at=at(due_ms + 10 * number))
+            insist(listeners, worker, sent)
 
     with ThreadPoolExecutor(WORKERS) as threads:
         working = [threads.submit(work, worker) for worker in range(WORKERS)]
@@ -157,7 +149,7 @@ def test_delayed_records_are_there_once_whoever_keeps_them_dies(
     ottla_cluster.wait_until(lambda: len(ottla_cluster.read(topic)) > REQUESTS // 3)
     with ottla_cluster.kill_leader(DELAYS_TOPIC, keeper):
         found = ottla_cluster.read(topic, REQUESTS + 1)
-    insist(doors, 0, request(topic, "the end", delay_ms=DELAY_MS))
+    insist(listeners, 0, request(topic, "the end", delay_ms=DELAY_MS))
     ottla_cluster.wait_until(lambda: ottla_cluster.read(topic)[-1].value == b"the end")
     assert len(ottla_cluster.read(topic)) == REQUESTS + 2
     for record in found[1:]:

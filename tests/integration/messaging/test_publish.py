@@ -14,11 +14,12 @@ from google.rpc.error_details_pb2 import ErrorInfo, RetryInfo
 from grpc_status import rpc_status
 
 from ottla.client.records import ConsumerRecord
+from ottla.cluster.peers.network import FRAME_BYTES_MAX
 from ottla.lab.cluster import Cluster
 from ottla.records.key_partition import partition_for_key
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 AGAIN = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
 """The second is what gRPC's server says to whom it has not taken up when it ends."""
@@ -37,11 +38,11 @@ def places(answer: pb.PublishResponse) -> list[tuple[int, int]]:
     return [(each.partition, each.offset) for each in answer.records]
 
 
-def insist(doors: Sequence[Any], first: int, sent: pb.PublishRequest) -> pb.PublishResponse:
+def insist(listeners: Sequence[Any], first: int, sent: pb.PublishRequest) -> pb.PublishResponse:
     """Send it to one node after the other as long as that may help, as gRPC's retry policy does."""
-    for door in itertools.islice(itertools.cycle(doors), first, None):
+    for listener in itertools.islice(itertools.cycle(listeners), first, None):
         try:
-            return door.Publish(sent, timeout=LIMIT_S)  # type: ignore[no-any-return]
+            return listener.Publish(sent, timeout=LIMIT_S)  # type: ignore[no-any-return]
         except grpc.RpcError as error:
             if error.code() not in AGAIN:
                 raise
@@ -61,58 +62,53 @@ def refusal(call: Any) -> tuple[grpc.StatusCode, str, bool]:
     return caught.value.code(), info.reason, retry
 
 
-def test_each_node_takes_each_record(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_each_node_takes_each_record(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=3)
-    for number, door in enumerate(doors):
+    for number, listener in enumerate(listeners):
         for key in "abcdef":
-            [(partition, _)] = places(door.Publish(request(topic, f"{number}", key=key)))
+            [(partition, _)] = places(listener.Publish(request(topic, f"{number}", key=key)))
             assert partition == partition_for_key(key.encode(), 3)
         mixed = [log_pb2.Record(key_text=key, value=b"mixed") for key in "abcdef"]
-        answer = door.Publish(pb.PublishRequest(topic=topic, records=mixed))
-        assert [each.partition for each in answer.records] == [
-            partition_for_key(key.encode(), 3) for key in "abcdef"
-        ]
-        [(partition, _)] = places(door.Publish(request(topic, "given", partition=2)))
+        answer = listener.Publish(pb.PublishRequest(topic=topic, records=mixed))
+        assert [each.partition for each in answer.records] == [partition_for_key(key.encode(), 3) for key in "abcdef"]
+        [(partition, _)] = places(listener.Publish(request(topic, "given", partition=2)))
         assert partition == 2
     found = ottla_cluster.read(topic, 39)
     for key in "abcdef":
-        mine = [each.value for each in found if each.key == key.encode()]
-        assert mine == [b"0", b"mixed", b"1", b"mixed", b"2", b"mixed"]
+        of_key = [each.value for each in found if each.key == key.encode()]
+        assert of_key == [b"0", b"mixed", b"1", b"mixed", b"2", b"mixed"]
 
 
-def test_a_request_that_comes_again_gets_its_first_offsets(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_a_request_that_comes_again_gets_its_first_offsets(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """At every node, also when the leader that took it is dead; in another topic it is another request."""
     topic, other = ottla_cluster.topic(), ottla_cluster.topic()
-    doors[0].Publish(request(topic, "before"))
+    listeners[0].Publish(request(topic, "before"))
     sent = request(topic, "one", "two", name=str(uuid.uuid4()))
-    first = doors[1].Publish(sent)
+    first = listeners[1].Publish(sent)
     assert places(first) == [(0, 1), (0, 2)]
-    assert all(door.Publish(sent) == first for door in doors)
+    assert all(listener.Publish(sent) == first for listener in listeners)
     with ottla_cluster.kill_leader(topic):
-        assert insist(doors, 0, sent) == first
-        doors_left = insist(doors, 1, request(topic, "after"))
-        assert places(doors_left) == [(0, 3)]
+        assert insist(listeners, 0, sent) == first
+        listeners_left = insist(listeners, 1, request(topic, "after"))
+        assert places(listeners_left) == [(0, 3)]
     sent.topic = other
-    assert places(insist(doors, 2, sent)) == [(0, 0), (0, 1)]
+    assert places(insist(listeners, 2, sent)) == [(0, 0), (0, 1)]
     assert len(ottla_cluster.read(topic, 4)) == 4
 
 
-def test_a_repeat_waits_for_the_same_commit(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_a_repeat_waits_for_the_same_commit(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """While the followers are slow: it is neither appended again nor answered before they have it."""
     topic = ottla_cluster.topic()
     leader = ottla_cluster.leader_of(topic)
     sent = request(topic, "one", name="again and again")
     with ottla_cluster.slow(leader, 200), ThreadPoolExecutor(9) as threads:
-        answers = list(threads.map(lambda door: insist(doors, door, sent), range(9)))
+        answers = list(threads.map(lambda listener: insist(listeners, listener, sent), range(9)))
     assert {tuple(places(answer)) for answer in answers} == {((0, 0),)}
-    assert places(insist(doors, 0, request(topic, "two"))) == [(0, 1)]
+    assert places(insist(listeners, 0, request(topic, "two"))) == [(0, 1)]
 
 
-def test_a_thousand_requests_are_there_once_whoever_dies(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+@pytest.mark.extended
+def test_a_thousand_requests_are_there_once_whoever_dies(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=3)
     done = itertools.count()
     half, all_done = threading.Event(), threading.Event()
@@ -120,7 +116,7 @@ def test_a_thousand_requests_are_there_once_whoever_dies(
     def work(worker: int) -> None:
         for number in range(REQUESTS // WORKERS):
             sent = request(topic, f"{number}", key=f"{worker}", name=str(uuid.uuid4()))
-            insist(doors, worker + number, sent)
+            insist(listeners, worker + number, sent)
             if next(done) == REQUESTS // 2:
                 half.set()
 
@@ -147,24 +143,24 @@ def _in_order(found: Sequence[ConsumerRecord], each: int) -> None:
     assert all(numbers == list(range(each)) for numbers in by_key.values()), by_key
 
 
+@pytest.mark.extended
 def test_a_stream_is_answered_in_order_and_goes_on_over_a_failover(
-    ottla_cluster: Cluster, doors: list[Any]
+    ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:
     """What was not answered when it ended is sent again on another, and is there once."""
     topic = ottla_cluster.topic(partitions=3)
     sent = [
-        request(topic, f"{number // 10}", key=f"{number % 10}", name=str(uuid.uuid4()))
-        for number in range(REQUESTS)
+        request(topic, f"{number // 10}", key=f"{number % 10}", name=str(uuid.uuid4())) for number in range(REQUESTS)
     ]
     answered: list[pb.PublishResponse] = []
     leaders = {ottla_cluster.leader_of(topic, partition) for partition in range(3)}
     victim = min(leaders)
-    door = itertools.count(victim - 1)
+    listener = itertools.count(victim - 1)
     killed = False
     while len(answered) < REQUESTS:
         left = iter([pb.StreamPublishRequest(publish=each) for each in sent[len(answered) :]])
         try:
-            for answer in doors[next(door) % len(doors)].StreamPublish(left, timeout=LIMIT_S):
+            for answer in listeners[next(listener) % len(listeners)].StreamPublish(left, timeout=LIMIT_S):
                 answered.append(answer.published)
                 if len(answered) > REQUESTS // 4 and not killed:
                     killed = True
@@ -179,32 +175,24 @@ def test_a_stream_is_answered_in_order_and_goes_on_over_a_failover(
     _in_order(ottla_cluster.read(topic, REQUESTS), REQUESTS // 10)
 
 
-def test_an_empty_message_on_a_stream_is_answered_by_an_empty_one(doors: list[Any]) -> None:
-    [answer] = doors[0].StreamPublish(iter([pb.StreamPublishRequest()]), timeout=LIMIT_S)
+def test_an_empty_message_on_a_stream_is_answered_by_an_empty_one(listeners: list[Any]) -> None:
+    [answer] = listeners[0].StreamPublish(iter([pb.StreamPublishRequest()]), timeout=LIMIT_S)
     assert not answer.HasField("published")
 
 
-def test_a_refusal_ends_a_stream_when_all_before_it_is_answered(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_a_refusal_ends_a_stream_when_all_before_it_is_answered(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic()
     sent = [request(topic, "one"), request(topic, "two"), request(topic), request(topic, "three")]
-    answers = doors[0].StreamPublish(iter([pb.StreamPublishRequest(publish=each) for each in sent]))
+    answers = listeners[0].StreamPublish(iter([pb.StreamPublishRequest(publish=each) for each in sent]))
     assert places(next(answers).published) == [(0, 0)]
     assert places(next(answers).published) == [(0, 1)]
-    assert refusal(lambda: next(answers)) == (
-        grpc.StatusCode.INVALID_ARGUMENT,
-        "INVALID_REQUEST",
-        False,
-    )
+    assert refusal(lambda: next(answers)) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_REQUEST", False)
 
 
-def test_what_never_helps_is_refused_with_its_reason(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_what_never_helps_is_refused_with_its_reason(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(configs={"max.message.bytes": "1000"})
     twice = log_pb2.Record(key=b"a", key_text="a")
-    doors[0].Publish(request(topic, "one", name="used"))
+    listeners[0].Publish(request(topic, "one", name="used"))
     invalid, missing = grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.NOT_FOUND
     for sent, status, reason in (
         (request("", "x"), invalid, "INVALID_REQUEST"),
@@ -218,63 +206,65 @@ def test_what_never_helps_is_refused_with_its_reason(
         (request(topic, "one", "two", name="used"), invalid, "INVALID_RECORD"),
         (request(topic, "two", name="used"), invalid, "INVALID_RECORD"),
     ):
-        for door in doors:
-            assert refusal(lambda d=door, s=sent: d.Publish(s)) == (status, reason, False)
+        for listener in listeners:
+            assert refusal(lambda d=listener, s=sent: d.Publish(s)) == (status, reason, False)
+
+
+def test_what_no_node_could_send_to_the_leader_is_refused_at_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+    """It was sent again and again until its deadline, and each attempt took its size in memory."""
+    topic = ottla_cluster.topic()
+    sent = request(topic, "x" * (FRAME_BYTES_MAX + 1))
+    for listener in listeners:
+        assert refusal(lambda d=listener: d.Publish(sent, timeout=LIMIT_S)) == (
+            grpc.StatusCode.INVALID_ARGUMENT,
+            "MESSAGE_TOO_LARGE",
+            False,
+        )
 
 
 @pytest.mark.ottla(fresh=True)
-def test_who_has_to_wait_too_long_is_told_to_send_it_again(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_who_has_to_wait_too_long_is_told_to_send_it_again(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """Before the deadline, which would tell nothing: too few replicas are in sync."""
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     leader = ottla_cluster.leader_of(topic)
     sent = request(topic, "one", name="later")
     with ottla_cluster.kill(next(node for node in ottla_cluster.nodes if node != leader)):
-        alive = doors[ottla_cluster.nodes.index(leader)]
+        alive = listeners[ottla_cluster.nodes.index(leader)]
         assert refusal(lambda: alive.Publish(sent, timeout=1)) == (
             grpc.StatusCode.UNAVAILABLE,
             "LEADER_NOT_AVAILABLE",
             True,
         )
-    assert places(insist(doors, 0, sent)) == [(0, 0)]
+    assert places(insist(listeners, 0, sent)) == [(0, 0)]
     assert len(ottla_cluster.read(topic, 1)) == 1
 
 
 @pytest.mark.ottla(fresh=True, nodes=5)
 def test_who_is_being_served_by_a_node_that_ends_is_sent_elsewhere(
-    ottla_cluster: Cluster, doors: list[Any]
+    ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     sent = request(topic, "one", name="one")
-    insist(doors, 0, sent)
+    insist(listeners, 0, sent)
     with ottla_cluster.kill_leader(topic):
         leader = ottla_cluster.leader_of(topic)
-        asked = next(
-            node for node in ottla_cluster.nodes if node != leader and _serves(doors[node - 1])
-        )
-        waiting = doors[asked - 1].Publish.future(request(topic, "two"), timeout=LIMIT_S)
+        asked = next(node for node in ottla_cluster.nodes if node != leader and _serves(listeners[node - 1]))
+        waiting = listeners[asked - 1].Publish.future(request(topic, "two"), timeout=LIMIT_S)
         # Behind it on the same connection: the node has taken up both when it answers.
-        assert _serves(doors[asked - 1])
+        assert _serves(listeners[asked - 1])
         with ottla_cluster.kill(asked):
-            assert refusal(waiting.result) == (
-                grpc.StatusCode.UNAVAILABLE,
-                "BROKER_NOT_AVAILABLE",
-                True,
-            )
+            assert refusal(waiting.result) == (grpc.StatusCode.UNAVAILABLE, "BROKER_NOT_AVAILABLE", True)
 
 
-def _serves(door: Any) -> bool:
+def _serves(listener: Any) -> bool:
     """Whether a node answers an empty message."""
     try:
-        return len(list(door.StreamPublish(iter([pb.StreamPublishRequest()]), timeout=1))) == 1
+        return len(list(listener.StreamPublish(iter([pb.StreamPublishRequest()]), timeout=1))) == 1
     except grpc.RpcError:
         return False
 
 
-def test_a_request_of_too_many_things_is_not_taken_apart(
-    ottla_cluster: Cluster, doors: list[Any]
-) -> None:
+def test_a_request_of_too_many_things_is_not_taken_apart(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """32 MiB of empty records held a node for six seconds, and took 2.7 GB."""
     topic = ottla_cluster.topic()
     empty_records = pb.PublishRequest(topic=topic).SerializeToString() + b"\x12\x00" * 500_000
@@ -284,7 +274,4 @@ def test_a_request_of_too_many_things_is_not_taken_apart(
         many: Any = channel.stream_stream("/ottla.v1.MessagingService/StreamPublish")
         for call in (lambda: one(empty_records), lambda: list(many(iter([in_a_stream])))):
             code, reason, _ = refusal(call)
-            assert (code, reason) == (
-                grpc.StatusCode.RESOURCE_EXHAUSTED,
-                "RECORD_LIST_TOO_LARGE",
-            )
+            assert (code, reason) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "RECORD_LIST_TOO_LARGE")

@@ -1,35 +1,34 @@
 """Pull and Acknowledge: records for who comes by, at whichever node."""
 
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from queue import SimpleQueue
 from typing import Any
 
 import grpc
 import pytest
 
-from ottla.cluster.listeners.grpc.pull import WAITING_MAX
-from ottla.dispatch import names
+from ottla.cluster.listeners.grpc.pull import WAIT_MS_MAX, WAITING_MAX
 from ottla.lab.cluster import Cluster
+from ottla.retries import topic_names
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 SHORT_MS = 300
+TOO_MANY = 100
 
 
-def publish(door: Any, topic: str, keys: Iterable[str]) -> None:
+def publish(listener: Any, topic: str, keys: Iterable[str]) -> None:
     """A record of each key, with its place as its value."""
-    records = [
-        log_pb2.Record(key_text=key, value_text=str(place)) for place, key in enumerate(keys)
-    ]
-    door.Publish(pb.PublishRequest(topic=topic, records=records))
+    records = [log_pb2.Record(key_text=key, value_text=str(place)) for place, key in enumerate(keys)]
+    listener.Publish(pb.PublishRequest(topic=topic, records=records))
 
 
-def pull(door: Any, group: str, *topics: str, **wanted: Any) -> Sequence[pb.ReceivedRecord]:
+def pull(listener: Any, group: str, *topics: str, **wanted: Any) -> Sequence[pb.ReceivedRecord]:
     """One poll."""
     request = pb.PullRequest(group=group, topics=topics, text=True, **wanted)
-    return door.Pull(request, timeout=LIMIT_S).records  # type: ignore[no-any-return]
+    return listener.Pull(request, timeout=LIMIT_S).records  # type: ignore[no-any-return]
 
 
 def texts(records: Iterable[pb.ReceivedRecord]) -> list[str]:
@@ -37,71 +36,100 @@ def texts(records: Iterable[pb.ReceivedRecord]) -> list[str]:
     return [each.record.value_text for each in records]
 
 
-def test_any_node_lends_and_takes_back(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_any_node_lends_and_takes_back(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=3), ottla_cluster.group()
-    publish(doors[0], topic, "abcdefghij")
+    publish(listeners[0], topic, "abcdefghij")
     seen: list[str] = []
     for number in range(100):
-        records = pull(doors[number % 3], group, topic, max_records=3)
+        records = pull(listeners[number % 3], group, topic, max_records=3)
         seen += texts(records)
         settled = pb.AcknowledgeRequest(group=group, ack=[each.ack_id for each in records])
-        assert not doors[(number + 1) % 3].Acknowledge(settled).ack_lost
+        assert not listeners[(number + 1) % 3].Acknowledge(settled).ack_lost
         if len(seen) >= 10:
             break
     assert sorted(seen) == [str(each) for each in range(10)]
     assert ottla_cluster.lag(group) == 0
-    assert not pull(doors[0], group, max_wait_ms=SHORT_MS)
+    assert not pull(listeners[0], group, max_wait_ms=SHORT_MS)
 
 
-def test_what_is_not_acknowledged_in_time_comes_again(
-    ottla_cluster: Cluster, doors: list[Any]
+def test_who_has_gone_while_it_waited_gets_nothing(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+    """At whichever node it waited, the next one gets the record at once, as if nobody had been there."""
+    topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
+    pull(listeners[0], group, topic, max_wait_ms=SHORT_MS)
+    for listener in listeners:
+        waiting = listener.Pull.future(pb.PullRequest(group=group, max_wait_ms=20_000))
+        with pytest.raises(grpc.FutureTimeoutError):
+            waiting.result(SHORT_MS / 1000)
+        waiting.cancel()
+        # The node that it waited at passes on its end before this call.
+        assert not pull(listener, group, max_wait_ms=SHORT_MS)
+        publish(listeners[0], topic, "a")
+        (record,) = pull(listeners[0], group)
+        assert record.delivery == 1
+        listeners[0].Acknowledge(pb.AcknowledgeRequest(group=group, ack=[record.ack_id]))
+
+
+def test_a_record_that_one_client_does_not_take_waits_for_another_and_holds_up_nobody(
+    ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "a")
-    (first,) = pull(doors[0], group, topic, ack_deadline_ms=SHORT_MS)
-    (again,) = pull(doors[1], group)
-    assert (first.delivery, again.delivery) == (1, 2)
-    late = pb.AcknowledgeRequest(group=group, ack=[first.ack_id])
-    assert doors[2].Acknowledge(late).ack_lost == [first.ack_id]
-    assert not doors[2].Acknowledge(pb.AcknowledgeRequest(group=group, ack=[again.ack_id])).ack_lost
+    records = [log_pb2.Record(key_text="a", value_text="x" * 20_000)]
+    records += [log_pb2.Record(key_text=key, value_text=key) for key in "bc"]
+    listeners[0].Publish(pb.PublishRequest(topic=topic, records=records))
+    # A new group may need a moment, so the first call waits for as long as it takes.
+    others = pull(listeners[0], group, topic, max_response_bytes=10_000)
+    small = {"max_response_bytes": 10_000, "max_wait_ms": SHORT_MS}
+    assert texts(others) == ["b", "c"]
+    listeners[1].Acknowledge(pb.AcknowledgeRequest(group=group, ack=[each.ack_id for each in others]))
+    with pytest.raises(grpc.RpcError) as error:
+        pull(listeners[1], group, **small)
+    assert error.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+    assert f"offset 0 of {topic}-0" in str(error.value.details())
+    (large,) = pull(listeners[2], group)
+    assert (len(large.record.value_text), large.delivery) == (20_000, 1)
+    listeners[0].Acknowledge(pb.AcknowledgeRequest(group=group, ack=[large.ack_id]))
+    assert not pull(listeners[1], group, **small)
 
 
-def test_more_time_and_another_chance(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_more_time_and_another_chance(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
-    publish(doors[0], topic, "abc")
-    a, b, c = pull(doors[0], group, topic)
-    doors[1].Acknowledge(
+    publish(listeners[0], topic, "abc")
+    a, b, c = pull(listeners[0], group, topic)
+    listeners[1].Acknowledge(
         pb.AcknowledgeRequest(
-            group=group,
-            extend=[a.ack_id],
-            nack=[pb.Nack(ack_id=b.ack_id), pb.Nack(ack_id=c.ack_id, reject=True)],
+            group=group, extend=[a.ack_id], nack=[pb.Nack(ack_id=b.ack_id), pb.Nack(ack_id=c.ack_id, reject=True)]
         )
     )
-    assert texts(pull(doors[2], group)) == ["1"]
-    (letter,) = ottla_cluster.read(names.dead_letters(group), 1)
-    assert letter.value == b"2"
+    assert texts(pull(listeners[2], group)) == ["1"]
+    (dead_letter,) = ottla_cluster.read(topic_names.dead_letters(group), 1)
+    assert dead_letter.value == b"2"
 
 
-def test_many_polls_share_the_records(ottla_cluster: Cluster, doors: list[Any]) -> None:
+def test_many_polls_share_the_records(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=2), ottla_cluster.group()
-    pull(doors[0], group, topic, max_wait_ms=SHORT_MS)
+    pull(listeners[0], group, topic, max_wait_ms=SHORT_MS)
     with ThreadPoolExecutor(20) as pool:
-        polls = [pool.submit(pull, doors[each % 3], group, max_records=1) for each in range(20)]
-        publish(doors[0], topic, [f"key {each}" for each in range(20)])
+        polls = [pool.submit(pull, listeners[each % 3], group, max_records=1) for each in range(20)]
+        publish(listeners[0], topic, [f"key {each}" for each in range(20)])
         found = [text for poll in polls for text in texts(poll.result(LIMIT_S))]
     assert sorted(found, key=int) == [str(each) for each in range(20)]
 
 
+@pytest.mark.extended
 def test_more_polls_than_a_node_keeps_are_sent_away_and_others_are_served(
-    ottla_cluster: Cluster, doors: list[Any]
+    ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:
     topic, group = ottla_cluster.topic(), ottla_cluster.group()
-    request = pb.PullRequest(group=group, topics=[topic], max_wait_ms=3000)
-    polls = [doors[0].Pull.future(request, timeout=LIMIT_S) for _ in range(WAITING_MAX + 500)]
-    publish(doors[0], ottla_cluster.topic(), "a")
-    told = Counter(poll.code() for poll in polls)
-    assert told.keys() == {grpc.StatusCode.OK, grpc.StatusCode.UNAVAILABLE}
-    assert told[grpc.StatusCode.OK] >= WAITING_MAX
+    request = pb.PullRequest(group=group, topics=[topic], max_records=1, max_wait_ms=WAIT_MS_MAX, text=True)
+    ended: SimpleQueue[Any] = SimpleQueue()
+    for _ in range(WAITING_MAX + TOO_MANY):
+        listeners[0].Pull.future(request, timeout=LIMIT_S).add_done_callback(ended.put)
+    # The others wait, as there are no records yet.
+    refused = [ended.get(timeout=LIMIT_S) for _ in range(TOO_MANY)]
+    assert {poll.code() for poll in refused} == {grpc.StatusCode.UNAVAILABLE}
+    publish(listeners[0], topic, [f"key {each}" for each in range(WAITING_MAX)])
+    served = [ended.get(timeout=LIMIT_S) for _ in range(WAITING_MAX)]
+    assert all(len(poll.result().records) == 1 for poll in served)
 
 
 @pytest.mark.parametrize(
@@ -114,11 +142,11 @@ def test_more_polls_than_a_node_keeps_are_sent_away_and_others_are_served(
     ],
 )
 def test_bad_input_is_told_what_is_wrong(
-    ottla_cluster: Cluster, doors: list[Any], wanted: dict[str, Any], code: grpc.StatusCode
+    ottla_cluster: Cluster, listeners: list[Any], wanted: dict[str, Any], code: grpc.StatusCode
 ) -> None:
     topic = ottla_cluster.topic()
     if wanted.get("topics") == ["t"]:
         wanted = wanted | {"topics": [topic]}
     with pytest.raises(grpc.RpcError) as error:
-        doors[0].Pull(pb.PullRequest(group=ottla_cluster.group(), **wanted))
+        listeners[0].Pull(pb.PullRequest(group=ottla_cluster.group(), **wanted))
     assert error.value.code() is code

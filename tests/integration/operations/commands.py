@@ -6,7 +6,7 @@ import sys
 import time
 
 from ottla.local.cluster import LocalCluster
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 
 def ottla(cluster: LocalCluster, line: str) -> str:
@@ -16,11 +16,7 @@ def ottla(cluster: LocalCluster, line: str) -> str:
         capture_output=True,
         text=True,
         timeout=LIMIT_S,
-        env={
-            **os.environ,
-            "OTTLA_BOOTSTRAP": cluster.bootstrap,
-            "OTTLA_LOCAL_DIR": str(cluster.folder),
-        },
+        env={**os.environ, "OTTLA_BOOTSTRAP": cluster.bootstrap, "OTTLA_LOCAL_DIR": str(cluster.folder)},
         stdin=subprocess.DEVNULL,
         check=False,
     )

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 ROOT = Path(__file__).parents[3]
 COMMAND_S = 600
@@ -79,7 +79,7 @@ def removed_afterwards(compose: Compose) -> Iterator[Compose]:
         try:
             yield compose
         finally:
-            compose("down", "-v")
+            compose("--profile", "five", "down", "-v")
 
 
 def build(compose: Compose) -> None:

@@ -16,15 +16,10 @@ from ottla import Admin, Consumer, Producer
 from ottla.wire.codec import encode
 from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tests.integration.load import full_isr, leader
-from tests.integration.operations.compose import (
-    ROOT,
-    Compose,
-    docker,
-    removed_afterwards,
-)
-from tests.patience import LIMIT_S
+from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
+from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(900), pytest.mark.extended]
 
 PROJECT = "ottla-test"
 LARGE = 55 << 20
@@ -67,9 +62,7 @@ def test_clients_on_both_sides_and_a_node_killed(compose: Compose) -> None:
     async def run() -> None:
         await compose.until("healthy", (1, 2, 3))
         async with Admin(HOST) as admin, Producer(HOST) as producer:
-            await admin.create_topic(
-                "c", partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"}
-            )
+            await admin.create_topic("c", partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"})
             for number in range(5):
                 await producer.send_and_wait("c", b"%d" % number)
             inside = ("exec", "-T", "node1", "ottla", "produce", "c", "--bootstrap", INSIDE)
@@ -101,7 +94,7 @@ def test_the_last_of_three_is_called_unhealthy_and_says_why(compose: Compose) ->
         await asyncio.to_thread(compose, "kill", "node1", "node2")
         await compose.until("unhealthy", (3,))
         said = await asyncio.to_thread(compose.inspect, 3, "{{json .State.Health.Log}}")
-        assert "nobody answers at nodes 1 and 2" in said
+        assert "nodes 1 and 2 do not answer" in said
         await asyncio.to_thread(compose, "start", "node1", "node2")
         await compose.until("healthy", (1, 2, 3))
 
@@ -118,20 +111,14 @@ def test_one_variable_opens_the_cluster_to_its_network(compose: Compose) -> None
             await compose.until("healthy", (1, 2, 3))
             bootstrap = f"{other}:19092"
             async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
-                told = [
-                    f"{each.host}:{each.port}" for each in (await admin.describe_cluster()).brokers
-                ]
+                told = [f"{each.host}:{each.port}" for each in (await admin.describe_cluster()).brokers]
                 assert told == [f"{other}:1909{node}" for node in (1, 2, 3)]
                 await admin.create_topic("open", partitions=1, replication_factor=3)
                 await producer.send_and_wait("open", b"x")
-            facts = confluent_kafka.Consumer(
-                {"bootstrap.servers": f"{other}:19293", "group.id": "open"}
-            )
+            facts = confluent_kafka.Consumer({"bootstrap.servers": f"{other}:19293", "group.id": "open"})
             found = facts.list_topics(timeout=LIMIT_S).brokers.values()
             facts.close()
-            assert {f"{each.host}:{each.port}" for each in found} == {
-                f"{other}:1929{node}" for node in (1, 2, 3)
-            }
+            assert {f"{each.host}:{each.port}" for each in found} == {f"{other}:1929{node}" for node in (1, 2, 3)}
         finally:
             compose.host = "127.0.0.1"
 
@@ -142,7 +129,8 @@ def test_the_monitoring_file_goes_with_the_other(compose: Compose) -> None:
     """Its images are not ours; what they are given to read is tested with a real Prometheus elsewhere."""
     both = ("-f", str(ROOT / "docker-compose.monitoring.yml"), "config")
     names = set(compose(*both, "--services").decode().split())
-    assert names == {"node1", "node2", "node3", "prometheus", "grafana"}
+    # Some releases of compose list the nodes that are started by name only, too.
+    assert names - {"node4", "node5"} == {"node1", "node2", "node3", "prometheus", "grafana"}
     given = re.findall(r"/\S*/monitoring/[^:\s]+", compose(*both).decode())
     assert len(given) == 4
     assert [path for path in given if not Path(path).exists()] == []
@@ -151,9 +139,7 @@ def test_the_monitoring_file_goes_with_the_other(compose: Compose) -> None:
 def _large_fetch(topic: str) -> bytes:
     """A request for as much of partition 0 as there is."""
     partitions = (FetchPartition(partition=0, partition_max_bytes=LARGE),)
-    request = FetchRequest(
-        max_bytes=LARGE, topics=(FetchTopic(topic=topic, partitions=partitions),)
-    )
+    request = FetchRequest(max_bytes=LARGE, topics=(FetchTopic(topic=topic, partitions=partitions),))
     frame = struct.pack(">hhih", 1, 4, 1, -1) + bytes(encode(request, 4, False))
     return struct.pack(">i", len(frame)) + frame
 
@@ -196,11 +182,7 @@ def test_the_image_serves_the_hosts_clients_without_any_setting(compose: Compose
             await admin.create_topic("alone", partitions=1)
             await producer.send_and_wait("alone", b"x")
         kafka = confluent_kafka.Consumer(
-            {
-                "bootstrap.servers": "127.0.0.1:9092",
-                "group.id": "alone",
-                "auto.offset.reset": "earliest",
-            }
+            {"bootstrap.servers": "127.0.0.1:9092", "group.id": "alone", "auto.offset.reset": "earliest"}
         )
         kafka.subscribe(["alone"])
         (found,) = await asyncio.to_thread(kafka.consume, 1, LIMIT_S)
@@ -222,9 +204,7 @@ def test_the_health_of_a_node_without_an_http_listener_is_known_too(compose: Com
     docker("run", "-d", "--name", name, "-e", chosen, "ottla")
     try:
         deadline_s = time.perf_counter() + LIMIT_S
-        while '"healthy"' not in (
-            health := docker("inspect", "-f", "{{json .State.Health}}", name)
-        ):
+        while '"healthy"' not in (health := docker("inspect", "-f", "{{json .State.Health}}", name)):
             assert time.perf_counter() < deadline_s, health
             time.sleep(0.5)
     finally:

@@ -12,9 +12,9 @@ from testcontainers.core.network import Network
 import ottla.sync
 from ottla.testing import OttlaContainer
 from tests.integration.operations.compose import Compose, build, docker
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(900), pytest.mark.extended]
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -51,6 +51,4 @@ def test_a_node_that_cannot_begin_says_why() -> None:
         pass
     with pytest.raises(APIError) as caught, OttlaContainer("ottla-of-nobody"):
         pass
-    assert caught.value.__notes__ == [
-        "`docker build -t ottla-of-nobody .` in Ottla's repository makes the image"
-    ]
+    assert caught.value.__notes__ == ["`docker build -t ottla-of-nobody .` in Ottla's repository builds the image"]

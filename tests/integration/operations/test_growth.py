@@ -13,9 +13,9 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
 from ottla.local.ports import free_base_port
 from tests.integration.operations.commands import ottla, until_ottla_says
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 @pytest.fixture
@@ -37,9 +37,7 @@ def test_one_node_becomes_three_by_an_edit_of_the_list(cluster: LocalCluster) ->
     first = cluster.node(1)
     listed = str(first.settings()["controller.quorum.voters"])
     whole = first.config.read_text(encoding="utf-8")
-    first.config.write_text(
-        whole.replace(listed, listed.split(",", maxsplit=1)[0]), encoding="utf-8"
-    )
+    first.config.write_text(whole.replace(listed, listed.split(",", maxsplit=1)[0]), encoding="utf-8")
     cluster.start(1)
     asyncio.run(cluster.wait_serving([1]))
     ottla(cluster, "topics create orders --partitions 2 --replication-factor 1")

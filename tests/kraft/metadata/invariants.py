@@ -1,33 +1,26 @@
-"""What holds in every metadata image and in every step from one to the next, whoever made it. Usable by any test."""
+"""Invariants of metadata images and of each step from one image to the next, for any test."""
 
 from collections.abc import Collection, Iterable
 
 from ottla.kraft.metadata.delta import MetadataDelta
-from ottla.kraft.metadata.effective_config import floors, topic_value
-from ottla.kraft.metadata.image import (
-    EMPTY_IMAGE,
-    MetadataImage,
-    PartitionRegistration,
-    snapshot_records,
-)
+from ottla.kraft.metadata.effective_config import config_layers, topic_value
+from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegistration, snapshot_records
 from ottla.kraft.metadata.partition_change import effective_min_isr
 from ottla.kraft.metadata.records import NO_LEADER, PartitionChange, Record
 
 
 def check_image(image: MetadataImage, unsettled: Collection[int] = ()) -> None:
-    """The rules that one image must obey. unsettled: brokers that go, and have not left all their ISRs yet."""
+    """Check the invariants of one image. unsettled: brokers that are fenced but still in some ISRs."""
     eligible = {node_id for node_id, broker in image.brokers.items() if broker.eligible}
     eligible.update(unsettled)
     assert {topic.name: topic for topic in image.topics_by_id.values()} == image.topics_by_name
     for topic, number, partition in image.partitions():
         where = (topic.name, number, partition)
         _check_partition(partition, eligible, where)
-        config = floors(image, topic=topic.name)
-        needed = effective_min_isr(
-            topic_value(config, "min.insync.replicas"), len(partition.replicas)
-        )
+        config = config_layers(image, topic=topic.name)
+        needed = effective_min_isr(topic_value(config, "min.insync.replicas"), len(partition.replicas))
         if len(partition.isr) >= needed:
-            assert not partition.elr, ("the high watermark moves, an ELR is not safe", where)
+            assert not partition.elr, ("an ELR is unsafe while the high watermark can advance", where)
             assert not partition.last_known_elr, where
     for topic in image.topics_by_id.values():
         assert list(topic.partitions) == list(range(len(topic.partitions)))
@@ -44,7 +37,7 @@ def _check_partition(partition: PartitionRegistration, eligible: set[int], where
     assert elr <= replicas, where
     assert set(partition.last_known_elr) <= replicas, where
     assert not elr & isr, where
-    assert isr <= eligible, ("KIP-841: nobody fenced or leaving is in an ISR", where)
+    assert isr <= eligible, ("KIP-841: fenced and stopping brokers are in no ISR", where)
     assert partition.leader in isr or partition.leader == NO_LEADER, where
     assert (partition.leader == NO_LEADER) == (not isr), where
     assert set(partition.adding) <= replicas, where
@@ -54,12 +47,9 @@ def _check_partition(partition: PartitionRegistration, eligible: set[int], where
 
 
 def check_step(
-    old: MetadataImage,
-    new: MetadataImage,
-    records: Iterable[Record],
-    unsettled: Collection[int] = (),
+    old: MetadataImage, new: MetadataImage, records: Iterable[Record], unsettled: Collection[int] = ()
 ) -> None:
-    """The rules that the step from `old` to `new` by `records` must obey."""
+    """Check the invariants of the step from `old` to `new` that `records` cause."""
     check_image(new, unsettled)
     changes = [record for record in records if isinstance(record, PartitionChange)]
     assert new.unclean_elections == old.unclean_elections + sum(c.unclean for c in changes)
@@ -77,9 +67,7 @@ def check_step(
             _check_partition_step(past, partition, clean=clean)
 
 
-def _check_partition_step(
-    old: PartitionRegistration, new: PartitionRegistration, *, clean: bool
-) -> None:
+def _check_partition_step(old: PartitionRegistration, new: PartitionRegistration, *, clean: bool) -> None:
     where = (old, new)
     if old == new:
         return
@@ -91,7 +79,7 @@ def _check_partition_step(
             completed = old.reassigning and not new.reassigning
             joined = old.target_replicas if completed else ()
             heirs = old.isr + old.elr + joined
-            assert new.leader in heirs, ("I5: unclean, and not counted", where)
+            assert new.leader in heirs, ("I5: an unclean election that was not counted", where)
     grown = set(new.elr) - set(old.elr)
     assert grown <= set(old.isr), ("KIP-966: only ISR members become eligible", where)
     if set(old.replicas) - set(new.replicas):
@@ -99,7 +87,7 @@ def _check_partition_step(
 
 
 def check_snapshot(image: MetadataImage) -> None:
-    """R10: a snapshot of the image is the image."""
+    """R10: check that the image can be restored from its snapshot."""
     delta = MetadataDelta(EMPTY_IMAGE)
     delta.replay_all(snapshot_records(image))
     assert delta.apply(image.offset, image.term) == image

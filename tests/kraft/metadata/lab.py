@@ -1,15 +1,17 @@
-"""A controller with its image and its log, for tests: every step is encoded, decoded, applied and checked."""
+"""A metadata controller with its image and log, for tests. Each step is encoded, decoded, applied and checked."""
 
 import random
 from collections.abc import Collection, Mapping
 from typing import TypeVar
 from uuid import UUID
 
+import msgspec
+
 from ottla.kraft.metadata import records, replies, requests
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegistration
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, BrokerEndpoint, Record
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL, BrokerEndpoint, Record
 from ottla.kraft.metadata.replies import Reply
 from ottla.kraft.metadata.requests import (
     AlterConfigs,
@@ -32,12 +34,12 @@ from tests.kraft.metadata.invariants import check_step
 ReplyT = TypeVar("ReplyT", bound=Reply)
 
 
-# More brokers than any lab has.
+# The ids of all brokers that a lab can have.
 EVERYBODY = tuple(range(1, 100))
 
 
 class Lab:
-    """Brokers 1..n registered and unfenced in a bootstrapped cluster."""
+    """A new cluster in which brokers 1 to n are registered and unfenced."""
 
     def __init__(
         self,
@@ -52,32 +54,24 @@ class Lab:
         self.image: MetadataImage = EMPTY_IMAGE
         self.log: list[list[Record]] = []
         self.unsettled: Collection[int] = ()
-        """Brokers that go, and may still be in ISRs."""
+        """Fenced brokers that may still be in some ISRs."""
         self.ask(Bootstrap(), replies.Done)
         for node_id in range(1, brokers + 1):
             self.start(node_id, rack=(racks or {}).get(node_id, ""))
 
-    # Asking
+    # Requests
 
     def ask(
-        self,
-        request: Request,
-        kind: type[ReplyT],
-        brokers_applied: int = 2**60,
-        voters: Collection[int] = (),
+        self, request: Request, kind: type[ReplyT], brokers_applied: int = 2**60, voters: Collection[int] = ()
     ) -> ReplyT:
-        """Answer a request and commit its records at once."""
+        """Send a request to the controller and commit its records at once."""
         request = _over_the_wire(request)
         result = self.controller.handle(
-            self.image,
-            request,
-            next_offset=len(self.log),
-            brokers_applied=brokers_applied,
-            voters=voters,
+            self.image, request, next_offset=len(self.log), brokers_applied=brokers_applied, voters=voters
         )
         if result.records:
             self.commit(result.records)
-        reply = replies.decode(replies.encode(result.reply))
+        reply = msgspec.msgpack.decode(msgspec.msgpack.encode(result.reply), type=replies.Reply)
         assert isinstance(reply, kind), reply
         return reply
 
@@ -101,8 +95,9 @@ class Lab:
         directory_id: UUID | None = None,
         clean_shutdown: bool = True,
         incarnation: UUID | None = None,
+        max_metadata_level: int = LATEST_METADATA_LEVEL,
     ) -> int:
-        """A new process introduces itself; returns its broker epoch."""
+        """Register a new process of a broker. Returns its broker epoch."""
         return self.ask(
             RegisterBrokerRequest(
                 node_id=node_id,
@@ -115,45 +110,39 @@ class Lab:
                 rack=rack,
                 directory_id=directory_id or UUID(int=node_id),
                 clean_shutdown=clean_shutdown,
-                max_metadata_level=LATEST_METADATA_LEVEL,
+                min_metadata_level=MIN_METADATA_LEVEL,
+                max_metadata_level=max_metadata_level,
             ),
             replies.BrokerRegistered,
         ).broker_epoch
 
     def replace_disk(self, node_id: int) -> None:
-        """A dead broker comes back with an empty folder, and serves."""
+        """Restart a dead broker with an empty disk, and unfence it."""
         self.register(node_id, directory_id=UUID(int=self.rng.getrandbits(128)))
         self.heartbeat(node_id)
 
-    def heartbeat(
-        self, node_id: int, *, brokers_applied: int = 2**60, **wants: bool
-    ) -> replies.HeartbeatReply:
-        """A heartbeat of a broker that has applied everything."""
+    def heartbeat(self, node_id: int, *, brokers_applied: int = 2**60, **wants: bool) -> replies.HeartbeatReply:
+        """Send a heartbeat of a broker that has applied the whole log."""
         return self.ask(
-            BrokerHeartbeat(
-                node_id=node_id,
-                broker_epoch=self.epoch(node_id),
-                metadata_offset=len(self.log),
-                **wants,
-            ),
+            BrokerHeartbeat(node_id=node_id, broker_epoch=self.epoch(node_id), metadata_offset=len(self.log), **wants),
             replies.HeartbeatReply,
             brokers_applied=brokers_applied,
         )
 
     def start(self, node_id: int, *, rack: str = "") -> int:
-        """Register and unfence."""
+        """Register and unfence a broker. Returns its broker epoch."""
         epoch = self.register(node_id, rack=rack)
         assert not self.heartbeat(node_id).fenced
         return epoch
 
     def fence(self, *node_ids: int) -> None:
-        """These brokers die, one after the other."""
+        """Fence these brokers, one after the other."""
         for node_id in node_ids:
             request = FenceBroker(node_id=node_id, broker_epoch=self.epoch(node_id))
             self.ask(request, replies.LeadersRebalanced)
 
     def settle(self, node_id: int) -> list[int]:
-        """Finish what its coming or going has begun; returns how many partitions changed in each step."""
+        """Complete the changes after a broker was fenced or unfenced. Returns the number of partitions in each step."""
         told = []
         while True:
             reply = self.ask(SettleBroker(node_id=node_id), replies.LeadersRebalanced)
@@ -162,42 +151,33 @@ class Lab:
                 return told
 
     def unregister(self, node_id: int) -> None:
-        """This broker dies and is struck off."""
+        """Fence and unregister a broker."""
         self.fence(node_id)
         self.ask(UnregisterBrokerRequest(node_id=node_id), replies.Done)
 
     def epoch(self, node_id: int) -> int:
-        """The broker's present epoch."""
+        """Return a broker's current epoch."""
         return self.image.brokers[node_id].broker_epoch
 
     # Topics
 
-    def create(
-        self,
-        name: str,
-        *assignments: tuple[int, ...],
-        configs: Mapping[str, str] | None = None,
-    ) -> UUID:
-        """A topic with these replicas."""
+    def create(self, name: str, *assignments: tuple[int, ...], configs: Mapping[str, str] | None = None) -> UUID:
+        """Create a topic with these replicas. Returns its id."""
         reply = self.ask(
-            CreateTopics(
-                topics=(NewTopic(name=name, assignments=assignments, configs=configs or {}),)
-            ),
+            CreateTopics(topics=(NewTopic(name=name, assignments=assignments, configs=configs or {}),)),
             replies.TopicsCreated,
         )
         assert reply.topics[0].refusal is None, reply
         return reply.topics[0].topic_id
 
     def partition(self, topic: str, number: int = 0) -> PartitionRegistration:
-        """A partition as it is now."""
+        """Return the current state of a partition."""
         found = self.image.partition(topic, number)
         assert found is not None
         return found
 
-    def propose_isr(
-        self, topic: str, isr: tuple[int, ...], **override: int
-    ) -> replies.AlteredPartition:
-        """The leader of partition 0 proposes an ISR, as its picture is now or as overridden."""
+    def propose_isr(self, topic: str, isr: tuple[int, ...], **override: int) -> replies.AlteredPartition:
+        """Propose an ISR as the leader of partition 0. override: values that differ from the current state."""
         partition = self.partition(topic)
         leader = override.get("leader", partition.leader)
         found = self.image.topic(topic)
@@ -222,10 +202,7 @@ class Lab:
         return reply.partitions[0]
 
     def configure(
-        self,
-        resource: records.ConfigResource,
-        values: Mapping[str, str] | None = None,
-        unset: tuple[str, ...] = (),
+        self, resource: records.ConfigResource, values: Mapping[str, str] | None = None, unset: tuple[str, ...] = ()
     ) -> replies.AlteredConfig:
         """Set and unset configuration values."""
         change = ConfigChange(resource=resource, set=values or {}, unset=unset)
@@ -235,6 +212,6 @@ class Lab:
 def _over_the_wire(request: Request) -> Request:
     if isinstance(request, requests.InternalRequest):
         return request
-    decoded = requests.decode(requests.encode(request))
+    decoded = msgspec.msgpack.decode(msgspec.msgpack.encode(request), type=requests.ControllerRequest)
     assert decoded == request
     return decoded

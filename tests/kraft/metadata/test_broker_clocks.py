@@ -1,4 +1,4 @@
-"""Which clocks are wrong, as the controller sees it (row 48)."""
+"""The controller detects wrong clocks (row 48)."""
 
 import pytest
 
@@ -23,8 +23,8 @@ UNKNOWN = -1
         ([0, 0, 9 * D, 9 * D], UNKNOWN, {1: -9 * D, 2: -9 * D, 3: 9 * D, 4: 9 * D}),
     ],
 )
-def test_comparison(clocks: list[int], median: int, off: dict[int, int]) -> None:
-    """Each heartbeat came at another time of the controller, who answers later."""
+def test_clocks_are_compared_with_the_median(clocks: list[int], median: int, off: dict[int, int]) -> None:
+    """The heartbeats arrive at different times, and the comparison takes place later."""
     known = BrokerClocks()
     for number, clock in enumerate(clocks):
         known.heard(number + 1, NOON_MS + clock + 100 * number, 100 * number)
@@ -33,7 +33,7 @@ def test_comparison(clocks: list[int], median: int, off: dict[int, int]) -> None
     assert (found.off_ms, found.alone) == (off, False)
 
 
-def test_who_does_not_serve_or_was_not_heard_of_does_not_count() -> None:
+def test_fenced_and_unknown_brokers_are_ignored() -> None:
     known = BrokerClocks()
     assert known.compare([1], 0) == (UNKNOWN, {}, True)
     known.heard(1, NOON_MS, 0)

@@ -1,20 +1,20 @@
-"""Leases: silence is noticed, suspicion shortens it, a new controller begins with fresh ones."""
+"""Broker leases: they expire without heartbeats, earlier for suspects, and a new controller renews them."""
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.kraft.metadata.broker_leases import WORD_SESSIONS, BrokerLeases
+from ottla.kraft.metadata.broker_leases import CONTACT_SESSIONS_MAX, BrokerLeases
 from tests.kraft.metadata.lab import Lab
 
 
 class Contacts:
-    """When members last answered."""
+    """The times at which the members last answered."""
 
     def __init__(self, ms: dict[int, int] | None = None) -> None:
         self.ms = ms or {}
 
     def contact_ms(self, node_id: int) -> int:
-        """See broker_leases.Contacts."""
+        """Return when a member last answered, or -1."""
         return self.ms.get(node_id, -1)
 
 
@@ -22,7 +22,7 @@ def leases() -> BrokerLeases:
     return BrokerLeases(1000, 100, Contacts())
 
 
-def test_a_silent_broker_is_named_once() -> None:
+def test_a_broker_without_heartbeats_expires_once() -> None:
     watch = leases()
     watch.touch(1, 0)
     watch.touch(2, 500)
@@ -36,7 +36,7 @@ def test_a_silent_broker_is_named_once() -> None:
     assert watch.next_deadline() == 2200
 
 
-def test_a_suspect_has_little_time_and_a_word_from_it_is_enough() -> None:
+def test_a_suspect_has_a_short_lease_until_its_next_heartbeat() -> None:
     watch = leases()
     watch.touch(1, 0)
     watch.suspect(1, 50)
@@ -46,7 +46,7 @@ def test_a_suspect_has_little_time_and_a_word_from_it_is_enough() -> None:
     assert watch.next_deadline() == 1140
 
 
-def test_suspicion_never_lengthens_a_lease_and_makes_none() -> None:
+def test_suspecting_a_broker_never_extends_or_creates_a_lease() -> None:
     watch = leases()
     watch.touch(1, 0)
     watch.suspect(1, 950)
@@ -54,7 +54,7 @@ def test_suspicion_never_lengthens_a_lease_and_makes_none() -> None:
     assert watch.next_deadline() == 1000
 
 
-def test_the_time_in_which_the_controller_did_not_run_is_nobodys_silence() -> None:
+def test_a_pause_of_the_controller_extends_all_leases() -> None:
     watch = leases()
     watch.touch(1, 0)
     watch.held_up(700)
@@ -65,7 +65,7 @@ def test_the_time_in_which_the_controller_did_not_run_is_nobodys_silence() -> No
     assert watch.watches(1)
 
 
-def test_who_answers_the_quorum_is_not_silent_though_its_heartbeats_are_late() -> None:
+def test_answers_to_the_quorum_extend_the_lease_of_a_broker_with_late_heartbeats() -> None:
     contact = Contacts({1: 850, 2: 300})
     watch = BrokerLeases(1000, 100, contact)
     watch.touch(1, 0)
@@ -81,8 +81,8 @@ def test_who_answers_the_quorum_is_not_silent_though_its_heartbeats_are_late() -
     assert watch.next_deadline() == 3590
 
 
-def test_the_quorums_word_is_not_taken_for_ever() -> None:
-    """A broker whose quorum part is well may be stuck all the same."""
+def test_answers_to_the_quorum_extend_a_lease_only_for_a_limited_time() -> None:
+    """A broker may hang although its quorum part works."""
     now = 0
     contact = Contacts()
     watch = BrokerLeases(1000, 100, contact)
@@ -92,20 +92,18 @@ def test_the_quorums_word_is_not_taken_for_ever() -> None:
         now += 10
         contact.ms[1] = now
         fenced = watch.expired(now)
-    assert now == WORD_SESSIONS * 1000
+    assert now == CONTACT_SESSIONS_MAX * 1000
 
 
-def test_a_contact_from_before_the_take_over_is_no_sign_of_life() -> None:
-    """The predecessor's short lease: to be elected is to begin with a contact to everybody."""
+def test_contacts_before_an_election_do_not_extend_leases() -> None:
+    """A new leader counts all members as contacted, but the previous controller keeps its short lease."""
     lab = Lab(3)
     watch = BrokerLeases(1000, 100, Contacts({3: 0}))
     watch.take_over(lab.image, 0, suspects=[3])
     assert watch.expired(100) == [3]
 
 
-def test_a_new_controller_gives_the_unfenced_a_fresh_lease_and_the_last_controller_a_short_one() -> (
-    None
-):
+def test_a_new_controller_grants_new_leases_and_a_short_one_to_its_predecessor() -> None:
     lab = Lab(4)
     lab.fence(4)
     watch = leases()
@@ -117,7 +115,7 @@ def test_a_new_controller_gives_the_unfenced_a_fresh_lease_and_the_last_controll
     assert watch.next_deadline() is None
 
 
-def test_a_forgotten_broker_is_not_watched() -> None:
+def test_a_removed_broker_has_no_lease() -> None:
     watch = leases()
     watch.touch(1, 0)
     watch.forget(1)
@@ -125,16 +123,16 @@ def test_a_forgotten_broker_is_not_watched() -> None:
     assert watch.expired(9999) == []
 
 
-def test_what_all_unfenced_brokers_have_applied() -> None:
+def test_lowest_offset_is_the_minimum_of_all_unfenced_brokers() -> None:
     lab = Lab(3)
     watch = leases()
     watch.take_over(lab.image, 0)
-    assert watch.lowest_offset(lab.image) == -1, "two have not said anything to this controller"
+    assert watch.lowest_offset(lab.image) == -1, "two brokers have not sent a heartbeat to this controller"
     for node_id, offset in [(1, 10), (2, 7), (3, 9)]:
         watch.touch(node_id, 0, offset)
     assert watch.lowest_offset(lab.image) == 7
     watch.touch(2, 1, 3)
-    assert watch.lowest_offset(lab.image) == 7, "an older word overtaken by a newer one"
+    assert watch.lowest_offset(lab.image) == 7, "an older heartbeat that arrives late"
     lab.fence(2)
     assert watch.lowest_offset(lab.image) == 9
     lab.fence(1, 3)
@@ -142,9 +140,7 @@ def test_what_all_unfenced_brokers_have_applied() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(1, 4), st.integers(0, 300), st.booleans()), max_size=40))
-def test_who_is_named_was_silent_and_who_was_silent_is_named(
-    words: list[tuple[int, int, bool]],
-) -> None:
+def test_exactly_the_brokers_without_heartbeats_expire(words: list[tuple[int, int, bool]]) -> None:
     watch = leases()
     heard: dict[int, int] = {}
     doubted: dict[int, int] = {}

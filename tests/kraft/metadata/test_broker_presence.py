@@ -1,18 +1,18 @@
-"""Who has been unfenced for how long."""
+"""How long brokers have been unfenced."""
 
 from ottla.kraft.metadata.broker_presence import BrokerPresence
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from tests.kraft.metadata.lab import Lab
 
 
-def test_a_broker_is_settled_when_it_has_stayed() -> None:
+def test_a_broker_is_settled_after_it_was_unfenced_for_long_enough() -> None:
     lab, presence = Lab(2), BrokerPresence()
     presence.note(EMPTY_IMAGE, lab.image, 100)
     assert presence.settled(1099, 1000) == ()
     assert presence.settled(1100, 1000) == (1, 2)
 
 
-def test_who_was_fenced_begins_anew() -> None:
+def test_fencing_a_broker_restarts_the_time() -> None:
     lab, presence = Lab(2), BrokerPresence()
     presence.note(EMPTY_IMAGE, lab.image, 0)
     old = lab.image

@@ -1,16 +1,16 @@
-"""What a controller knows of full disks."""
+"""The controller's knowledge of full disks."""
 
-from ottla.kraft.metadata.broker_room import BrokerRoom
+from ottla.kraft.metadata.broker_room import FullBrokers
 from ottla.kraft.metadata.image import MetadataImage
 
 
-def test_leaderships_move_when_there_is_news_and_only_then() -> None:
-    room, image = BrokerRoom(), MetadataImage()
+def test_leaderships_move_only_after_a_change() -> None:
+    room, image = FullBrokers(), MetadataImage()
     assert not room.heard(1, full=False)
     assert room.heard(2, full=True)
     assert not room.heard(2, full=True)
     assert (room.must_move(image), room.must_move(image)) == ((2,), ())
     newer = MetadataImage(brokers={})
-    assert room.must_move(newer) == (2,), "it may have become a leader since"
+    assert room.must_move(newer) == (2,), "the broker may have become a leader since"
     assert room.heard(2, full=False)
     assert (room.must_move(newer), list(room.full)) == ((), [])

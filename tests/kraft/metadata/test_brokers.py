@@ -11,9 +11,9 @@ from ottla.kraft.metadata.errors import (
     InconsistentClusterIdError,
     InvalidRequestError,
     StaleBrokerEpochError,
-    UnsupportedVersionError,
+    UnsupportedMetadataLevelError,
 )
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, BrokerEndpoint
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL, BrokerEndpoint
 from ottla.kraft.metadata.requests import (
     BrokerHeartbeat,
     CreateTopics,
@@ -21,7 +21,6 @@ from ottla.kraft.metadata.requests import (
     FenceBroker,
     NewTopic,
     RegisterBrokerRequest,
-    encode,
 )
 from tests.kraft.metadata.invariants import check_image
 from tests.kraft.metadata.lab import Lab
@@ -32,13 +31,14 @@ def request(node_id: int = 9, **fields: object) -> RegisterBrokerRequest:
         "cluster_id": "",
         "incarnation": UUID(int=1),
         "listeners": {"PEER": BrokerEndpoint("h", 1)},
+        "min_metadata_level": MIN_METADATA_LEVEL,
         "max_metadata_level": LATEST_METADATA_LEVEL,
         **fields,
     }
     return RegisterBrokerRequest(node_id=node_id, **told)  # type: ignore[arg-type]
 
 
-def test_a_broker_begins_fenced_and_its_epoch_is_the_logs_offset() -> None:
+def test_a_new_broker_is_fenced_and_its_epoch_is_the_offset_of_its_registration() -> None:
     lab = Lab(0)
     offset = len(lab.log)
     assert lab.register(1) == offset
@@ -50,14 +50,12 @@ def test_a_broker_is_unfenced_once_it_has_applied_its_own_registration() -> None
     lab = Lab(0)
     epoch = lab.register(1)
     behind = BrokerHeartbeat(node_id=1, broker_epoch=epoch, metadata_offset=epoch - 1)
-    assert lab.ask(behind, replies.HeartbeatReply) == replies.HeartbeatReply(
-        fenced=True, caught_up=False
-    )
+    assert lab.ask(behind, replies.HeartbeatReply) == replies.HeartbeatReply(fenced=True, caught_up=False)
     reply = lab.heartbeat(1)
     assert (reply.fenced, reply.caught_up) == (False, True)
 
 
-def test_a_broker_that_wants_to_stay_fenced_is_left_so() -> None:
+def test_a_broker_can_ask_to_stay_fenced() -> None:
     lab = Lab(0)
     lab.register(1)
     assert lab.heartbeat(1, wants_fence=True).fenced
@@ -65,20 +63,17 @@ def test_a_broker_that_wants_to_stay_fenced_is_left_so() -> None:
     assert lab.heartbeat(1, wants_fence=True).fenced
 
 
-def test_each_incarnation_gets_a_higher_epoch_and_the_old_one_is_refused() -> None:
+def test_each_incarnation_gets_a_higher_epoch_and_the_old_one_is_rejected() -> None:
     lab = Lab(2)
     old = lab.epoch(1)
     lab.fence(1)
     assert lab.register(1) > old
     with pytest.raises(StaleBrokerEpochError, match="a later incarnation"):
-        lab.ask(
-            BrokerHeartbeat(node_id=1, broker_epoch=old, metadata_offset=99),
-            replies.HeartbeatReply,
-        )
+        lab.ask(BrokerHeartbeat(node_id=1, broker_epoch=old, metadata_offset=99), replies.HeartbeatReply)
 
 
-def test_asking_twice_registers_once() -> None:
-    """The first answer may have been lost on the way."""
+def test_a_repeated_registration_has_no_effect() -> None:
+    """The first response may have been lost."""
     lab = Lab(0)
     incarnation = UUID(int=77)
     epoch = lab.register(1, incarnation=incarnation)
@@ -89,7 +84,7 @@ def test_asking_twice_registers_once() -> None:
     assert not lab.image.brokers[1].fenced
 
 
-def test_the_same_incarnation_may_move_its_listeners() -> None:
+def test_an_incarnation_can_change_its_listeners() -> None:
     lab = Lab(0)
     lab.ask(request(), replies.BrokerRegistered)
     lab.heartbeat(9)
@@ -99,7 +94,7 @@ def test_the_same_incarnation_may_move_its_listeners() -> None:
     assert not lab.image.brokers[9].fenced
 
 
-def test_a_node_id_in_use_is_refused_while_its_owner_lives() -> None:
+def test_the_node_id_of_a_live_broker_is_rejected() -> None:
     lab = Lab(1)
     with pytest.raises(DuplicateBrokerRegistrationError, match=r"node id 1 .*PEER://host:9101"):
         lab.register(1, directory_id=UUID(int=50))
@@ -107,35 +102,24 @@ def test_a_node_id_in_use_is_refused_while_its_owner_lives() -> None:
     lab.register(1, directory_id=UUID(int=50))
 
 
-def test_another_clusters_broker_is_refused() -> None:
+def test_a_broker_of_another_cluster_is_rejected() -> None:
     with pytest.raises(InconsistentClusterIdError, match="belongs to cluster elsewhere"):
         Lab(0).ask(request(cluster_id="elsewhere"), replies.BrokerRegistered)
 
 
 def test_a_broker_that_does_not_know_the_level_is_refused() -> None:
-    with pytest.raises(UnsupportedVersionError, match=r"levels 4 to 5, the cluster is at 3"):
-        Lab(0).ask(request(min_metadata_level=4, max_metadata_level=5), replies.BrokerRegistered)
+    with pytest.raises(UnsupportedMetadataLevelError, match=r"levels 2 to 3, the cluster is at 1"):
+        Lab(0).ask(request(min_metadata_level=2, max_metadata_level=3), replies.BrokerRegistered)
 
 
-def test_who_does_not_say_what_it_knows_is_of_an_earlier_release() -> None:
-    """Defaults do not travel: a controller of another release would put its own latest level in their place."""
-    knows = request(max_metadata_level=LATEST_METADATA_LEVEL)
-    assert b"max_metadata_level" in encode(knows)
-    silent = RegisterBrokerRequest(node_id=9, cluster_id="", incarnation=UUID(int=1), listeners={})
-    with pytest.raises(UnsupportedVersionError, match=r"levels 1 to 2, the cluster is at 3"):
-        Lab(0).ask(silent, replies.BrokerRegistered)
-
-
-def test_a_negative_node_id_is_refused() -> None:
+def test_a_negative_node_id_is_rejected() -> None:
     with pytest.raises(InvalidRequestError, match="node id -1"):
         Lab(0).ask(request(-1), replies.BrokerRegistered)
 
 
-def test_an_unknown_broker_is_told_to_register() -> None:
+def test_an_unknown_broker_is_asked_to_register() -> None:
     with pytest.raises(BrokerNotRegisteredError, match="must register"):
-        Lab(0).ask(
-            BrokerHeartbeat(node_id=1, broker_epoch=0, metadata_offset=0), replies.HeartbeatReply
-        )
+        Lab(0).ask(BrokerHeartbeat(node_id=1, broker_epoch=0, metadata_offset=0), replies.HeartbeatReply)
 
 
 def test_fencing_moves_leaderships_in_one_log_entry() -> None:
@@ -157,8 +141,8 @@ def _in_isrs(lab: Lab, node_id: int) -> int:
     return sum(node_id in partition.isr for _, _, partition in lab.image.partitions())
 
 
-def test_a_dead_broker_leaves_very_many_partitions_some_at_a_time() -> None:
-    """Row 36: whoever applies the changes has time for others in between."""
+def test_a_dead_broker_leaves_thousands_of_isrs_in_steps() -> None:
+    """Row 36: brokers can serve requests while they apply the changes."""
     lab = Lab(3)
     _with_many(lab, 3)
     lab.unsettled = {1}
@@ -168,7 +152,7 @@ def test_a_dead_broker_leaves_very_many_partitions_some_at_a_time() -> None:
     check_image(lab.image)
 
 
-def test_a_broker_that_serves_again_keeps_what_it_has_not_left() -> None:
+def test_a_broker_that_is_unfenced_again_stays_in_the_remaining_isrs() -> None:
     lab = Lab(3)
     _with_many(lab, 3)
     lab.unsettled = {1}
@@ -179,7 +163,7 @@ def test_a_broker_that_serves_again_keeps_what_it_has_not_left() -> None:
     assert _in_isrs(lab, 1) == 700
 
 
-def test_a_broker_leaves_once_everybody_knows_the_last_of_very_many_changes() -> None:
+def test_a_controlled_shutdown_ends_after_all_brokers_have_applied_the_last_change() -> None:
     lab = Lab(3)
     _with_many(lab, 3)
     lab.unsettled = {1}
@@ -192,7 +176,7 @@ def test_a_broker_leaves_once_everybody_knows_the_last_of_very_many_changes() ->
     assert lab.heartbeat(1, wants_shutdown=True, brokers_applied=last).may_stop
 
 
-def test_a_broker_that_comes_back_takes_up_very_many_partitions_some_at_a_time() -> None:
+def test_a_returning_broker_becomes_leader_of_thousands_of_partitions_in_steps() -> None:
     lab = Lab(1)
     _with_many(lab, 1)
     lab.unsettled = {1}
@@ -202,6 +186,40 @@ def test_a_broker_that_comes_back_takes_up_very_many_partitions_some_at_a_time()
     lab.start(1)
     assert _in_isrs(lab, 1) == 500
     assert lab.settle(1) == [500, 200]
+
+
+def test_partitions_without_a_leader_are_processed_first() -> None:
+    """One of 10,000 partitions had no leader until all others were processed."""
+    lab = Lab(3)
+    lab.unsettled = [1]
+    lab.create("followed", *[(2, 1, 3)] * 600)
+    lab.create("led", *[(1, 2, 3)] * 300)
+    lab.fence(1)
+    leaders = {lab.partition("led", number).leader for number in range(300)}
+    assert leaders == {2}
+    assert lab.settle(1) == [400]
+
+
+def test_partitions_in_use_get_a_new_leader_first() -> None:
+    """Most of 10,000 partitions are idle, and producers wait for the others."""
+    lab = Lab(3)
+    lab.unsettled = [1]
+    lab.create("idle", *[(1, 2, 3)] * 600)
+    lab.create("used", *[(1, 2, 3)] * 2)
+    used = lab.image.topics_by_name["used"].topic_id
+    request = FenceBroker(node_id=1, broker_epoch=lab.epoch(1), in_use=frozenset([(used, 1)]))
+    lab.ask(request, replies.LeadersRebalanced)
+    assert [lab.partition("used", number).leader for number in (0, 1)] == [1, 2]
+
+
+def test_other_partitions_follow_when_those_without_a_leader_fill_an_entry() -> None:
+    lab = Lab(3)
+    lab.unsettled = [1]
+    lab.create("followed", *[(2, 1, 3)] * 10)
+    lab.create("led", *[(1, 2, 3)] * 500)
+    request = FenceBroker(node_id=1, broker_epoch=lab.epoch(1))
+    assert lab.ask(request, replies.LeadersRebalanced).more
+    assert lab.settle(1) == [10]
 
 
 def test_fencing_an_earlier_incarnation_or_a_fenced_broker_does_nothing() -> None:
@@ -216,7 +234,7 @@ def test_fencing_an_earlier_incarnation_or_a_fenced_broker_does_nothing() -> Non
     assert len(lab.log) == entries
 
 
-def test_a_broker_that_comes_back_leads_what_nobody_else_can() -> None:
+def test_a_returning_broker_leads_partitions_that_have_no_other_leader() -> None:
     lab = Lab(2)
     lab.create("t", (1,))
     lab.fence(1)
@@ -225,10 +243,10 @@ def test_a_broker_that_comes_back_leads_what_nobody_else_can() -> None:
     assert (lab.partition("t").leader, lab.partition("t").isr) == (1, (1,))
 
 
-# The last replica standing and its disk: I4, KIP-966
+# The last replica of a partition, and its disk: I4, KIP-966
 
 
-def test_an_fsynced_broker_is_trusted_after_a_crash() -> None:
+def test_after_a_crash_a_broker_that_syncs_can_lead() -> None:
     lab = Lab(1)
     lab.create("t", (1,))
     lab.fence(1)
@@ -237,7 +255,7 @@ def test_an_fsynced_broker_is_trusted_after_a_crash() -> None:
     assert lab.partition("t").leader == 1
 
 
-def test_a_page_cached_broker_is_trusted_only_after_a_clean_stop() -> None:
+def test_without_fsync_a_broker_can_lead_only_after_a_clean_shutdown() -> None:
     for clean, leader in [(True, 1), (False, -1)]:
         lab = Lab(1)
         lab.create("t", (1,), configs={"flush.policy": "os"})
@@ -248,7 +266,7 @@ def test_a_page_cached_broker_is_trusted_only_after_a_clean_stop() -> None:
         assert lab.partition("t").last_known_elr == (() if clean else (1,))
 
 
-def test_a_broker_on_a_new_disk_is_not_trusted_at_all() -> None:
+def test_a_broker_with_a_new_disk_cannot_lead() -> None:
     lab = Lab(1)
     lab.create("t", (1,))
     lab.fence(1)
@@ -256,10 +274,10 @@ def test_a_broker_on_a_new_disk_is_not_trusted_at_all() -> None:
     lab.heartbeat(1)
     partition = lab.partition("t")
     assert (partition.leader, partition.elr, partition.last_known_elr) == (-1, (), ())
-    assert _elect_uncleanly(lab) == 1, "there is nobody else"
+    assert _elect_uncleanly(lab) == 1, "there is no other replica"
 
 
-def test_whoever_has_anything_is_elected_before_a_broker_on_a_new_disk() -> None:
+def test_an_unclean_election_prefers_any_replica_to_one_with_a_new_disk() -> None:
     lab = Lab(3)
     lab.create("t", (1, 2, 3), configs={"min.insync.replicas": "2"})
     for node_id in (1, 2, 3):
@@ -272,8 +290,8 @@ def test_whoever_has_anything_is_elected_before_a_broker_on_a_new_disk() -> None
 
 
 @pytest.mark.parametrize("emptied", [1, 2, 3])
-def test_a_broker_that_was_behind_when_it_lost_its_disk_is_known_to_be_empty(emptied: int) -> None:
-    """It was in no ELR that it could have been taken out of."""
+def test_a_lagging_replica_that_loses_its_disk_counts_as_empty(emptied: int) -> None:
+    """It was not in the ELR, so it cannot be removed from there."""
     lab = Lab(4)
     lab.create("t", (1, 2, 3, 4))
     for node_id in (1, 2, 3, 4):
@@ -286,7 +304,7 @@ def test_a_broker_that_was_behind_when_it_lost_its_disk_is_known_to_be_empty(emp
     assert _elect_uncleanly(lab) == others[1]
 
 
-def test_who_lost_its_page_cache_is_elected_before_who_was_behind_longer() -> None:
+def test_an_unclean_election_prefers_a_replica_that_lost_its_page_cache_to_a_lagging_one() -> None:
     lab = Lab(3)
     lab.create("t", (1, 2, 3), configs={"flush.policy": "os"})
     for node_id in (1, 2, 3):
@@ -307,7 +325,7 @@ def _elect_uncleanly(lab: Lab) -> int:
 # Controlled shutdown
 
 
-def test_a_controlled_shutdown_moves_leaders_first_and_stops_when_all_know() -> None:
+def test_a_controlled_shutdown_moves_leaderships_and_waits_for_all_brokers() -> None:
     lab = Lab(3)
     lab.create("t", (1, 2, 3))
     reply = lab.heartbeat(1, wants_shutdown=True)
@@ -315,7 +333,7 @@ def test_a_controlled_shutdown_moves_leaders_first_and_stops_when_all_know() -> 
     assert (lab.partition("t").leader, lab.partition("t").isr) == (2, (2, 3))
     moved_at = lab.image.brokers[1].shutdown_offset
     reply = lab.heartbeat(1, wants_shutdown=True, brokers_applied=moved_at - 1)
-    assert not reply.may_stop, "clients may still be sent to it"
+    assert not reply.may_stop, "other brokers may still send clients to it"
     reply = lab.heartbeat(1, wants_shutdown=True, brokers_applied=moved_at)
     assert (reply.may_stop, reply.fenced) == (True, True)
 
@@ -326,7 +344,7 @@ def test_a_fenced_broker_may_stop_at_once() -> None:
     assert lab.heartbeat(1, wants_shutdown=True).may_stop
 
 
-def test_a_broker_that_leaves_cannot_come_back_into_an_isr() -> None:
+def test_a_stopping_broker_cannot_rejoin_an_isr() -> None:
     lab = Lab(3)
     lab.create("t", (1, 2, 3))
     lab.heartbeat(1, wants_shutdown=True)
@@ -334,12 +352,12 @@ def test_a_broker_that_leaves_cannot_come_back_into_an_isr() -> None:
     assert lab.propose_isr("t", (1, 2, 3)).refusal is not None
 
 
-def test_a_stopped_broker_comes_back_as_a_new_incarnation() -> None:
+def test_a_stopped_broker_returns_as_a_new_incarnation() -> None:
     lab = Lab(3)
     lab.create("t", (1, 2, 3))
     lab.heartbeat(1, wants_shutdown=True)
     assert lab.heartbeat(1, wants_shutdown=True).may_stop
-    assert lab.heartbeat(1).fenced, "it said that it stops"
+    assert lab.heartbeat(1).fenced, "it is in a controlled shutdown"
     lab.start(1)
     assert not lab.image.brokers[1].in_controlled_shutdown
 
@@ -352,6 +370,6 @@ def test_the_whole_cluster_can_be_stopped_and_started() -> None:
         assert lab.heartbeat(node_id, wants_shutdown=True).may_stop
     assert (lab.partition("t").leader, lab.partition("t").elr) == (-1, (2, 3))
     lab.start(1)
-    assert lab.partition("t").leader == -1, "1 left while 2 and 3 could commit without it"
+    assert lab.partition("t").leader == -1, "1 stopped while 2 and 3 could commit without it"
     lab.start(2)
     assert lab.partition("t").leader == 2

@@ -3,21 +3,18 @@
 import pytest
 
 from ottla.errors import ErrorCode
-from ottla.kraft.metadata import cluster_state, replies
+from ottla.kraft.metadata import replies
 from ottla.kraft.metadata.client_quotas import CLIENT_ID, CONSUMER_BYTE_RATE, IP, USER, entity
 from ottla.kraft.metadata.client_quotas import PRODUCER_BYTE_RATE as RATE
 from ottla.kraft.metadata.delta import MetadataDelta
-from ottla.kraft.metadata.errors import Refusal, UnsupportedVersionError
+from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.image import EMPTY_IMAGE, snapshot_records
 from ottla.kraft.metadata.requests import AlterClientQuotas, QuotaAlteration
 from tests.kraft.metadata.lab import Lab
 
 
 def alter(
-    lab: Lab,
-    parts: dict[str, str | None],
-    *ops: tuple[str, float | None],
-    validate_only: bool = False,
+    lab: Lab, parts: dict[str, str | None], *ops: tuple[str, float | None], validate_only: bool = False
 ) -> Refusal | None:
     wanted = QuotaAlteration(entity=entity(parts), ops=ops)
     request = AlterClientQuotas(alterations=(wanted,), validate_only=validate_only)
@@ -38,7 +35,7 @@ def test_quotas_are_set_changed_and_unset() -> None:
     assert entity({CLIENT_ID: "c"}) not in lab.image.quotas
 
 
-def test_a_snapshot_has_them() -> None:
+def test_a_snapshot_contains_the_quotas() -> None:
     lab = Lab(1)
     alter(lab, {USER: None, CLIENT_ID: "c"}, (RATE, 1000.0))
     delta = MetadataDelta(EMPTY_IMAGE)
@@ -46,7 +43,7 @@ def test_a_snapshot_has_them() -> None:
     assert delta.apply(lab.image.offset, 1).quotas == lab.image.quotas
 
 
-def test_what_is_set_already_makes_no_record() -> None:
+def test_an_unchanged_quota_writes_no_record() -> None:
     lab = Lab(1)
     alter(lab, {CLIENT_ID: "c"}, (RATE, 1000.0))
     entries = len(lab.log)
@@ -66,13 +63,13 @@ def test_what_is_set_already_makes_no_record() -> None:
         ({CLIENT_ID: "c"}, [("nonsense", 1.0)], "unknown quota"),
         ({CLIENT_ID: "c"}, [(RATE, 1.0), (RATE, 2.0)], "twice"),
         ({CLIENT_ID: ""}, [(RATE, 1.0)], "empty name"),
-        ({"nonsense": "c"}, [(RATE, 1.0)], "nobody"),
-        ({}, [(RATE, 1.0)], "nobody"),
+        ({"nonsense": "c"}, [(RATE, 1.0)], "not a valid entity"),
+        ({}, [(RATE, 1.0)], "not a valid entity"),
         ({IP: "10.1.2.3"}, [("connection_creation_rate", 1.0)], "max.connections.per.ip"),
-        ({IP: "10.1.2.3", USER: "u"}, [(RATE, 1.0)], "nobody"),
+        ({IP: "10.1.2.3", USER: "u"}, [(RATE, 1.0)], "not a valid entity"),
     ],
 )
-def test_what_is_refused(
+def test_invalid_quotas_are_rejected(
     parts: dict[str, str | None], ops: list[tuple[str, float | None]], words: str
 ) -> None:
     lab = Lab(1)
@@ -81,9 +78,3 @@ def test_what_is_refused(
     assert refusal.code == ErrorCode.INVALID_REQUEST
     assert words in refusal.message
     assert not lab.image.quotas
-
-
-def test_a_log_that_older_releases_read_does_not_get_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_state, "LATEST_METADATA_LEVEL", 1)
-    with pytest.raises(UnsupportedVersionError, match="metadata level 2"):
-        alter(Lab(1), {CLIENT_ID: "c"}, (RATE, 1.0))

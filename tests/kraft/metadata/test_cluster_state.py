@@ -1,26 +1,29 @@
-"""The cluster's id, its metadata level and its producer ids; and the controller's door."""
+"""The cluster id, the metadata level, producer ids, and the requests that the controller accepts."""
 
 import random
 
+import msgspec
 import pytest
 
 from ottla.errors import ErrorCode
-from ottla.kraft.metadata import cluster_state, replies, requests
+from ottla.kraft.metadata import cluster_state, replies
 from ottla.kraft.metadata.controller import Controller
+from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.errors import (
     FeatureUpdateFailedError,
     InvalidConfigError,
-    InvalidRequestError,
     MetadataError,
     NotControllerError,
     Refusal,
     TopicExistsError,
+    UnsupportedMetadataLevelError,
 )
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.metadata.records import CLUSTER, LATEST_METADATA_LEVEL, ClusterId, FeatureLevel
 from ottla.kraft.metadata.requests import (
     AllocateProducerIds,
     Bootstrap,
+    ControllerRequest,
     CreateTopics,
     FenceBroker,
     UpdateMetadataLevel,
@@ -38,14 +41,12 @@ def test_the_first_controller_gives_the_cluster_its_id_and_level() -> None:
     assert Lab(0, seed=2).image.cluster_id != lab.image.cluster_id
 
 
-def test_a_cluster_id_can_be_wished_for() -> None:
-    result = Controller(random.Random(1), {}).handle(
-        EMPTY_IMAGE, Bootstrap(cluster_id="mine"), next_offset=0
-    )
+def test_the_cluster_id_can_be_chosen() -> None:
+    result = Controller(random.Random(1), {}).handle(EMPTY_IMAGE, Bootstrap(cluster_id="mine"), next_offset=0)
     assert ClusterId(cluster_id="mine") in result.records
 
 
-def test_what_holds_for_the_whole_cluster_goes_from_the_founders_file_into_the_log() -> None:
+def test_the_first_controller_writes_its_cluster_wide_settings_to_the_log() -> None:
     told = {"min.insync.replicas": "2", "default.replication.factor": "3"}
     lab = Lab(0, static={**told, "log.retention.ms": "5"})
     assert lab.image.config(CLUSTER) == told
@@ -53,73 +54,59 @@ def test_what_holds_for_the_whole_cluster_goes_from_the_founders_file_into_the_l
         Lab(0, static={"min.insync.replicas": "none"})
 
 
-def test_a_cluster_without_an_id_answers_nothing_else() -> None:
+def test_a_controller_without_a_cluster_id_rejects_other_requests() -> None:
     with pytest.raises(NotControllerError):
         Controller(random.Random(1), {}).handle(EMPTY_IMAGE, CreateTopics(topics=()), next_offset=0)
 
 
-def test_the_level_is_raised_on_purpose_and_never_lowered(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_metadata_level_can_be_raised_but_not_lowered(monkeypatch: pytest.MonkeyPatch) -> None:
     lab = Lab(2)
     with pytest.raises(FeatureUpdateFailedError, match="cannot be lowered"):
         lab.ask(UpdateMetadataLevel(level=0), replies.MetadataLevelUpdated)
     with pytest.raises(FeatureUpdateFailedError, match="upgrade all nodes first"):
-        lab.ask(UpdateMetadataLevel(level=4), replies.MetadataLevelUpdated)
-    assert lab.ask(UpdateMetadataLevel(level=3), replies.MetadataLevelUpdated).level == 3
-    monkeypatch.setattr(cluster_state, "LATEST_METADATA_LEVEL", 4)
-    with pytest.raises(FeatureUpdateFailedError, match=r"brokers \[1, 2\] do not know"):
-        lab.ask(UpdateMetadataLevel(level=4), replies.MetadataLevelUpdated)
+        lab.ask(UpdateMetadataLevel(level=LATEST_METADATA_LEVEL + 1), replies.MetadataLevelUpdated)
+    same = UpdateMetadataLevel(level=LATEST_METADATA_LEVEL)
+    assert lab.ask(same, replies.MetadataLevelUpdated).level == LATEST_METADATA_LEVEL
 
 
-def test_an_older_cluster_writes_its_defaults_down_when_its_level_is_raised(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    with monkeypatch.context() as older:
-        older.setattr(cluster_state, "LATEST_METADATA_LEVEL", 2)
-        older.setattr(cluster_state, "CLUSTER_ONLY_KEYS", frozenset(["min.insync.replicas"]))
-        lab = Lab(1, static={"min.insync.replicas": "1", "num.partitions": "7"})
-    assert lab.image.config(CLUSTER) == {"min.insync.replicas": "1"}
-    lab.ask(UpdateMetadataLevel(level=3), replies.MetadataLevelUpdated)
-    assert lab.image.config(CLUSTER) == {"min.insync.replicas": "1", "num.partitions": "7"}
+def test_a_new_level_needs_brokers_that_support_it_and_allows_its_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A cluster of this release, after all its nodes have been upgraded to a release with another level."""
+    lab, new = Lab(2), LATEST_METADATA_LEVEL + 1
+    monkeypatch.setattr(cluster_state, "LATEST_METADATA_LEVEL", new)
+    with pytest.raises(FeatureUpdateFailedError, match=r"brokers \[1, 2\] do not support"):
+        lab.ask(UpdateMetadataLevel(level=new), replies.MetadataLevelUpdated)
+    with pytest.raises(UnsupportedMetadataLevelError, match=f"need the metadata level {new}, the cluster is at"):
+        Draft(lab.image, random.Random(1), {}, 0).require_level(new, "new records")
+    lab.fence(1, 2)
+    for node_id in (1, 2):
+        lab.register(node_id, max_metadata_level=new)
+    assert lab.ask(UpdateMetadataLevel(level=new), replies.MetadataLevelUpdated).level == new
+    Draft(lab.image, random.Random(1), {}, 0).require_level(new, "new records")
 
 
-def test_producer_ids_are_never_handed_out_twice() -> None:
+def test_producer_ids_are_allocated_once() -> None:
     lab = Lab(2)
     blocks = [
-        lab.ask(
-            AllocateProducerIds(node_id=node_id, broker_epoch=lab.epoch(node_id)),
-            replies.ProducerIdBlock,
-        )
+        lab.ask(AllocateProducerIds(node_id=node_id, broker_epoch=lab.epoch(node_id)), replies.ProducerIdBlock)
         for node_id in (1, 2, 1)
     ]
-    assert [(block.first_id, block.count) for block in blocks] == [
-        (0, 1000),
-        (1000, 1000),
-        (2000, 1000),
-    ]
+    assert [(block.first_id, block.count) for block in blocks] == [(0, 1000), (1000, 1000), (2000, 1000)]
     registering = lab.ask(AllocateProducerIds(node_id=1, broker_epoch=-1), replies.ProducerIdBlock)
     assert registering.first_id == 3000
 
 
-def test_requests_that_only_the_controller_makes_are_not_taken_from_the_network() -> None:
+def test_internal_requests_are_not_accepted_from_the_network() -> None:
     for internal in (Bootstrap(), FenceBroker(node_id=1, broker_epoch=1)):
-        with pytest.raises(InvalidRequestError, match="no controller request"):
-            requests.decode(requests.encode(internal))  # type: ignore[arg-type]
-    with pytest.raises(InvalidRequestError):
-        requests.decode(b"garbage")
-    with pytest.raises(InvalidRequestError, match="no controller reply"):
-        replies.decode(b"garbage")
+        with pytest.raises(msgspec.ValidationError):
+            msgspec.msgpack.decode(msgspec.msgpack.encode(internal), type=ControllerRequest)
 
 
-def test_a_refusal_keeps_code_words_and_retriability_on_its_way() -> None:
+def test_a_refusal_keeps_its_code_text_and_retriability_when_it_is_sent() -> None:
     """I9."""
     for error in (TopicExistsError("t is there"), NotControllerError("ask another")):
         back = Refusal.of(error).to_error()
         assert (type(back), str(back)) == (type(error), str(error))
         assert back.retriable == error.retriable
     other = Refusal(int(ErrorCode.KAFKA_STORAGE_ERROR), "disk", retriable=True).to_error()
-    assert (type(other), other.code, other.retriable) == (
-        MetadataError,
-        ErrorCode.KAFKA_STORAGE_ERROR,
-        True,
-    )
+    assert (type(other), other.code, other.retriable) == (MetadataError, ErrorCode.KAFKA_STORAGE_ERROR, True)
     assert Refusal(4711, "later").to_error().code is ErrorCode.UNKNOWN_SERVER_ERROR

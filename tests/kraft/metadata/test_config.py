@@ -1,4 +1,4 @@
-"""Configuration keys: parsing, ranges in words, nearest keys, sources."""
+"""Configuration keys: parsing, error messages, and the source of each value."""
 
 import pytest
 from hypothesis import given
@@ -15,15 +15,15 @@ from ottla.kraft.metadata.config_definitions import (
 )
 from ottla.kraft.metadata.config_engine import Definition, as_text
 from ottla.kraft.metadata.effective_config import (
+    ConfigLayers,
     ConfigSource,
-    Floors,
     broker_config,
     broker_resource,
     broker_value,
     check,
+    config_layers,
     describe_broker,
     describe_topic,
-    floors,
     ignored_static,
     topic_config,
     topic_resource,
@@ -32,13 +32,13 @@ from ottla.kraft.metadata.effective_config import (
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.group_config import HEARTBEAT, SESSION, describe_group
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.records import CLUSTER, CLUSTER_DEFAULTS_LEVEL
-from ottla.storage.log_config import MAX_BATCH_BYTES
+from ottla.kraft.metadata.records import CLUSTER
+from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
 TOPIC = topic_resource("orders")
 
 
-def test_kafkas_defaults() -> None:
+def test_defaults_are_kafkas() -> None:
     """kafka.apache.org/documentation/#topicconfigs, release 4.0."""
     kafkas = TOPIC_KEYS.keys() - {"flush.policy", "records.check.enable"}
     assert {key: as_text(TOPIC_KEYS[key].default) for key in kafkas} == {
@@ -69,9 +69,9 @@ def test_records_are_fsynced_by_default() -> None:
     assert TopicConfig().flush_policy == "sync"
 
 
-def test_nothing_set_is_the_structs_own_defaults() -> None:
-    assert topic_config(Floors()) == TopicConfig()
-    assert broker_config(Floors()) == BrokerConfig()
+def test_without_settings_the_defaults_apply() -> None:
+    assert topic_config(ConfigLayers()) == TopicConfig()
+    assert broker_config(ConfigLayers()) == BrokerConfig()
 
 
 @pytest.mark.parametrize("definition", [*TOPIC_KEYS.values(), *BROKER_KEYS.values()])
@@ -95,26 +95,22 @@ def test_every_key_is_documented_and_accepts_its_own_default(definition: Definit
         ("unclean.leader.election.enable", "yes", "must be true or false"),
         ("cleanup.policy", "keep", "must be one of delete, compact"),
         ("flush.policy", "never", "must be one of sync, os"),
-        ("max.message.bytes", "104857600", "must be a whole number from 62 to 16777216"),
+        ("max.message.bytes", "104857600", "must be a whole number from 62 to 16711680"),
     ],
 )
-def test_a_bad_value_is_told_what_is_allowed(key: str, value: str, message: str) -> None:
+def test_the_error_for_an_invalid_value_names_the_allowed_ones(key: str, value: str, message: str) -> None:
     with pytest.raises(InvalidConfigError, match=message) as refused:
         check(TOPIC, key, value)
     assert f"{key}={value!r}" in str(refused.value)
 
 
-def test_what_an_earlier_release_took_counts_as_the_most_that_is_allowed() -> None:
-    """It stands in the metadata log: no node may stumble over it."""
-    found = Floors(
-        topic={"max.message.bytes": "2147483647"}, cluster={"message.max.bytes": "99999999"}
-    )
-    assert topic_config(found).max_message_bytes == MAX_BATCH_BYTES
-    assert topic_value(found, "max.message.bytes") == MAX_BATCH_BYTES
-    assert broker_value(found, "message.max.bytes") == MAX_BATCH_BYTES
-    assert {each.key: each.value for each in describe_topic(found)}["max.message.bytes"] == str(
-        MAX_BATCH_BYTES
-    )
+def test_values_above_a_later_limit_count_as_that_limit() -> None:
+    """An earlier release wrote such values to the metadata log, and nodes must be able to read them."""
+    found = ConfigLayers(topic={"max.message.bytes": "2147483647"}, cluster={"message.max.bytes": "99999999"})
+    assert topic_config(found).max_message_bytes == MAX_MESSAGE_BYTES
+    assert topic_value(found, "max.message.bytes") == MAX_MESSAGE_BYTES
+    assert broker_value(found, "message.max.bytes") == MAX_MESSAGE_BYTES
+    assert {each.key: each.value for each in describe_topic(found)}["max.message.bytes"] == str(MAX_MESSAGE_BYTES)
 
 
 @pytest.mark.parametrize(
@@ -127,18 +123,18 @@ def test_what_an_earlier_release_took_counts_as_the_most_that_is_allowed() -> No
         ("log.retention.ms", "retention.ms"),
     ],
 )
-def test_an_unknown_key_is_told_the_nearest_one(key: str, nearest: str) -> None:
+def test_the_error_for_an_unknown_key_suggests_a_similar_one(key: str, nearest: str) -> None:
     with pytest.raises(InvalidConfigError, match=f"did you mean '{nearest}'"):
         check(TOPIC, key, "1")
 
 
-def test_a_key_like_nothing_is_told_all_keys() -> None:
+def test_the_error_for_an_unknown_key_without_a_similar_one_lists_all_keys() -> None:
     with pytest.raises(InvalidConfigError, match=r"known are cleanup\.policy, .*unclean"):
         check(TOPIC, "qqq", "1")
 
 
 @given(st.integers(-(2**70), 2**70))
-def test_a_whole_number_is_taken_in_its_range_and_nowhere_else(value: int) -> None:
+def test_only_numbers_within_the_range_are_accepted(value: int) -> None:
     allowed = -1 <= value < 2**63
     try:
         assert TOPIC_KEYS["retention.ms"].parse(str(value)) == value
@@ -149,7 +145,7 @@ def test_a_whole_number_is_taken_in_its_range_and_nowhere_else(value: int) -> No
 
 
 @given(st.text())
-def test_no_text_is_anything_but_a_value_or_refused(text: str) -> None:
+def test_any_text_is_a_value_or_raises_invalid_config_error(text: str) -> None:
     for definition in TOPIC_KEYS.values():
         try:
             value = definition.parse(text)
@@ -158,14 +154,9 @@ def test_no_text_is_anything_but_a_value_or_refused(text: str) -> None:
         assert definition.parse(as_text(value)) == value
 
 
-def test_the_nearest_floor_wins_and_is_named() -> None:
+def test_the_most_specific_layer_applies_and_is_named() -> None:
     key, synonym = "retention.ms", "log.retention.ms"
-    all_floors = {
-        "topic": {key: "1"},
-        "broker": {synonym: "2"},
-        "cluster": {synonym: "3"},
-        "static": {synonym: "4"},
-    }
+    all_floors = {"topic": {key: "1"}, "broker": {synonym: "2"}, "cluster": {synonym: "3"}, "static": {synonym: "4"}}
     expected = [
         (1, ConfigSource.TOPIC),
         (2, ConfigSource.BROKER),
@@ -175,24 +166,24 @@ def test_the_nearest_floor_wins_and_is_named() -> None:
     ]
     names = ["topic", "broker", "cluster", "static", ""]
     for floor, (value, source) in zip(names, expected, strict=True):
-        found = Floors(**all_floors)  # type: ignore[arg-type]
+        found = ConfigLayers(**all_floors)
         assert topic_value(found, key) == value
         assert found.topic_value(key)[1] is source
         assert topic_config(found).retention_ms == value
         all_floors.pop(floor, None)
 
 
-def test_what_safety_rests_on_is_read_alike_everywhere() -> None:
-    """KIP-966: leader and controller must agree on the min ISR, so one node's file or broker value has no say."""
+def test_safety_settings_ignore_single_brokers_and_files() -> None:
+    """KIP-966: leaders and the controller must agree on min.insync.replicas."""
     for key in SAFETY_KEYS:
         synonym = TOPIC_SYNONYMS[key]
         other = {"min.insync.replicas": "3", "flush.policy": "os"}.get(key, "true")
-        found = Floors(broker={synonym: other}, static={synonym: other})
+        found = ConfigLayers(broker={synonym: other}, static={synonym: other})
         assert found.topic_value(key) == (TOPIC_KEYS[key].default_text, ConfigSource.DEFAULT)
-        assert Floors(cluster={synonym: other}).topic_value(key)[0] == other
+        assert ConfigLayers(cluster={synonym: other}).topic_value(key)[0] == other
 
 
-def test_a_static_value_without_effect_can_be_warned_of() -> None:
+def test_ignored_static_lists_settings_without_effect() -> None:
     static = {"min.insync.replicas": "2", "log.retention.ms": "5"}
     assert ignored_static(MetadataImage(), static) == ["min.insync.replicas"]
     agreed = MetadataImage(configs={CLUSTER: {"min.insync.replicas": "2"}})
@@ -200,13 +191,13 @@ def test_a_static_value_without_effect_can_be_warned_of() -> None:
 
 
 def test_cluster_wide_keys_cannot_be_set_on_one_broker() -> None:
-    with pytest.raises(InvalidConfigError, match="holds for the whole cluster"):
+    with pytest.raises(InvalidConfigError, match="applies to the whole cluster"):
         check(broker_resource(3), "min.insync.replicas", "2")
     check(CLUSTER, "min.insync.replicas", "2")
     check(broker_resource(3), "log.retention.ms", "2")
 
 
-def test_the_floors_of_an_image() -> None:
+def test_config_layers_combines_all_layers_of_an_image() -> None:
     image = MetadataImage(
         configs={
             TOPIC: {"retention.ms": "1"},
@@ -214,15 +205,15 @@ def test_the_floors_of_an_image() -> None:
             CLUSTER: {"num.partitions": "6"},
         }
     )
-    found = floors(image, topic="orders", node_id=2, static={"log.roll.ms": "9"})
+    found = config_layers(image, topic="orders", node_id=2, static={"log.roll.ms": "9"})
     config = topic_config(found)
     assert (config.retention_ms, config.segment_bytes, config.segment_ms) == (1, 1000, 9)
     assert broker_value(found, "num.partitions") == 6
-    assert topic_config(floors(image, topic="orders", node_id=1)).segment_bytes == 1 << 30
+    assert topic_config(config_layers(image, topic="orders", node_id=1)).segment_bytes == 1 << 30
 
 
 def test_descriptions_show_every_key_with_value_source_and_documentation() -> None:
-    found = Floors(topic={"retention.ms": "1"}, cluster={"log.segment.bytes": "1000"})
+    found = ConfigLayers(topic={"retention.ms": "1"}, cluster={"log.segment.bytes": "1000"})
     topic = {value.key: value for value in describe_topic(found)}
     assert topic.keys() == TOPIC_KEYS.keys()
     assert (topic["retention.ms"].value, topic["retention.ms"].source) == ("1", 1)
@@ -231,8 +222,8 @@ def test_descriptions_show_every_key_with_value_source_and_documentation() -> No
     assert {value.key for value in describe_broker(found)} == BROKER_KEYS.keys()
 
 
-def test_synonyms_are_all_places_what_counts_first() -> None:
-    found = Floors(
+def test_synonyms_list_all_layers_in_order_of_precedence() -> None:
+    found = ConfigLayers(
         topic={"retention.ms": "1"},
         broker={"log.retention.ms": "2"},
         cluster={"log.retention.ms": "3"},
@@ -251,8 +242,8 @@ def test_synonyms_are_all_places_what_counts_first() -> None:
     assert broker["log.retention.ms"] == tuple(inherited)
 
 
-def test_a_group_is_shown_its_own_values_and_the_brokers() -> None:
-    found = Floors(cluster={"group.consumer.heartbeat.interval.ms": "6000"})
+def test_describe_group_shows_the_groups_values_and_the_brokers() -> None:
+    found = ConfigLayers(cluster={"group.consumer.heartbeat.interval.ms": "6000"})
     shown = {each.key: each for each in describe_group({SESSION: "50000"}, found)}
     session, heartbeat = shown[SESSION], shown[HEARTBEAT]
     assert (session.value, session.source) == ("50000", ConfigSource.GROUP)
@@ -260,32 +251,30 @@ def test_a_group_is_shown_its_own_values_and_the_brokers() -> None:
     assert (heartbeat.value, heartbeat.source) == ("6000", ConfigSource.CLUSTER)
 
 
-def test_a_subscription_is_shown_its_own_values_and_defaults_without_a_place() -> None:
+def test_describe_client_metrics_shows_set_values_and_defaults() -> None:
     shown = {each.key: each for each in describe_client_metrics({"metrics": ""})}
     assert (shown["metrics"].value, shown["metrics"].source) == ("", ConfigSource.CLIENT_METRICS)
     assert shown["metrics"].synonyms == (("metrics", "", ConfigSource.CLIENT_METRICS),)
     assert (shown["interval.ms"].value, shown["interval.ms"].synonyms) == ("300000", ())
 
 
-def test_cleanup_policies() -> None:
-    both = topic_config(Floors(topic={"cleanup.policy": "compact,delete"}))
+def test_both_cleanup_policies_can_be_combined() -> None:
+    both = topic_config(ConfigLayers(topic={"cleanup.policy": "compact,delete"}))
     assert (both.compacts, both.deletes) == (True, True)
-    compact = topic_config(Floors(topic={"cleanup.policy": "compact"}))
+    compact = topic_config(ConfigLayers(topic={"cleanup.policy": "compact"}))
     assert (compact.compacts, compact.deletes) == (True, False)
 
 
-def test_values_that_are_unknown_to_kafka_too_are_said_to_be_so() -> None:
+def test_an_unknown_compression_type_is_rejected() -> None:
     with pytest.raises(InvalidConfigError, match="must be"):
         check(TOPIC, "compression.type", "brotli")
 
 
-def test_a_nodes_file_has_no_say_in_what_holds_for_the_whole_cluster() -> None:
-    """Row 45: whoever happened to be the controller decided how many replicas a new topic got."""
+def test_cluster_wide_settings_in_a_nodes_file_are_ignored() -> None:
+    """Row 45: the number of replicas of a new topic depended on which node was the controller."""
     static = {"default.replication.factor": "3", "log.retention.ms": "5"}
-    image = MetadataImage(metadata_level=CLUSTER_DEFAULTS_LEVEL)
-    found = floors(image, static=static)
+    image = MetadataImage()
+    found = config_layers(image, static=static)
     assert broker_value(found, "default.replication.factor") == 1
     assert broker_value(found, "log.retention.ms") == 5
     assert ignored_static(image, static) == ["default.replication.factor"]
-    before = floors(MetadataImage(metadata_level=CLUSTER_DEFAULTS_LEVEL - 1), static=static)
-    assert broker_value(before, "default.replication.factor") == 3

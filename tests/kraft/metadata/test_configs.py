@@ -1,4 +1,4 @@
-"""Configuration values are set and unset, and what elections go by is acted upon."""
+"""Setting and unsetting configuration values, and their effect on elections."""
 
 import pytest
 
@@ -18,11 +18,9 @@ def lab_with_topic() -> Lab:
     return lab
 
 
-def test_values_are_set_normalised_and_unset() -> None:
+def test_values_are_normalized_set_and_unset() -> None:
     lab = lab_with_topic()
-    assert (
-        lab.configure(TOPIC, {"retention.ms": " 7 ", "cleanup.policy": "compact"}).refusal is None
-    )
+    assert lab.configure(TOPIC, {"retention.ms": " 7 ", "cleanup.policy": "compact"}).refusal is None
     assert lab.image.config(TOPIC) == {"retention.ms": "7", "cleanup.policy": "compact"}
     lab.configure(TOPIC, unset=("retention.ms", "segment.ms"))
     assert lab.image.config(TOPIC) == {"cleanup.policy": "compact"}
@@ -30,7 +28,7 @@ def test_values_are_set_normalised_and_unset() -> None:
     assert TOPIC not in lab.image.configs
 
 
-def test_a_value_that_is_set_already_makes_no_record() -> None:
+def test_an_unchanged_value_writes_no_record() -> None:
     lab = lab_with_topic()
     lab.configure(TOPIC, {"retention.ms": "7"})
     entries = len(lab.log)
@@ -46,23 +44,13 @@ def test_a_value_that_is_set_already_makes_no_record() -> None:
         (TOPIC, {"retention.ms": "x"}, (), ErrorCode.INVALID_CONFIG, "whole number"),
         (TOPIC, {"retention.ms": "1"}, ("retention.ms",), ErrorCode.INVALID_CONFIG, "in one"),
         (topic_resource("u"), {}, (), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "'u'"),
-        (
-            broker_resource(1),
-            {"num.partitions": "2"},
-            (),
-            ErrorCode.INVALID_CONFIG,
-            "whole cluster",
-        ),
+        (broker_resource(1), {"num.partitions": "2"}, (), ErrorCode.INVALID_CONFIG, "whole cluster"),
         (ConfigResource(CLUSTER.type, "b1"), {}, (), ErrorCode.INVALID_REQUEST, "node id"),
         (CLUSTER, {"retention.ms": "1"}, (), ErrorCode.INVALID_CONFIG, "log.retention.ms"),
     ],
 )
-def test_a_bad_change_is_refused_whole(
-    resource: ConfigResource,
-    values: dict[str, str],
-    unset: tuple[str, ...],
-    code: ErrorCode,
-    words: str,
+def test_an_invalid_change_is_rejected_completely(
+    resource: ConfigResource, values: dict[str, str], unset: tuple[str, ...], code: ErrorCode, words: str
 ) -> None:
     lab = lab_with_topic()
     entries = len(lab.log)
@@ -72,7 +60,7 @@ def test_a_bad_change_is_refused_whole(
     assert len(lab.log) == entries
 
 
-def test_one_bad_change_does_not_spoil_the_others_and_validate_only_changes_nothing() -> None:
+def test_an_invalid_change_does_not_affect_the_others_and_validate_only_changes_nothing() -> None:
     lab = lab_with_topic()
     changes = (
         ConfigChange(resource=TOPIC, set={"retention.ms": "1"}),
@@ -86,8 +74,8 @@ def test_one_bad_change_does_not_spoil_the_others_and_validate_only_changes_noth
         assert len(lab.log) == entries + (not validate_only)
 
 
-def test_a_smaller_min_isr_voids_the_elr_in_the_same_log_entry() -> None:
-    """KIP-966: from now on the high watermark moves without those who left."""
+def test_a_smaller_min_isr_clears_the_elr_in_the_same_log_entry() -> None:
+    """KIP-966: from now on the high watermark can advance without the replicas that left."""
     for resource in (TOPIC, CLUSTER):
         lab = lab_with_topic()
         lab.configure(resource, {"min.insync.replicas": "2"})
@@ -98,7 +86,7 @@ def test_a_smaller_min_isr_voids_the_elr_in_the_same_log_entry() -> None:
         assert (lab.partition("t").elr, len(lab.log)) == ((), entries + 1)
 
 
-def test_a_topics_own_min_isr_is_not_touched_by_the_clusters() -> None:
+def test_the_clusters_min_isr_does_not_affect_a_topic_with_its_own() -> None:
     lab = lab_with_topic()
     lab.configure(TOPIC, {"min.insync.replicas": "2"})
     lab.fence(2, 3)
@@ -106,18 +94,18 @@ def test_a_topics_own_min_isr_is_not_touched_by_the_clusters() -> None:
     assert lab.partition("t").elr == (3,)
 
 
-def test_a_larger_min_isr_makes_nobody_eligible_who_left_before() -> None:
+def test_a_larger_min_isr_does_not_add_earlier_members_to_the_elr() -> None:
     lab = lab_with_topic()
     lab.fence(2, 3)
     lab.configure(TOPIC, {"min.insync.replicas": "3"})
     assert lab.partition("t").elr == ()
 
 
-def test_a_smaller_min_isr_voids_the_elr_of_a_leaderless_partition_once_it_has_a_leader() -> None:
+def test_a_smaller_min_isr_clears_the_elr_of_a_partition_without_a_leader_after_the_election() -> None:
     lab = lab_with_topic()
     lab.configure(TOPIC, {"min.insync.replicas": "2"})
     lab.fence(1, 2, 3)
     lab.configure(TOPIC, {"min.insync.replicas": "1"})
-    assert lab.partition("t").elr == (2, 3), "the high watermark stands still without a leader"
+    assert lab.partition("t").elr == (2, 3), "the high watermark cannot advance without a leader"
     lab.heartbeat(3)
     assert (lab.partition("t").isr, lab.partition("t").elr) == ((3,), ())

@@ -1,7 +1,10 @@
-"""Random requests against the controller: the invariants after each, and snapshot + suffix == whole log (R10)."""
+"""Random requests to the controller. Checks the invariants after each, and that a snapshot and the rest of the log give
+the same image as the whole log (R10).
+"""
 
 from uuid import UUID
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -39,13 +42,7 @@ replicas = st.lists(nodes, min_size=0, max_size=4).map(tuple)
 resources = st.one_of(st.just(CLUSTER), names.map(topic_resource), nodes.map(broker_resource))
 config_values = st.dictionaries(
     st.sampled_from(
-        (
-            "min.insync.replicas",
-            "unclean.leader.election.enable",
-            "retention.ms",
-            "log.retention.ms",
-            "flush.policy",
-        )
+        ("min.insync.replicas", "unclean.leader.election.enable", "retention.ms", "log.retention.ms", "flush.policy")
     ),
     st.sampled_from(("1", "2", "3", "true", "false", "os", "-7")),
     max_size=3,
@@ -53,7 +50,7 @@ config_values = st.dictionaries(
 
 
 class ControllerMachine(RuleBasedStateMachine):
-    """Every request is answered or refused; nothing breaks a rule."""
+    """Every request is answered or rejected, and no invariant is violated."""
 
     @initialize(seed=st.integers(0, 2**32))
     def begin(self, seed: int) -> None:
@@ -123,11 +120,7 @@ class ControllerMachine(RuleBasedStateMachine):
         only=st.booleans(),
     )
     def create_by_hand(
-        self,
-        name: str,
-        by_hand: tuple[tuple[int, ...], ...],
-        configs: dict[str, str],
-        only: bool,
+        self, name: str, by_hand: tuple[tuple[int, ...], ...], configs: dict[str, str], only: bool
     ) -> None:
         new = NewTopic(name=name, assignments=by_hand, configs=configs)
         self.try_to(CreateTopics(topics=(new, new), validate_only=only))
@@ -206,7 +199,7 @@ class ControllerMachine(RuleBasedStateMachine):
         assert suffix.apply(last, 1) == self.lab.image
 
 
-TestController = ControllerMachine.TestCase
+TestController = pytest.mark.sampled(ControllerMachine.TestCase)
 TestController.settings = settings(
     max_examples=histories(75),
     stateful_step_count=40,

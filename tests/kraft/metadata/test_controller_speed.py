@@ -1,4 +1,4 @@
-"""Nothing in the controller grows faster than the number of partitions: counted in calls, never in time."""
+"""The controller's work grows at most linearly with the number of partitions. Counts function calls, not time."""
 
 import sys
 from types import FrameType
@@ -31,7 +31,7 @@ def calls_to_fence(partitions: int) -> int:
     return count
 
 
-def test_fencing_a_broker_costs_so_much_a_partition() -> None:
+def test_the_cost_of_fencing_is_linear_in_the_number_of_partitions() -> None:
     small, large = calls_to_fence(100), calls_to_fence(500)
     assert large < 5.5 * small
     assert large / 500 < 80

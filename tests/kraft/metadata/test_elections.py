@@ -1,4 +1,4 @@
-"""Elections that somebody asks for (I5: unclean ones only on purpose, and counted)."""
+"""Elections on request (I5: unclean elections need permission and are counted)."""
 
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata import replies
@@ -9,17 +9,15 @@ from ottla.kraft.metadata.requests import (
     ElectLeaders,
     IsrMember,
     IsrProposal,
+    MoveLeadersOff,
     RebalanceLeaders,
-    SpareBrokers,
 )
 from tests.kraft.metadata.lab import EVERYBODY, Lab
 
 UNCLEAN_KEY = "unclean.leader.election.enable"
 
 
-def elect(
-    lab: Lab, *partitions: tuple[str, int], unclean: bool = False
-) -> list[tuple[str, int, int, ErrorCode]]:
+def elect(lab: Lab, *partitions: tuple[str, int], unclean: bool = False) -> list[tuple[str, int, int, ErrorCode]]:
     request = ElectLeaders(unclean=unclean, partitions=partitions)
     return [
         (one.topic, one.partition, one.leader, ErrorCode(one.refusal.code if one.refusal else 0))
@@ -28,7 +26,7 @@ def elect(
 
 
 def moved_leader() -> Lab:
-    """A topic whose preferred leader came back into the ISR."""
+    """Return a lab with a topic whose preferred leader has rejoined the ISR."""
     lab = Lab(3)
     lab.create("t", (1, 2, 3))
     lab.fence(1)
@@ -39,7 +37,7 @@ def moved_leader() -> Lab:
 
 
 def dead_isr() -> Lab:
-    """A topic of which only a replica outside ISR and ELR is alive."""
+    """Return a lab with a topic whose only live replica is in neither the ISR nor the ELR."""
     lab = Lab(2)
     lab.create("t", (1, 2))
     lab.fence(2, 1)
@@ -67,26 +65,26 @@ def test_a_preferred_leader_that_is_not_in_sync_is_not_elected() -> None:
     assert lab.partition("t").leader == 2
 
 
-def test_who_has_no_room_leads_only_what_nobody_else_can() -> None:
-    """Row 17."""
+def test_brokers_with_full_disks_lead_only_partitions_without_another_leader() -> None:
+    """Row 17: leaderships move to brokers with free disk space."""
     lab = Lab(3)
     lab.create("t", (1, 2, 3))
     lab.create("alone", (1,))
-    assert lab.ask(SpareBrokers(brokers=(1, 2)), replies.LeadersRebalanced).moved == 1
+    assert lab.ask(MoveLeadersOff(brokers=(1, 2)), replies.LeadersRebalanced).moved == 1
     assert (lab.partition("t").leader, lab.partition("t").isr) == (3, (1, 2, 3))
     assert lab.partition("alone").leader == 1
-    assert lab.ask(SpareBrokers(brokers=(1, 2)), replies.LeadersRebalanced).moved == 0
-    assert lab.ask(SpareBrokers(brokers=(1, 2, 3)), replies.LeadersRebalanced).moved == 0
+    assert lab.ask(MoveLeadersOff(brokers=(1, 2)), replies.LeadersRebalanced).moved == 0
+    assert lab.ask(MoveLeadersOff(brokers=(1, 2, 3)), replies.LeadersRebalanced).moved == 0
 
 
-def test_elections_in_unknown_partitions_are_refused() -> None:
+def test_elections_of_unknown_partitions_are_rejected() -> None:
     lab = moved_leader()
     unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert elect(lab, ("u", 0), ("t", 1)) == [("u", 0, -1, unknown), ("t", 1, -1, unknown)]
 
 
-def test_nobody_outside_isr_and_elr_leads_by_itself() -> None:
-    """I5, KAFKA-4623: whatever happens around."""
+def test_without_permission_only_isr_and_elr_members_become_leader() -> None:
+    """I5, KAFKA-4623: whatever other requests follow."""
     lab = dead_isr()
     lab.heartbeat(2)
     lab.ask(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced)
@@ -96,7 +94,7 @@ def test_nobody_outside_isr_and_elr_leads_by_itself() -> None:
     assert lab.image.unclean_elections == 0
 
 
-def test_the_operator_may_elect_uncleanly_and_it_is_counted() -> None:
+def test_an_operator_can_request_an_unclean_election_and_it_is_counted() -> None:
     lab = dead_isr()
     assert elect(lab, ("t", 0), unclean=True) == [("t", 0, 2, ErrorCode.NONE)]
     assert lab.image.unclean_elections == 1
@@ -105,20 +103,20 @@ def test_the_operator_may_elect_uncleanly_and_it_is_counted() -> None:
     assert elect(lab, unclean=True) == []
 
 
-def test_an_unclean_election_takes_an_eligible_replica_where_there_is_one() -> None:
+def test_a_returning_elr_member_becomes_leader_without_an_unclean_election() -> None:
     lab = dead_isr()
     lab.heartbeat(1)
     assert lab.partition("t").leader == 1
     assert lab.image.unclean_elections == 0
 
 
-def test_an_unclean_election_needs_somebody_alive() -> None:
+def test_an_unclean_election_needs_a_live_replica() -> None:
     lab = dead_isr()
     lab.fence(2)
     assert elect(lab, unclean=True) == [("t", 0, -1, ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE)]
 
 
-def test_a_topic_may_allow_it_for_good_and_it_is_counted_as_well() -> None:
+def test_a_setting_can_allow_unclean_elections_and_they_are_counted() -> None:
     for resource in (topic_resource("t"), CLUSTER):
         lab = dead_isr()
         lab.configure(resource, {UNCLEAN_KEY: "true"})
@@ -129,7 +127,7 @@ def test_a_topic_may_allow_it_for_good_and_it_is_counted_as_well() -> None:
         assert (lab.partition("t").leader, lab.image.unclean_elections) == (-1, 1)
 
 
-def test_preferred_leaders_are_restored_a_bounded_number_at_a_time() -> None:
+def test_leadership_returns_to_a_limited_number_of_preferred_leaders_at_a_time() -> None:
     lab = Lab(2)
     lab.create("t", *[(1, 2)] * 5)
     lab.create("lagging", (1, 2))
@@ -145,10 +143,7 @@ def test_preferred_leaders_are_restored_a_bounded_number_at_a_time() -> None:
             partition_epoch=partition.partition_epoch,
             isr=(IsrMember(1, lab.epoch(1)), IsrMember(2, lab.epoch(2))),
         )
-        lab.ask(
-            AlterPartition(node_id=2, broker_epoch=lab.epoch(2), proposals=(proposal,)),
-            replies.PartitionsAltered,
-        )
+        lab.ask(AlterPartition(node_id=2, broker_epoch=lab.epoch(2), proposals=(proposal,)), replies.PartitionsAltered)
     first = lab.ask(RebalanceLeaders(brokers=EVERYBODY, max_changes=3), replies.LeadersRebalanced)
     assert (first.moved, first.more) == (3, True)
     second = lab.ask(RebalanceLeaders(brokers=EVERYBODY, max_changes=3), replies.LeadersRebalanced)
@@ -156,7 +151,7 @@ def test_preferred_leaders_are_restored_a_bounded_number_at_a_time() -> None:
     assert lab.partition("lagging").leader == 2
 
 
-def test_a_leadership_does_not_go_back_to_a_broker_that_may_not_have_it_yet() -> None:
+def test_leadership_returns_only_to_the_listed_brokers() -> None:
     lab = Lab(2)
     lab.create("t", (1, 2))
     lab.fence(1)
@@ -166,7 +161,7 @@ def test_a_leadership_does_not_go_back_to_a_broker_that_may_not_have_it_yet() ->
     assert lab.ask(RebalanceLeaders(brokers=(1, 2)), replies.LeadersRebalanced).moved == 1
 
 
-def test_preferred_leaders_are_left_alone_where_that_is_wanted() -> None:
+def test_leadership_does_not_return_when_rebalancing_is_disabled() -> None:
     lab = Lab(2)
     lab.create("t", (1, 2))
     lab.fence(1)
@@ -178,7 +173,7 @@ def test_preferred_leaders_are_left_alone_where_that_is_wanted() -> None:
     assert lab.ask(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced).moved == 1
 
 
-def test_how_often_leaders_are_looked_at_is_the_clusters_word_before_a_nodes_file() -> None:
+def test_the_clusters_rebalance_interval_overrides_a_nodes_file() -> None:
     key = "leader.imbalance.check.interval.seconds"
     lab = Lab(1, static={key: "7"})
     assert lab.controller.rebalance_interval_s(lab.image) == 7

@@ -1,4 +1,4 @@
-"""The controller's codes are pinned (I9): a wrong one makes clients retry what is final, or give up what is not."""
+"""The controller's errors have fixed codes (I9): with a wrong one, clients retry permanent errors or give up early."""
 
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata import errors
@@ -12,12 +12,8 @@ RETRIABLE = {
 }
 
 
-def test_every_refusal_has_a_code_of_its_own() -> None:
-    kinds = [
-        kind
-        for kind in errors.MetadataError.__subclasses__()
-        if kind is not errors.UnreadableMetadataError
-    ]
+def test_every_error_has_its_own_code() -> None:
+    kinds = [kind for kind in errors.MetadataError.__subclasses__() if kind is not errors.UnreadableMetadataError]
     assert len({kind.code for kind in kinds}) == len(kinds)
     assert all(kind.code is not ErrorCode.UNKNOWN_SERVER_ERROR for kind in kinds)
     assert {kind.__name__ for kind in kinds if kind.retriable} == RETRIABLE

@@ -1,4 +1,4 @@
-"""The image and its delta: sharing, what changed, reading through."""
+"""Metadata images, and the deltas that create them."""
 
 from uuid import UUID
 
@@ -14,9 +14,7 @@ A, B = UUID(int=1), UUID(int=2)
 
 
 def partition(topic_id: UUID, number: int = 0) -> r.PartitionRecord:
-    return r.PartitionRecord(
-        topic_id=topic_id, partition=number, replicas=(1, 2), isr=(1, 2), leader=1
-    )
+    return r.PartitionRecord(topic_id=topic_id, partition=number, replicas=(1, 2), isr=(1, 2), leader=1)
 
 
 def shrink(topic_id: UUID, epoch: int = 1) -> r.PartitionChange:
@@ -39,19 +37,15 @@ TWO = image_of(
 )
 
 
-def test_an_image_is_found_by_name_and_by_id() -> None:
+def test_topics_are_found_by_name_and_by_id() -> None:
     assert TWO.topic("a") is TWO.topic(A)
     assert TWO.partition("a", 1) is TWO.partition(A, 1)
     assert TWO.partition("a", 2) is None
     assert TWO.partition("c", 0) is None
-    assert [(topic.name, number) for topic, number, _ in TWO.partitions()] == [
-        ("a", 0),
-        ("a", 1),
-        ("b", 0),
-    ]
+    assert [(topic.name, number) for topic, number, _ in TWO.partitions()] == [("a", 0), ("a", 1), ("b", 0)]
 
 
-def test_what_did_not_change_is_shared_and_the_old_image_stays() -> None:
+def test_a_new_image_shares_unchanged_parts_with_the_old_one() -> None:
     new = image_of(shrink(A), base=TWO)
     assert new.topic("b") is TWO.topic("b")
     assert new.partition("a", 1) is TWO.partition("a", 1)
@@ -64,15 +58,10 @@ def test_what_did_not_change_is_shared_and_the_old_image_stays() -> None:
     assert (new.offset, new.term) == (1, 1)
 
 
-def test_a_delta_knows_what_changed() -> None:
+def test_a_delta_lists_the_changes() -> None:
     delta = MetadataDelta(TWO)
     delta.replay_all(
-        [
-            shrink(A),
-            r.RemoveTopic(topic_id=B),
-            r.Topic(name="b", topic_id=UUID(int=3)),
-            partition(UUID(int=3)),
-        ]
+        [shrink(A), r.RemoveTopic(topic_id=B), r.Topic(name="b", topic_id=UUID(int=3)), partition(UUID(int=3))]
     )
     assert list(delta.changed_topics) == [A, UUID(int=3)]
     assert list(delta.changed_topics[A].changed) == [0]
@@ -88,25 +77,21 @@ def test_a_delta_knows_what_changed() -> None:
     assert new.topic(B) is None
 
 
-def test_a_topic_takes_its_configuration_with_it() -> None:
+def test_deleting_a_topic_deletes_its_configuration() -> None:
     new = image_of(r.RemoveTopic(topic_id=A), base=TWO)
     assert new.config(topic_resource("a")) == {}
     assert topic_resource("a") not in new.configs
 
 
-def test_a_topic_that_came_and_went_in_one_batch_leaves_nothing() -> None:
+def test_a_topic_that_is_created_and_deleted_in_one_batch_leaves_no_trace() -> None:
     third = UUID(int=3)
-    batch: list[r.Record] = [
-        r.Topic(name="c", topic_id=third),
-        partition(third),
-        r.RemoveTopic(topic_id=third),
-    ]
+    batch: list[r.Record] = [r.Topic(name="c", topic_id=third), partition(third), r.RemoveTopic(topic_id=third)]
     new = image_of(*batch, base=TWO)
     assert new.topics_by_id == TWO.topics_by_id
     assert new.topics_by_name == TWO.topics_by_name
 
 
-def test_many_batches_at_once_make_the_same_image_as_one_after_the_other() -> None:
+def test_applying_many_batches_together_gives_the_same_image() -> None:
     """A follower that is behind applies many log entries as one delta."""
     lab = Lab(3)
     lab.create("t", (1, 2, 3), (2, 3, 1))
@@ -134,16 +119,16 @@ def test_many_batches_at_once_make_the_same_image_as_one_after_the_other() -> No
         r.UnregisterBroker(node_id=1, broker_epoch=1),
     ],
 )
-def test_a_record_that_does_not_fit_is_our_own_bug(record: r.Record) -> None:
+def test_an_inconsistent_record_fails_an_assertion(record: r.Record) -> None:
     with pytest.raises(AssertionError):
         MetadataDelta(TWO).replay(record)
 
 
-def test_the_snapshot_of_nothing_is_nothing() -> None:
+def test_the_snapshot_of_an_empty_image_is_empty() -> None:
     assert snapshot_records(EMPTY_IMAGE) == []
 
 
-def test_a_snapshot_holds_the_counts_that_the_log_before_it_had() -> None:
+def test_a_snapshot_contains_the_counters() -> None:
     change = r.PartitionChange(
         topic_id=A, partition=0, partition_epoch=1, isr=(2,), leader=2, leader_epoch=1, unclean=True
     )

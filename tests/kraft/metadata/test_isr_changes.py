@@ -1,4 +1,4 @@
-"""ISR proposals of leaders: who may propose what (I2: KIP-841, KIP-903; I8)."""
+"""The controller accepts or rejects ISR proposals of leaders (I2: KIP-841, KIP-903; I8)."""
 
 from uuid import UUID
 
@@ -38,7 +38,7 @@ def test_a_leader_shrinks_and_expands_its_isr() -> None:
     assert (altered.leader, altered.leader_epoch) == (1, 0)
 
 
-def test_who_leaves_below_the_min_isr_stays_eligible() -> None:
+def test_a_replica_that_leaves_an_isr_below_its_minimum_joins_the_elr() -> None:
     lab = lab_with_topic()
     lab.propose_isr("t", (1, 2))
     lab.propose_isr("t", (1,))
@@ -47,8 +47,8 @@ def test_who_leaves_below_the_min_isr_stays_eligible() -> None:
     assert lab.partition("t").elr == ()
 
 
-def test_a_proposal_of_the_isr_as_it_is_voids_those_still_on_their_way() -> None:
-    """A leader that does not know what became of a proposal withdraws it so."""
+def test_proposing_the_current_isr_invalidates_earlier_proposals() -> None:
+    """In this way a leader withdraws a proposal whose result it does not know."""
     lab = lab_with_topic()
     altered = lab.propose_isr("t", (1, 2, 3))
     assert (altered.refusal, altered.isr, altered.partition_epoch) == (None, (1, 2, 3), 1)
@@ -57,24 +57,24 @@ def test_a_proposal_of_the_isr_as_it_is_voids_those_still_on_their_way() -> None
     assert refusal(late)[0] is ErrorCode.INVALID_UPDATE_VERSION
 
 
-def test_who_has_lost_its_log_leads_no_more() -> None:
+def test_a_leader_that_has_lost_its_log_is_replaced() -> None:
     lab = lab_with_topic()
     altered = lab.propose_isr("t", (1, 2, 3), log_lost=True)
     assert (altered.refusal, altered.leader, altered.isr) == (None, 2, (2, 3))
     assert lab.partition("t").leader_epoch == 1
 
 
-def test_an_eligible_leader_replica_takes_over_from_who_has_lost_its_log() -> None:
+def test_an_elr_member_replaces_a_leader_that_has_lost_its_log() -> None:
     lab = lab_with_topic()
     lab.propose_isr("t", (1, 2))
     lab.propose_isr("t", (1,))
     altered = lab.propose_isr("t", (1,), log_lost=True)
     assert (altered.refusal, altered.leader, altered.isr) == (None, 2, (2,))
-    assert lab.partition("t").elr == (), "1 is not trusted any more"
+    assert lab.partition("t").elr == (), "1 has lost its records"
 
 
-def test_who_has_lost_its_log_stays_leader_where_nobody_else_has_everything() -> None:
-    """Its operator may have a copy of the log."""
+def test_a_leader_that_has_lost_its_log_stays_if_no_other_replica_is_complete() -> None:
+    """The operator may have a copy of the log."""
     lab = lab_with_topic()
     for node in (2, 3):
         lab.fence(node)
@@ -85,7 +85,7 @@ def test_who_has_lost_its_log_stays_leader_where_nobody_else_has_everything() ->
 
 
 def test_a_fenced_replica_does_not_join() -> None:
-    """KIP-841."""
+    """KIP-841: fenced brokers are in no ISR."""
     lab = lab_with_topic()
     lab.fence(3)
     code, message = refusal(lab.propose_isr("t", (1, 2, 3)))
@@ -93,15 +93,15 @@ def test_a_fenced_replica_does_not_join() -> None:
     assert "replica 3 cannot be in the ISR: it is fenced" in message
 
 
-def test_a_leaving_replica_does_not_join() -> None:
+def test_a_stopping_replica_does_not_join() -> None:
     lab = lab_with_topic()
     lab.heartbeat(3, wants_shutdown=True)
     code, message = refusal(lab.propose_isr("t", (1, 2, 3)))
     assert (code, "shutting down" in message) == (ErrorCode.INELIGIBLE_REPLICA, True)
 
 
-def test_a_replica_that_started_anew_does_not_join_on_its_past() -> None:
-    """KIP-903, KAFKA-15221: the leader saw the last incarnation catch up."""
+def test_a_restarted_replica_does_not_join_because_of_its_previous_incarnation() -> None:
+    """KIP-903, KAFKA-15221: only the previous incarnation had caught up."""
     lab = lab_with_topic()
     seen = lab.epoch(3)
     lab.fence(3)
@@ -112,7 +112,7 @@ def test_a_replica_that_started_anew_does_not_join_on_its_past() -> None:
     assert lab.propose_isr("t", (1, 2, 3)).refusal is None
 
 
-def test_an_epoch_may_be_left_unsaid_only_of_present_members() -> None:
+def test_only_current_isr_members_may_lack_a_broker_epoch() -> None:
     lab = lab_with_topic()
     lab.propose_isr("t", (1, 2))
     code, _ = refusal(lab.propose_isr("t", (1, 2, 3), member_epoch=-1))
@@ -134,10 +134,10 @@ def test_an_epoch_may_be_left_unsaid_only_of_present_members() -> None:
         ((), {}, ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_proposals_from_another_picture_are_refused(
+def test_proposals_that_do_not_match_the_current_state_are_rejected(
     isr: tuple[int, ...], override: dict[str, int], code: ErrorCode
 ) -> None:
-    """I9: retriable codes where the metadata log will bring the truth, others where the leader is wrong."""
+    """I9: the error is retriable if the leader may learn the current state from the metadata log."""
     lab = lab_with_topic(4)
     entries = len(lab.log)
     found, message = refusal(lab.propose_isr("t", isr, **override))
@@ -152,18 +152,14 @@ def test_an_unregistered_replica_does_not_join() -> None:
     assert (code, "not registered" in message) == (ErrorCode.INELIGIBLE_REPLICA, True)
 
 
-def test_a_leader_of_a_deleted_topic_changes_nothing_in_its_successor() -> None:
-    """I8, KAFKA-12257."""
+def test_a_leader_of_a_deleted_topic_cannot_change_the_recreated_one() -> None:
+    """I8, KAFKA-12257: the topic id distinguishes them."""
     lab = lab_with_topic()
     old = lab.image.topics_by_name["t"].topic_id
     lab.ask(DeleteTopics(names=("t",)), replies.TopicsDeleted)
     lab.create("t", (1, 2, 3))
     proposal = IsrProposal(
-        topic_id=old,
-        partition=0,
-        leader_epoch=0,
-        partition_epoch=0,
-        isr=(IsrMember(1, lab.epoch(1)),),
+        topic_id=old, partition=0, leader_epoch=0, partition_epoch=0, isr=(IsrMember(1, lab.epoch(1)),)
     )
     gone = IsrProposal(
         topic_id=lab.image.topics_by_name["t"].topic_id,
@@ -180,18 +176,16 @@ def test_a_leader_of_a_deleted_topic_changes_nothing_in_its_successor() -> None:
     assert UUID(int=0) != old
 
 
-def test_a_leader_that_was_replaced_by_its_next_incarnation_is_refused() -> None:
+def test_the_previous_incarnation_of_a_leader_is_rejected() -> None:
     lab = lab_with_topic()
     old = lab.epoch(1)
     lab.fence(1)
     lab.start(1)
     with pytest.raises(StaleBrokerEpochError):
-        lab.ask(
-            AlterPartition(node_id=1, broker_epoch=old, proposals=()), replies.PartitionsAltered
-        )
+        lab.ask(AlterPartition(node_id=1, broker_epoch=old, proposals=()), replies.PartitionsAltered)
 
 
-def test_a_leader_that_completes_its_own_replacement_is_told() -> None:
+def test_a_leader_whose_proposal_completes_its_replacement_gets_new_leader_elected() -> None:
     lab = lab_with_topic(4)
     wanted = Reassignment(topic="t", partition=0, replicas=(4, 2))
     lab.ask(AlterPartitionReassignments(reassignments=(wanted,)), replies.ReassignmentsAltered)

@@ -1,4 +1,4 @@
-"""Who leads: a table of elections (KIP-966; I5: never outside ISR and ELR unless the operator says so)."""
+"""A table of elections (KIP-966; I5: only ISR and ELR members become leader, unless unclean elections are allowed)."""
 
 import pytest
 
@@ -21,16 +21,7 @@ Row = tuple[
 TABLE: list[Row] = [
     # what: isr, elr, eligible, old leader, election, unclean allowed -> leader, isr, elr, unclean
     ("the leader stays", (1, 2, 3), (), {1, 2, 3}, 2, ONLINE, False, (2, (1, 2, 3), (), False)),
-    (
-        "preferred asked for",
-        (1, 2, 3),
-        (),
-        {1, 2, 3},
-        2,
-        PREFERRED,
-        False,
-        (1, (1, 2, 3), (), False),
-    ),
+    ("preferred asked for", (1, 2, 3), (), {1, 2, 3}, 2, PREFERRED, False, (1, (1, 2, 3), (), False)),
     ("preferred not in sync", (2, 3), (), {1, 2, 3}, 3, PREFERRED, False, (3, (2, 3), (), False)),
     ("first of the ISR", (2, 3), (), {2, 3}, 1, ONLINE, False, (2, (2, 3), (), False)),
     ("ISR before ELR", (3,), (2,), {2, 3}, 1, ONLINE, False, (3, (3,), (2,), False)),
@@ -45,59 +36,31 @@ TABLE: list[Row] = [
 
 
 @pytest.mark.parametrize("row", TABLE, ids=[row[0] for row in TABLE])
-def test_election(row: Row) -> None:
+def test_the_election_result(row: Row) -> None:
     _, isr, elr, eligible, leader, election, unclean_allowed, expected = row
     old = PartitionRegistration(replicas=(1, 2, 3), isr=isr, elr=elr, leader=leader)
     found = elect(
-        old,
-        replicas=(1, 2, 3),
-        isr=isr,
-        elr=elr,
-        eligible=eligible,
-        election=election,
-        unclean_allowed=unclean_allowed,
+        old, replicas=(1, 2, 3), isr=isr, elr=elr, eligible=eligible, election=election, unclean_allowed=unclean_allowed
     )
     assert found == Elected(*expected)
 
 
-def test_an_unclean_election_prefers_who_once_was_eligible() -> None:
+def test_an_unclean_election_prefers_former_elr_members() -> None:
     old = PartitionRegistration(replicas=(1, 2, 3), isr=(), last_known_elr=(3,))
-    found = elect(
-        old,
-        replicas=(1, 2, 3),
-        isr=(),
-        elr=(),
-        eligible={1, 2, 3},
-        election=UNCLEAN,
-        unclean_allowed=False,
-    )
+    found = elect(old, replicas=(1, 2, 3), isr=(), elr=(), eligible={1, 2, 3}, election=UNCLEAN, unclean_allowed=False)
     assert found == Elected(3, (3,), (), unclean=True)
 
 
-def test_who_is_being_added_has_less_than_who_is_behind() -> None:
+def test_an_unclean_election_prefers_lagging_replicas_to_new_ones() -> None:
     old = PartitionRegistration(replicas=(4, 5, 1, 2), isr=(), elr=(1,), adding=(4, 5))
     for alive, leader in [({4, 2}, 2), ({4, 5}, 4)]:
         found = elect(
-            old,
-            replicas=old.replicas,
-            isr=(),
-            elr=(1,),
-            eligible=alive,
-            election=UNCLEAN,
-            unclean_allowed=False,
+            old, replicas=old.replicas, isr=(), elr=(1,), eligible=alive, election=UNCLEAN, unclean_allowed=False
         )
         assert found.leader == leader
 
 
-def test_node_zero_is_a_broker_like_any_other() -> None:
+def test_node_0_can_become_leader() -> None:
     old = PartitionRegistration(replicas=(0, 1), isr=(), elr=(0,))
-    found = elect(
-        old,
-        replicas=(0, 1),
-        isr=(),
-        elr=(0,),
-        eligible={0},
-        election=ONLINE,
-        unclean_allowed=False,
-    )
+    found = elect(old, replicas=(0, 1), isr=(), elr=(0,), eligible={0}, election=ONLINE, unclean_allowed=False)
     assert found.leader == 0

@@ -1,4 +1,4 @@
-"""Replicas move between brokers (KIP-455)."""
+"""Reassignments of replicas (KIP-455)."""
 
 import pytest
 
@@ -29,41 +29,39 @@ def state(lab: Lab) -> tuple[tuple[int, ...], ...]:
     return (partition.replicas, partition.isr, partition.adding, partition.removing)
 
 
-def test_a_reassignment_from_begin_to_end() -> None:
+def test_a_reassignment_completes_when_all_new_replicas_are_in_sync() -> None:
     lab = lab_with_topic()
     assert reassign(lab, 4, 5, 1) is None
     assert state(lab) == ((4, 5, 1, 2, 3), (1, 2, 3), (4, 5), (2, 3))
-    assert list(ongoing_reassignments(lab.image)) == [
-        OngoingReassignment("t", 0, (4, 5, 1, 2, 3), (4, 5), (2, 3))
-    ]
+    assert list(ongoing_reassignments(lab.image)) == [OngoingReassignment("t", 0, (4, 5, 1, 2, 3), (4, 5), (2, 3))]
     lab.propose_isr("t", (1, 2, 3, 4))
     assert lab.partition("t").reassigning
     lab.propose_isr("t", (1, 2, 3, 4, 5))
     assert state(lab) == ((4, 5, 1), (4, 5, 1), (), ())
-    assert lab.partition("t").leader == 1, "it stays while it is among the replicas"
+    assert lab.partition("t").leader == 1, "the leader stays because it is one of the new replicas"
     assert list(ongoing_reassignments(lab.image)) == []
 
 
-def test_fewer_replicas_at_once() -> None:
+def test_replicas_can_be_removed_at_once() -> None:
     lab = lab_with_topic()
     reassign(lab, 3, 1)
     assert state(lab) == ((3, 1), (3, 1), (), ())
 
 
-def test_another_order_is_another_preferred_leader() -> None:
+def test_another_order_changes_the_preferred_leader() -> None:
     lab = lab_with_topic()
     reassign(lab, 2, 1, 3)
     assert (lab.partition("t").preferred_leader, lab.partition("t").leader) == (2, 1)
 
 
-def test_the_same_replicas_again_are_no_news() -> None:
+def test_the_same_replicas_write_no_record() -> None:
     lab = lab_with_topic()
     entries = len(lab.log)
     assert reassign(lab, 1, 2, 3) is None
     assert len(lab.log) == entries
 
 
-def test_a_leader_may_die_meanwhile() -> None:
+def test_a_reassignment_continues_when_the_leader_dies() -> None:
     lab = lab_with_topic()
     reassign(lab, 4, 5)
     lab.fence(1)
@@ -74,9 +72,7 @@ def test_a_leader_may_die_meanwhile() -> None:
 
 
 @pytest.mark.parametrize("resource", [topic_resource("t"), CLUSTER])
-def test_a_smaller_min_isr_may_be_all_that_a_reassignment_waited_for(
-    resource: ConfigResource,
-) -> None:
+def test_a_smaller_min_isr_can_complete_a_reassignment(resource: ConfigResource) -> None:
     lab = lab_with_topic()
     lab.configure(resource, {"min.insync.replicas": "2"})
     reassign(lab, 4, 2, 3)
@@ -87,23 +83,23 @@ def test_a_smaller_min_isr_may_be_all_that_a_reassignment_waited_for(
     assert state(lab) == ((4, 2, 3), (4,), (), ())
 
 
-def test_a_reassignment_is_cancelled() -> None:
+def test_a_reassignment_can_be_cancelled() -> None:
     lab = lab_with_topic()
     reassign(lab, 4, 5)
     lab.propose_isr("t", (1, 2, 3, 4))
     epoch = lab.partition("t").leader_epoch
     assert reassign(lab) is None
     assert state(lab) == ((1, 2, 3), (1, 2, 3), (), ())
-    assert lab.partition("t").leader_epoch == epoch + 1, "4 and 5 must fetch no more"
+    assert lab.partition("t").leader_epoch == epoch + 1, "4 and 5 must not follow any more"
 
 
-def test_there_may_be_nothing_to_cancel() -> None:
+def test_cancelling_without_a_reassignment_is_rejected() -> None:
     refusal = reassign(lab_with_topic())
     assert refusal is not None
     assert refusal.code == ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
 
 
-def test_a_cancel_that_would_lose_records_is_refused() -> None:
+def test_a_cancellation_that_would_lose_records_is_rejected() -> None:
     lab = lab_with_topic(1)
     reassign(lab, 4, 5)
     lab.propose_isr("t", (1, 4))
@@ -111,24 +107,24 @@ def test_a_cancel_that_would_lose_records_is_refused() -> None:
     assert lab.partition("t").isr == (4,)
     refusal = reassign(lab)
     assert refusal is not None
-    assert (refusal.code, "none holds all" in refusal.message) == (39, True)
+    assert (refusal.code, "none of which has all" in refusal.message) == (39, True)
 
 
-def test_a_newer_reassignment_drops_what_is_half_made() -> None:
+def test_a_newer_reassignment_removes_incomplete_replicas() -> None:
     lab = lab_with_topic()
     reassign(lab, 4, 2, 3)
     reassign(lab, 5, 2, 3)
     assert state(lab) == ((5, 2, 3, 1), (2, 3, 1), (5,), (1,))
 
 
-def test_a_newer_reassignment_keeps_who_is_in_sync_until_it_completes() -> None:
+def test_a_newer_reassignment_keeps_in_sync_replicas_until_it_completes() -> None:
     lab = lab_with_topic(1)
     reassign(lab, 4, 5)
     lab.propose_isr("t", (1, 4))
     lab.fence(1, 4)
     assert lab.partition("t").elr == (4,)
     reassign(lab, 2)
-    assert lab.partition("t").elr == (4,), "it is the only one that holds everything"
+    assert lab.partition("t").elr == (4,), "it is the only replica with all records"
     lab.heartbeat(4)
     assert lab.partition("t").leader == 4
     lab.propose_isr("t", (4, 2))
@@ -144,7 +140,7 @@ def test_a_newer_reassignment_keeps_who_is_in_sync_until_it_completes() -> None:
         ((1,), "t", 1, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "no partition 1"),
     ],
 )
-def test_reassignments_that_cannot_be(
+def test_invalid_reassignments_are_rejected(
     replicas: tuple[int, ...], topic: str, partition: int, code: ErrorCode, words: str
 ) -> None:
     refusal = reassign(lab_with_topic(), *replicas, topic=topic, partition=partition)

@@ -1,4 +1,4 @@
-"""Records on disk: round trips, and neighbouring releases reading each other."""
+"""The encoding of metadata records, also between neighbouring releases."""
 
 from typing import Any
 from uuid import UUID
@@ -41,6 +41,9 @@ VALUES = {
     ),
     r.ResourceType: st.sampled_from(r.ResourceType),
     bool | None: st.none() | st.booleans(),
+    tuple[r.TermStart, ...]: st.lists(
+        st.builds(r.TermStart, st.binary(max_size=8), st.integers(0, 2**62)), max_size=2
+    ).map(tuple),
     int | None: st.none() | st.integers(-1, 2**62),
     r.QuotaEntity: st.lists(
         st.builds(r.QuotaPart, st.text(max_size=9), st.none() | st.text(max_size=9)), max_size=2
@@ -53,25 +56,22 @@ VALUES = {
 
 def any_record() -> st.SearchStrategy[Any]:
     kinds = [
-        st.builds(
-            kind, **{field.name: VALUES[field.type] for field in msgspec.structs.fields(kind)}
-        )
-        for kind in KINDS
+        st.builds(kind, **{field.name: VALUES[field.type] for field in msgspec.structs.fields(kind)}) for kind in KINDS
     ]
     strategy: st.SearchStrategy[Any] = st.one_of(kinds)
     return strategy
 
 
 @given(st.lists(any_record(), max_size=5))
-def test_what_is_written_is_read(batch: list[r.Record]) -> None:
+def test_decoding_restores_the_records(batch: list[r.Record]) -> None:
     assert r.decode(r.encode(batch, 1)) == batch
 
 
-def test_every_record_kind_is_covered_here() -> None:
+def test_all_record_types_are_tested_here() -> None:
     assert set(r.Record.__args__) == set(KINDS)
 
 
-def test_the_kinds_on_disk_are_pinned() -> None:
+def test_the_names_of_record_types_never_change() -> None:
     assert {kind.__struct_config__.tag: kind.__name__ for kind in KINDS} == {
         "level": "FeatureLevel",
         "cluster": "ClusterId",
@@ -89,8 +89,8 @@ def test_the_kinds_on_disk_are_pinned() -> None:
     }
 
 
-def test_a_log_of_the_first_release_is_read_for_ever() -> None:
-    """Bytes as level 1 wrote them; if this fails, the format has changed under existing logs."""
+def test_a_log_of_the_first_release_can_be_read() -> None:
+    """These bytes were written at level 1. If this test fails, nodes cannot read existing logs any more."""
     written = bytes.fromhex(
         "92019183a46b696e64a5746f706963a46e616d65a66f7264657273a8746f7069635f6964d92430303030303030302d303030302d"
         "303030302d303030302d303030303030303030303037"
@@ -108,26 +108,24 @@ def test_a_field_of_a_later_release_is_ignored() -> None:
     assert r.decode(raw(1, later)) == [TOPIC_RECORD]
 
 
-def test_a_field_that_an_earlier_release_did_not_write_takes_its_default() -> None:
+def test_a_field_that_is_missing_in_an_earlier_release_gets_its_default() -> None:
     earlier = {"kind": "partition", "topic_id": str(TOPIC), "partition": 0}
     decoded = r.decode(raw(1, {**earlier, "replicas": [1, 2], "isr": [1]}))
-    assert decoded == [
-        r.PartitionRecord(topic_id=TOPIC, partition=0, replicas=(1, 2), isr=(1,), elr=())
-    ]
+    assert decoded == [r.PartitionRecord(topic_id=TOPIC, partition=0, replicas=(1, 2), isr=(1,), elr=())]
 
 
-def test_a_record_kind_of_a_later_level_is_an_error_that_names_the_level() -> None:
+def test_the_error_for_an_unknown_record_type_names_the_metadata_level() -> None:
     data = raw(9, {"kind": "topic", "name": "orders", "topic_id": str(TOPIC)}, {"kind": "acl"})
-    with pytest.raises(UnreadableMetadataError, match=r"record 1 .*level 9.*acl.*levels 1 to 3"):
+    with pytest.raises(UnreadableMetadataError, match=r"record 1 .*level 9.*acl.*levels 1 to 1"):
         r.decode(data)
 
 
-def test_damaged_bytes_are_an_error_and_never_half_a_batch() -> None:
+def test_truncated_bytes_raise_an_error() -> None:
     whole = r.encode([TOPIC_RECORD, TOPIC_RECORD], 1)
     for length in range(len(whole)):
         with pytest.raises(UnreadableMetadataError):
             r.decode(whole[:length])
 
 
-def test_a_cluster_without_a_level_writes_the_lowest() -> None:
+def test_a_cluster_without_a_metadata_level_uses_the_lowest() -> None:
     assert r.encode([], 0) == r.encode([], r.MIN_METADATA_LEVEL)

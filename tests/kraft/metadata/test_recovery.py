@@ -1,6 +1,4 @@
-"""A survivor's metadata after the majority of the voters was lost: the rules of every image hold, and nothing is given
-out twice.
-"""
+"""The metadata of a survivor after the majority of the voters was lost (`ottla quorum recover`)."""
 
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.recovery import LEADER_EPOCHS, PRODUCER_IDS, recovery_records
@@ -8,7 +6,7 @@ from tests.kraft.metadata.invariants import check_step
 from tests.kraft.metadata.lab import Lab
 
 
-def test_the_survivor_leads_what_it_was_in_sync_with_in_epochs_that_nobody_had() -> None:
+def test_the_survivor_leads_its_in_sync_partitions_in_unused_leader_epochs() -> None:
     lab = Lab(3)
     lab.create("orders", (1, 2, 3), (2, 3, 1))
     lab.create("elsewhere", (1, 2))

@@ -1,23 +1,25 @@
-"""The controller under leaders and followers that see its decisions late: no committed record is ever lost.
+"""No committed record is lost although leaders and followers learn of the controller's decisions late.
 
-A small model of KIP-966 around the real controller: one partition, four brokers, each with a log and with a picture of
-the metadata that lags behind the controller's. Leaders (also those that do not know yet that they are none any more)
-append, followers fetch from whom they take for the leader, and a leader commits what its *maximal* ISR holds while its
-committed ISR is not below the min ISR. Crashes keep what was fsynced, disks are swapped, `flush.policy=os` loses the
-page cache. After each step (Vanlightly's kafka-tlaplus names): LeaderCandidateCompleteness (every ISR and ELR member
-holds everything committed), NoCommittedRecordLost, one history of committed records.
+This is a small model of KIP-966 around the real controller: one partition and four brokers, each with a log and with an
+image that may be older than the controller's. Leaders append, including those that do not know yet that they were
+replaced. Followers fetch from the broker that they consider the leader. A leader commits records that its *maximal* ISR
+has, while its committed ISR is not below the min ISR. Crashes keep synced records, disks are replaced, and
+`flush.policy=os` loses the page cache. The invariants after each step have the names of Vanlightly's kafka-tlaplus:
+LeaderCandidateCompleteness (every ISR and ELR member has all committed records) and NoCommittedRecordLost. There is
+also only one history of committed records.
 """
 
 import contextlib
 from dataclasses import dataclass, field
 from uuid import UUID
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 from ottla.kraft.metadata import replies
-from ottla.kraft.metadata.effective_config import floors, topic_resource, topic_value
+from ottla.kraft.metadata.effective_config import config_layers, topic_resource, topic_value
 from ottla.kraft.metadata.errors import InvalidRequestError, MetadataError
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
 from ottla.kraft.metadata.isr_changes import DEFINITE_REFUSALS
@@ -44,7 +46,7 @@ Entry = tuple[int, int]
 
 @dataclass
 class Node:
-    """One broker: its log of (leader epoch, value), what of it is fsynced, its picture, and what it knows as leader."""
+    """A broker: its log of (leader epoch, value), how much of it is synced, its image, and its state as the leader."""
 
     node_id: int
     view: MetadataImage
@@ -53,8 +55,8 @@ class Node:
     disk: int = 0
     running: bool = True
     broker_epoch: int = -1
-    # As leader, in this leader epoch: follower -> (end offset, broker epoch seen), the proposal in flight, and whether
-    # a sending of it has an unknown fate.
+    # As the leader, in this epoch: the end offset and broker epoch of each follower, the proposal in flight, and
+    # whether the result of an attempt to send it is unknown.
     leading: int = -1
     match: dict[int, tuple[int, int]] = field(default_factory=dict)
     proposed: AlterPartition | None = None
@@ -70,7 +72,7 @@ class Node:
 
 
 class ReplicationMachine(RuleBasedStateMachine):
-    """`committed` is what clients were told is kept."""
+    """committed: the records that were acknowledged to clients."""
 
     @initialize(
         min_isr=st.sampled_from((1, 2, 3)),
@@ -88,11 +90,11 @@ class ReplicationMachine(RuleBasedStateMachine):
         self.next_value = 0
         self.late: list[AlterPartition] = []
 
-    # The world's moves
+    # Events
 
     @rule(awake=st.sets(nodes, min_size=1))
     def work(self, awake: set[int]) -> None:
-        """A quiet moment for some of the brokers: the metadata arrives, records are written, copied and committed."""
+        """Let some of the brokers receive the metadata, and append, replicate and commit records."""
         for node in sorted(awake):
             self.stay_alive(node)
         for node in sorted(awake):
@@ -106,7 +108,7 @@ class ReplicationMachine(RuleBasedStateMachine):
 
     @rule(node=nodes, often=st.integers(1, 3))
     def append(self, node: int, often: int) -> None:
-        """A leader, or one who thinks so, takes records."""
+        """Append records to a broker that considers itself the leader."""
         leader = self.nodes[node]
         if leader.leads():
             self.lead(leader)
@@ -118,7 +120,7 @@ class ReplicationMachine(RuleBasedStateMachine):
 
     @rule(node=nodes, most=st.integers(1, 4))
     def fetch(self, node: int, most: int) -> None:
-        """A follower takes over what its leader has, if both are of one mind on the epoch."""
+        """Copy records from the leader to a follower, if both have the same leader epoch."""
         follower = self.nodes[node]
         seen = follower.partition()
         if not follower.running or seen.leader in (-1, node) or node not in seen.replicas:
@@ -137,7 +139,7 @@ class ReplicationMachine(RuleBasedStateMachine):
 
     @rule(node=nodes, fate=fates)
     def grow_isr(self, node: int, fate: str = "answered") -> None:
-        """A leader proposes a follower that has caught up, by its own possibly old picture."""
+        """Let a leader propose a follower that has caught up, based on its own image, which may be outdated."""
         for leader in self.leaders():
             end, epoch = leader.match.get(node, (-1, -1))
             if end == len(leader.log) and node not in leader.partition().isr:
@@ -146,7 +148,7 @@ class ReplicationMachine(RuleBasedStateMachine):
 
     @rule(node=nodes, fate=fates)
     def shrink_isr(self, node: int, fate: str) -> None:
-        """A leader gives up a slow follower."""
+        """Let a leader propose to remove a slow follower from the ISR."""
         for leader in self.leaders():
             isr = frozenset(leader.partition().isr)
             if node in isr and node != leader.node_id:
@@ -154,7 +156,7 @@ class ReplicationMachine(RuleBasedStateMachine):
 
     @rule(withdraw=st.booleans())
     def ask_again(self, withdraw: bool) -> None:
-        """A leader without an answer repeats its proposal or withdraws it."""
+        """Let a leader without a response repeat its proposal or withdraw it."""
         for leader in self.leaders():
             if leader.proposed is None:
                 continue
@@ -166,7 +168,7 @@ class ReplicationMachine(RuleBasedStateMachine):
     @precondition(lambda self: self.late)
     @rule()
     def deliver_late(self) -> None:
-        """A proposal that was long on its way arrives; nobody waits for the answer."""
+        """Deliver a delayed proposal. Its leader no longer waits for the response."""
         try:
             self.lab.ask(self.late.pop(0), replies.PartitionsAltered)
         except MetadataError:
@@ -175,7 +177,7 @@ class ReplicationMachine(RuleBasedStateMachine):
 
     @rule(node=nodes, steps=st.sampled_from((1, 1, 2, 100)))
     def hear(self, node: int, steps: int) -> None:
-        """The metadata log reaches a broker, by and by."""
+        """Let a broker apply some entries of the metadata log."""
         found = self.nodes[node]
         at = self.images.index(found.view)
         found.view = self.images[min(at + steps, len(self.images) - 1)]
@@ -186,14 +188,14 @@ class ReplicationMachine(RuleBasedStateMachine):
 
     @rule(node=nodes)
     def lose_contact(self, node: int) -> None:
-        """The controller fences a broker, which goes on as if nothing had happened."""
+        """Fence a broker, which continues because it does not know that."""
         if node in self.lab.image.brokers:
             self.lab.fence(node)
             self.record()
 
     @rule(node=nodes)
     def stay_alive(self, node: int) -> None:
-        """A heartbeat unfences a broker that is caught up."""
+        """Unfence a broker with a heartbeat."""
         found, known = self.nodes[node], self.lab.image.brokers.get(node)
         current = known is not None and known.broker_epoch == found.broker_epoch
         if found.running and current:
@@ -202,7 +204,7 @@ class ReplicationMachine(RuleBasedStateMachine):
 
     @rule(node=nodes, swap_disk=st.sampled_from((False, False, False, True)))
     def crash_and_restart(self, node: int, swap_disk: bool) -> None:
-        """kill -9 or power loss; later a new process on what is left, or on a new disk."""
+        """Crash a broker, and restart it with the remaining records or a new disk."""
         found = self.nodes[node]
         self.lose_contact(node)
         if swap_disk:
@@ -219,7 +221,7 @@ class ReplicationMachine(RuleBasedStateMachine):
 
     @rule(op=st.sampled_from(("stop", "rebalance", "unregister", "join")), node=nodes)
     def operate(self, op: str, node: int) -> None:
-        """The operator stops a broker, restores preferred leaders, or says that a broker and its disk are gone."""
+        """Stop a broker, restore preferred leaders, or unregister or add a broker."""
         known = node in self.lab.image.brokers
         if op == "stop" and known:
             self.lab.heartbeat(node, wants_shutdown=True)
@@ -248,21 +250,19 @@ class ReplicationMachine(RuleBasedStateMachine):
     @rule(replicas=st.lists(nodes, min_size=0, max_size=3, unique=True).map(tuple))
     def reassign(self, replicas: tuple[int, ...]) -> None:
         wanted = Reassignment(topic="t", partition=0, replicas=replicas)
-        self.lab.ask(
-            AlterPartitionReassignments(reassignments=(wanted,)), replies.ReassignmentsAltered
-        )
+        self.lab.ask(AlterPartitionReassignments(reassignments=(wanted,)), replies.ReassignmentsAltered)
         self.record()
 
     @precondition(lambda self: self.lab.partition("t").leader == -1)
     @rule(seldom=st.integers(0, 5))
     def elect_uncleanly(self, seldom: int) -> None:
-        """The operator gives up what is lost: only then may committed records go."""
+        """Request an unclean election, after which committed records may be lost."""
         if seldom:
             return
         self.lab.ask(ElectLeaders(unclean=True), replies.LeadersElected)
         self.record(gave_up=self.lab.image.unclean_elections > self.images[-1].unclean_elections)
 
-    # What brokers do by themselves
+    # The brokers' own actions
 
     def leaders(self) -> list[Node]:
         found = [node for node in self.nodes.values() if node.leads()]
@@ -271,7 +271,7 @@ class ReplicationMachine(RuleBasedStateMachine):
         return found
 
     def lead(self, node: Node) -> None:
-        """A new leader epoch begins with knowing nothing of the followers."""
+        """Forget the state of the followers when a new leader epoch begins."""
         epoch = node.partition().leader_epoch
         if node.leading != epoch:
             node.leading, node.match, node.proposed = epoch, {}, None
@@ -280,7 +280,7 @@ class ReplicationMachine(RuleBasedStateMachine):
         node.synced = len(node.log)
 
     def settle(self, node: Node) -> None:
-        """The metadata log has gone beyond the picture from which the proposal in flight was made."""
+        """End the proposal in flight when the metadata is newer than the state that it was based on."""
         if node.proposed is not None:
             made_at = node.proposed.proposals[0].partition_epoch
             if node.partition().partition_epoch > made_at:
@@ -299,10 +299,7 @@ class ReplicationMachine(RuleBasedStateMachine):
     def proposal(self, leader: Node, isr: frozenset[int], seen: dict[int, int]) -> AlterPartition:
         picture = leader.partition()
         brokers = leader.view.brokers
-        members = tuple(
-            IsrMember(n, seen.get(n, brokers[n].broker_epoch if n in brokers else 0))
-            for n in sorted(isr)
-        )
+        members = tuple(IsrMember(n, seen.get(n, brokers[n].broker_epoch if n in brokers else 0)) for n in sorted(isr))
         proposal = IsrProposal(
             topic_id=self.topic_id,
             partition=0,
@@ -310,12 +307,10 @@ class ReplicationMachine(RuleBasedStateMachine):
             partition_epoch=picture.partition_epoch,
             isr=members,
         )
-        return AlterPartition(
-            node_id=leader.node_id, broker_epoch=leader.broker_epoch, proposals=(proposal,)
-        )
+        return AlterPartition(node_id=leader.node_id, broker_epoch=leader.broker_epoch, proposals=(proposal,))
 
     def send(self, leader: Node, request: AlterPartition, *, withdrawal: bool = False) -> None:
-        """Only a definite refusal of a proposal that was sent once ends it; all else the metadata log must end."""
+        """Send a proposal. Only a definite rejection of the first attempt ends it; otherwise newer metadata does."""
         try:
             altered = self.lab.ask(request, replies.PartitionsAltered).partitions[0]
         except MetadataError:
@@ -326,18 +321,15 @@ class ReplicationMachine(RuleBasedStateMachine):
         self.record()
 
     def advance(self, leader: Node) -> None:
-        """The leader's high watermark: what the maximal ISR holds, unless the ISR is below the min ISR."""
+        """Advance the high watermark to what the maximal ISR has, unless the ISR is below the min ISR."""
         picture = leader.partition()
-        wanted = topic_value(floors(leader.view, topic="t"), "min.insync.replicas")
+        wanted = topic_value(config_layers(leader.view, topic="t"), "min.insync.replicas")
         if len(picture.isr) < effective_min_isr(wanted, len(picture.replicas)):
             return
         maximal = set(picture.isr)
         if leader.proposed is not None:
             maximal |= {member.node_id for member in leader.proposed.proposals[0].isr}
-        ends = [
-            len(leader.log) if n == leader.node_id else leader.match.get(n, (0, -1))[0]
-            for n in maximal
-        ]
+        ends = [len(leader.log) if n == leader.node_id else leader.match.get(n, (0, -1))[0] for n in maximal]
         known = leader.log[: min(ends)]
         common = min(len(known), len(self.committed))
         assert known[:common] == self.committed[:common], "two histories were committed"
@@ -346,14 +338,14 @@ class ReplicationMachine(RuleBasedStateMachine):
         self.check()
 
     def record(self, *, gave_up: bool = False) -> None:
-        """The controller's image moved on."""
+        """Record the controller's new image."""
         if self.lab.image is not self.images[-1]:
             self.images.append(self.lab.image)
         if gave_up:
             leader = self.nodes[self.lab.partition("t").leader]
             self.committed = self.committed[: _common(self.committed, leader.log)]
             for node in self.nodes.values():
-                # Who does not know of the unclean election yet could still commit the old history: it is lost anyway.
+                # Brokers that do not know of the unclean election yet could still commit records that are lost anyway.
                 node.view = self.images[-1]
                 self.settle(node)
         self.check()
@@ -367,21 +359,18 @@ class ReplicationMachine(RuleBasedStateMachine):
 
 
 def _common(one: list[Entry], other: list[Entry]) -> int:
-    """How many entries two logs share from their beginning."""
+    """Return the number of entries that two logs share from their beginning."""
     count = 0
-    for mine, theirs in zip(one, other, strict=False):
-        if mine != theirs:
+    for ours, theirs in zip(one, other, strict=False):
+        if ours != theirs:
             break
         count += 1
     return count
 
 
-TestReplication = ReplicationMachine.TestCase
+TestReplication = pytest.mark.sampled(ReplicationMachine.TestCase)
 TestReplication.settings = settings(
-    max_examples=histories(200),
-    stateful_step_count=50,
-    deadline=None,
-    suppress_health_check=[HealthCheck.too_slow],
+    max_examples=histories(200), stateful_step_count=50, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 
 
@@ -396,8 +385,8 @@ def a_caught_up_follower_outside_the_isr() -> ReplicationMachine:
     return machine
 
 
-def test_a_refusal_of_the_second_sending_does_not_take_back_the_first() -> None:
-    """2 is fenced when the second sending arrives and alive when the first one does."""
+def test_a_rejected_retry_does_not_end_the_first_attempt_of_a_proposal() -> None:
+    """Broker 2 is fenced when the retry arrives, and unfenced when the first attempt does."""
     machine = a_caught_up_follower_outside_the_isr()
     machine.grow_isr(node=2, fate="late")
     machine.ask_again(withdraw=False)
@@ -405,10 +394,10 @@ def test_a_refusal_of_the_second_sending_does_not_take_back_the_first() -> None:
     machine.stay_alive(node=2)
     machine.deliver_late()
     assert machine.lab.partition("t").isr == (1, 2)
-    assert len(machine.committed) == 1, "not without 2"
+    assert len(machine.committed) == 1, "2 has not stored the second record"
 
 
-def test_a_withdrawn_proposal_comes_too_late() -> None:
+def test_a_withdrawn_proposal_that_arrives_late_is_rejected() -> None:
     machine = a_caught_up_follower_outside_the_isr()
     machine.grow_isr(node=2, fate="late")
     machine.ask_again(withdraw=True)
@@ -420,8 +409,8 @@ def test_a_withdrawn_proposal_comes_too_late() -> None:
     assert machine.lab.partition("t").isr == (1,)
 
 
-def test_a_leader_that_brought_its_successor_in_commits_nothing_without_it() -> None:
-    """NEW_LEADER_ELECTED answers a proposal that was taken."""
+def test_a_leader_commits_nothing_without_the_replica_that_replaces_it() -> None:
+    """NEW_LEADER_ELECTED means that the proposal was accepted."""
     machine = a_caught_up_follower_outside_the_isr()
     machine.stay_alive(node=2)
     machine.reassign(replicas=(2,))

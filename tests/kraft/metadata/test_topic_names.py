@@ -8,7 +8,7 @@ from ottla.kraft.metadata.errors import InvalidRequestError, InvalidTopicNameErr
 from ottla.kraft.metadata.topic_names import (
     METADATA_TOPIC,
     check_collision,
-    check_may_be_made,
+    check_new_name,
     check_topic_name,
     collision_keys,
 )
@@ -16,7 +16,7 @@ from ottla.kraft.store import FOLDER
 
 
 @pytest.mark.parametrize("name", ["a", "A.b_c-9", "...", "__consumer_offsets", "x" * 249])
-def test_good_names(name: str) -> None:
+def test_valid_names_are_accepted(name: str) -> None:
     check_topic_name(name)
 
 
@@ -34,20 +34,20 @@ def test_good_names(name: str) -> None:
         ("٣", "only ASCII letters"),
     ],
 )
-def test_bad_names_are_told_the_rule(name: str, why: str) -> None:
+def test_the_error_for_an_invalid_name_states_the_rule(name: str, why: str) -> None:
     with pytest.raises(InvalidTopicNameError, match=why):
         check_topic_name(name)
 
 
-def test_the_metadata_log_is_no_topic() -> None:
-    """Its folder went with the topic, and the cluster with it."""
+def test_a_topic_cannot_have_the_name_of_the_metadata_log() -> None:
+    """Deleting such a topic deleted the metadata log."""
     with pytest.raises(InvalidRequestError, match="choose another"):
-        check_may_be_made("__cluster_metadata")
+        check_new_name("__cluster_metadata")
     assert f"{METADATA_TOPIC}-0" == FOLDER
 
 
 @given(st.from_regex(r"\A[a-zA-Z0-9._-]{1,249}\Z"))
-def test_every_name_of_legal_characters_but_two_is_good(name: str) -> None:
+def test_every_name_with_valid_characters_is_accepted_except_two(name: str) -> None:
     if name not in (".", ".."):
         check_topic_name(name)
 

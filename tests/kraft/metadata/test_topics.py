@@ -1,4 +1,4 @@
-"""Topics are made, grown and removed."""
+"""Creating and deleting topics, and adding partitions."""
 
 import pytest
 
@@ -17,9 +17,7 @@ from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC
 from tests.kraft.metadata.lab import Lab
 
 
-def create(
-    lab: Lab, *topics: NewTopic, validate_only: bool = False
-) -> tuple[replies.CreatedTopic, ...]:
+def create(lab: Lab, *topics: NewTopic, validate_only: bool = False) -> tuple[replies.CreatedTopic, ...]:
     request = CreateTopics(topics=topics, validate_only=validate_only)
     return lab.ask(request, replies.TopicsCreated).topics
 
@@ -28,11 +26,11 @@ def refused(lab: Lab, topic: NewTopic) -> tuple[int, str]:
     entries = len(lab.log)
     refusal = create(lab, topic)[0].refusal
     assert refusal is not None
-    assert len(lab.log) == entries, "a refused topic leaves nothing behind"
+    assert len(lab.log) == entries, "a rejected topic writes no record"
     return refusal.code, refusal.message
 
 
-def test_a_topic_is_placed_with_living_leaders() -> None:
+def test_a_new_topic_has_live_leaders() -> None:
     lab = Lab(3)
     made = create(lab, NewTopic(name="t", partitions=6, replication_factor=3))[0]
     assert (made.partitions, made.replication_factor, made.refusal) == (6, 3, None)
@@ -44,7 +42,7 @@ def test_a_topic_is_placed_with_living_leaders() -> None:
     assert all(len(partition.isr) == 3 for partition in topic.partitions.values())
 
 
-def test_the_clusters_defaults_are_used() -> None:
+def test_a_new_topic_uses_the_clusters_defaults() -> None:
     lab = Lab(3, static={"num.partitions": "4", "default.replication.factor": "2"})
     made = create(lab, NewTopic(name="t"))[0]
     assert (made.partitions, made.replication_factor) == (4, 2)
@@ -52,7 +50,7 @@ def test_the_clusters_defaults_are_used() -> None:
     assert create(lab, NewTopic(name="u", partitions=0))[0].partitions == 5
 
 
-def test_a_topic_can_be_made_while_a_broker_is_away() -> None:
+def test_a_topic_can_be_created_while_a_broker_is_down() -> None:
     lab = Lab(3)
     lab.fence(2)
     create(lab, NewTopic(name="t", partitions=3, replication_factor=3))
@@ -62,7 +60,7 @@ def test_a_topic_can_be_made_while_a_broker_is_away() -> None:
         assert partition.replicas[2] == 2
 
 
-def test_more_replicas_than_brokers_are_refused_naming_how_many_live() -> None:
+def test_the_error_for_too_many_replicas_names_the_live_brokers() -> None:
     lab = Lab(3)
     lab.fence(2)
     code, message = refused(lab, NewTopic(name="t", replication_factor=4))
@@ -70,7 +68,7 @@ def test_more_replicas_than_brokers_are_refused_naming_how_many_live() -> None:
     assert "3 brokers are registered, 2 of them alive (1, 3)" in message
 
 
-def test_a_cluster_without_a_living_broker_makes_no_topic() -> None:
+def test_without_a_live_broker_no_topic_can_be_created() -> None:
     lab = Lab(2)
     lab.fence(1, 2)
     code, message = refused(lab, NewTopic(name="t", replication_factor=1))
@@ -86,33 +84,13 @@ def test_a_cluster_without_a_living_broker_makes_no_topic() -> None:
         (NewTopic(name="t", partitions=-2), ErrorCode.INVALID_PARTITIONS, "-2 partitions"),
         (NewTopic(name="t", replication_factor=-3), ErrorCode.INVALID_REPLICATION_FACTOR, "-3"),
         (NewTopic(name="t", partitions=10_001), ErrorCode.POLICY_VIOLATION, "10000"),
-        (
-            NewTopic(name="t", configs={"retention": "1"}),
-            ErrorCode.INVALID_CONFIG,
-            "retention.ms",
-        ),
-        (
-            NewTopic(name="t", assignments=((1, 9),)),
-            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            "not registered: 9",
-        ),
-        (
-            NewTopic(name="t", assignments=((1, 1),)),
-            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            "twice",
-        ),
-        (
-            NewTopic(name="t", assignments=((1, 2), (1,))),
-            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            "has 2 replicas",
-        ),
+        (NewTopic(name="t", configs={"retention": "1"}), ErrorCode.INVALID_CONFIG, "retention.ms"),
+        (NewTopic(name="t", assignments=((1, 9),)), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "not registered: 9"),
+        (NewTopic(name="t", assignments=((1, 1),)), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "twice"),
+        (NewTopic(name="t", assignments=((1, 2), (1,))), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "has 2 replicas"),
         (NewTopic(name="t", assignments=((),)), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "no broker"),
         (NewTopic(name="t", assignments=((3,),)), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "alive"),
-        (
-            NewTopic(name="t", assignments=((1,),), partitions=2),
-            ErrorCode.INVALID_REQUEST,
-            "one or the other",
-        ),
+        (NewTopic(name="t", assignments=((1,),), partitions=2), ErrorCode.INVALID_REQUEST, "one or the other"),
         (
             NewTopic(name="t", assignments=((1,),), replication_factor=2),
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
@@ -120,7 +98,7 @@ def test_a_cluster_without_a_living_broker_makes_no_topic() -> None:
         ),
     ],
 )
-def test_what_is_refused_and_why(topic: NewTopic, code: ErrorCode, words: str) -> None:
+def test_invalid_topics_are_rejected_with_a_reason(topic: NewTopic, code: ErrorCode, words: str) -> None:
     lab = Lab(3)
     lab.create("taken", (1,))
     lab.create("ta.ken_x", (1,))
@@ -129,16 +107,14 @@ def test_what_is_refused_and_why(topic: NewTopic, code: ErrorCode, words: str) -
     assert (ErrorCode(found), words in message) == (code, True), message
 
 
-def test_one_bad_topic_does_not_spoil_the_others() -> None:
+def test_an_invalid_topic_does_not_affect_the_others() -> None:
     lab = Lab(1)
-    made = create(
-        lab, NewTopic(name="a"), NewTopic(name="a"), NewTopic(name="b.c"), NewTopic(name="b_c")
-    )
+    made = create(lab, NewTopic(name="a"), NewTopic(name="a"), NewTopic(name="b.c"), NewTopic(name="b_c"))
     assert [topic.refusal is None for topic in made] == [True, False, True, False]
     assert set(lab.image.topics_by_name) == {"a", "b.c"}
 
 
-def test_validate_only_makes_nothing() -> None:
+def test_validate_only_creates_nothing() -> None:
     lab = Lab(1)
     entries = len(lab.log)
     made = create(lab, NewTopic(name="a"), NewTopic(name=".."), validate_only=True)
@@ -146,7 +122,7 @@ def test_validate_only_makes_nothing() -> None:
     assert len(lab.log) == entries
 
 
-def test_configurations_come_with_the_topic_and_go_with_it() -> None:
+def test_a_topics_configuration_is_created_and_deleted_with_it() -> None:
     lab = Lab(1)
     lab.create("t", (1,), configs={"retention.ms": " 5 "})
     assert lab.image.config(topic_resource("t")) == {"retention.ms": "5"}
@@ -156,8 +132,8 @@ def test_configurations_come_with_the_topic_and_go_with_it() -> None:
     assert lab.image.config(topic_resource("t")) == {}
 
 
-def test_a_topic_that_comes_back_is_another_topic() -> None:
-    """I8, KAFKA-12257: the id tells them apart, and a leader of the old one changes nothing in the new one."""
+def test_a_recreated_topic_has_another_id() -> None:
+    """I8, KAFKA-12257: the id distinguishes the old topic from the new one."""
     lab = Lab(2)
     old = lab.create("t", (1, 2))
     lab.ask(DeleteTopics(names=("t",)), replies.TopicsDeleted)
@@ -166,7 +142,7 @@ def test_a_topic_that_comes_back_is_another_topic() -> None:
     assert set(lab.image.topics_by_id) == {new}
 
 
-def test_deleting_names_each_topic_by_itself() -> None:
+def test_deletion_has_a_result_for_each_topic() -> None:
     lab = Lab(1)
     topic_id = lab.create("t", (1,))
     deleted = lab.ask(DeleteTopics(names=("t", "t", "u")), replies.TopicsDeleted).topics
@@ -174,35 +150,35 @@ def test_deleting_names_each_topic_by_itself() -> None:
     assert [topic.refusal and topic.refusal.code for topic in deleted] == [None, 3, 3]
 
 
-def test_the_positions_of_groups_are_neither_deleted_nor_looked_for_elsewhere() -> None:
+def test_the_offsets_topic_cannot_be_deleted_or_get_more_partitions() -> None:
     lab = Lab(1)
     lab.create(OFFSETS_TOPIC, (1,))
     (kept,) = lab.ask(DeleteTopics(names=(OFFSETS_TOPIC,)), replies.TopicsDeleted).topics
     assert kept.refusal is not None
     assert "delete groups instead" in kept.refusal.message
-    with pytest.raises(InvalidPartitionsError, match="for good"):
+    with pytest.raises(InvalidPartitionsError, match="fixed number of partitions"):
         lab.ask(CreatePartitions(topic=OFFSETS_TOPIC, total_count=2), replies.Done)
     assert lab.image.partition(OFFSETS_TOPIC, 1) is None
 
 
-def test_delayed_records_are_neither_deleted_nor_looked_for_elsewhere() -> None:
+def test_the_topic_of_delayed_records_cannot_be_deleted_or_get_more_partitions() -> None:
     lab = Lab(1)
     lab.create(DELAYS_TOPIC, (1,))
     (kept,) = lab.ask(DeleteTopics(names=(DELAYS_TOPIC,)), replies.TopicsDeleted).topics
     assert kept.refusal is not None
     assert "delete their topics" in kept.refusal.message
-    with pytest.raises(InvalidPartitionsError, match="for good"):
+    with pytest.raises(InvalidPartitionsError, match="fixed number of partitions"):
         lab.ask(CreatePartitions(topic=DELAYS_TOPIC, total_count=2), replies.Done)
 
 
-def test_partitions_are_added_where_the_topic_has_fewest() -> None:
+def test_new_partitions_go_to_the_brokers_with_the_fewest() -> None:
     lab = Lab(3)
     lab.create("t", (1,), (1,))
     lab.ask(CreatePartitions(topic="t", total_count=4), replies.Done)
     assert sorted(lab.partition("t", n).leader for n in (2, 3)) == [2, 3]
 
 
-def test_partitions_are_added_by_hand() -> None:
+def test_partitions_can_be_added_with_given_replicas() -> None:
     lab = Lab(3)
     lab.create("t", (1, 2))
     request = CreatePartitions(topic="t", total_count=2, assignments=((3, 1),), validate_only=True)
@@ -230,16 +206,14 @@ def test_partitions_are_added_by_hand() -> None:
         ),
     ],
 )
-def test_partitions_that_cannot_be_added(
-    request_: CreatePartitions, error: type[Exception], words: str
-) -> None:
+def test_invalid_new_partitions_are_rejected(request_: CreatePartitions, error: type[Exception], words: str) -> None:
     lab = Lab(2)
     lab.create("t", (1, 2))
     with pytest.raises(error, match=words):
         lab.ask(request_, replies.Done)
 
 
-def test_partitions_need_as_many_brokers_as_the_topic_has_replicas() -> None:
+def test_adding_partitions_needs_a_live_broker() -> None:
     lab = Lab(2)
     lab.create("t", (1, 2))
     lab.fence(1, 2)
@@ -247,8 +221,8 @@ def test_partitions_need_as_many_brokers_as_the_topic_has_replicas() -> None:
         lab.ask(CreatePartitions(topic="t", total_count=2), replies.Done)
 
 
-def test_lists_are_written_with_blanks_and_settings_must_go_together() -> None:
-    """Kafka trims what stands between commas, and refuses what can never be kept."""
+def test_lists_may_contain_spaces_and_contradictory_settings_are_rejected() -> None:
+    """Kafka does the same."""
     lab = Lab(1)
     lab.create("t", (1,), configs={"cleanup.policy": "compact, delete"})
     topic = topic_resource("t")
@@ -256,7 +230,7 @@ def test_lists_are_written_with_blanks_and_settings_must_go_together() -> None:
     lab.configure(topic, {"max.compaction.lag.ms": "1000"})
     refusal = lab.configure(topic, {"min.compaction.lag.ms": "1001"}).refusal
     assert refusal is not None
-    assert "min.compaction.lag.ms=1001 is above max.compaction.lag.ms=1000" in refusal.message
+    assert "min.compaction.lag.ms=1001 exceeds max.compaction.lag.ms=1000" in refusal.message
     refusal = lab.configure(CLUSTER, {"log.cleaner.max.compaction.lag.ms": "1"}).refusal
     assert refusal is None
     refusal = lab.configure(CLUSTER, {"log.cleaner.min.compaction.lag.ms": "2"}).refusal

@@ -1,4 +1,4 @@
-"""Which brokers may be struck off, and what is left of them."""
+"""Which brokers can be unregistered, and what remains of them."""
 
 import pytest
 
@@ -14,7 +14,7 @@ from ottla.kraft.metadata.requests import (
 from tests.kraft.metadata.lab import Lab
 
 
-def test_an_unregistered_broker_is_out_of_everything_but_assignments() -> None:
+def test_an_unregistered_broker_remains_only_in_replica_lists() -> None:
     lab = Lab(3)
     lab.create("t", (1, 2, 3), configs={"min.insync.replicas": "3", "retention.ms": "5"})
     lab.fence(1)
@@ -26,21 +26,21 @@ def test_an_unregistered_broker_is_out_of_everything_but_assignments() -> None:
     assert lab.image.config(topic_resource("t"))["retention.ms"] == "5"
 
 
-def test_who_was_never_there_is_not_struck_off() -> None:
+def test_an_unknown_broker_cannot_be_unregistered() -> None:
     with pytest.raises(BrokerNotRegisteredError):
         Lab(1).ask(UnregisterBrokerRequest(node_id=7), replies.Done)
 
 
-def test_a_living_broker_stays() -> None:
+def test_a_live_broker_cannot_be_unregistered() -> None:
     lab = Lab(3)
-    with pytest.raises(InvalidRequestError, match="broker 3 lives: stop it first"):
+    with pytest.raises(InvalidRequestError, match="broker 3 is alive: stop it first"):
         lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done)
     lab.heartbeat(3, wants_shutdown=True)
-    with pytest.raises(InvalidRequestError, match="lives"):
+    with pytest.raises(InvalidRequestError, match="is alive"):
         lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done)
 
 
-def test_a_voter_stays_until_its_vote_is_taken_away() -> None:
+def test_a_voter_cannot_be_unregistered() -> None:
     lab = Lab(3)
     lab.fence(3)
     with pytest.raises(InvalidRequestError, match="`ottla quorum remove 3`"):
@@ -48,13 +48,13 @@ def test_a_voter_stays_until_its_vote_is_taken_away() -> None:
     lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done, voters=(1, 2))
 
 
-def test_the_last_that_has_everything_stays_until_that_is_given_up() -> None:
+def test_the_last_complete_replica_cannot_be_unregistered_before_an_unclean_election() -> None:
     lab = Lab(3)
     lab.create("t", (2, 3))
     lab.fence(2, 3)
     assert (lab.partition("t").isr, lab.partition("t").elr) == ((), (3,))
     lab.start(2)
-    way_out = r"of 1 partitions \(t\): start it; .* had: `ottla topics elect --unclean t`"
+    way_out = r"of 1 partitions \(t\): start it; .* its data: `ottla topics elect --unclean t`"
     with pytest.raises(InvalidRequestError, match=way_out):
         lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done)
     lab.ask(ElectLeaders(unclean=True, partitions=(("t", 0),)), replies.LeadersElected)
@@ -62,13 +62,11 @@ def test_the_last_that_has_everything_stays_until_that_is_given_up() -> None:
     assert lab.partition("t").leader == 2
 
 
-def test_what_only_a_dead_broker_had_begins_anew_elsewhere_as_the_refusal_says() -> None:
+def test_the_error_for_the_only_replica_recommends_commands_that_work() -> None:
     lab = Lab(3)
     lab.create("t", *[(3,)] * 5)
     lab.fence(3)
-    with pytest.raises(
-        InvalidRequestError, match=r"of 5 partitions \(t\).* reassign t --move-off 3`, `o"
-    ):
+    with pytest.raises(InvalidRequestError, match=r"of 5 partitions \(t\).* reassign t --move-off 3`, `o"):
         lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done)
     moves = tuple(Reassignment(topic="t", partition=each, replicas=(1,)) for each in range(5))
     lab.ask(AlterPartitionReassignments(reassignments=moves), replies.ReassignmentsAltered)
@@ -77,3 +75,18 @@ def test_what_only_a_dead_broker_had_begins_anew_elsewhere_as_the_refusal_says()
     for number in range(5):
         now = lab.partition("t", number)
         assert (now.leader, now.replicas, now.reassigning) == (1, (1,), False)
+
+
+def test_the_recommended_commands_do_not_rely_on_unregistered_brokers() -> None:
+    """An unclean election was recommended although no replica could be elected."""
+    lab = Lab(3)
+    lab.create("t", (2, 3))
+    lab.fence(2, 3)
+    lab.unregister(2)
+    with pytest.raises(InvalidRequestError, match=r"reassign t --move-off 3`, `.* elect --unclean"):
+        lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done)
+    move = Reassignment(topic="t", partition=0, replicas=(1,))
+    lab.ask(AlterPartitionReassignments(reassignments=(move,)), replies.ReassignmentsAltered)
+    lab.ask(ElectLeaders(unclean=True), replies.LeadersElected)
+    lab.unregister(3)
+    assert lab.partition("t").leader == 1

@@ -1,4 +1,4 @@
-"""One RaftNode on a bench: the test plays all other nodes, the disk and the clock."""
+"""A test bench for a single RaftNode: the test simulates the other nodes, the disk and the clock."""
 
 import random
 from collections.abc import Sequence
@@ -28,7 +28,7 @@ M = TypeVar("M")
 
 
 def members(*voters: int, learners: Sequence[int] = ()) -> Membership:
-    """A membership with addresses made up."""
+    """Return a membership with generated addresses."""
     return Membership.of(
         *(Member(node_id, f"node{node_id}:1") for node_id in voters),
         *(Member(node_id, f"node{node_id}:1", voter=False) for node_id in learners),
@@ -36,20 +36,19 @@ def members(*voters: int, learners: Sequence[int] = ()) -> Membership:
 
 
 def entries_of(*terms: int, after: int = 0) -> list[Entry]:
-    """Commands of these terms, the first one at index `after + 1`; equal index and term mean equal data."""
+    """Return entries with these terms, from index `after + 1` on. Entries with equal index and term have equal data."""
     return [
-        Entry(index, term, EntryKind.COMMAND, b"%d/%d" % (index, term))
-        for index, term in enumerate(terms, after + 1)
+        Entry(index, term, EntryKind.COMMAND, b"%d/%d" % (index, term)) for index, term in enumerate(terms, after + 1)
     ]
 
 
 def snapshot_of(index: int, term: int, *voters: int, data: bytes = b"state") -> SnapshotMeta:
-    """A snapshot's identity."""
+    """Return the description of a snapshot."""
     return SnapshotMeta(index, term, members(*voters), len(data), crc32(data))
 
 
 class Bench:
-    """Node 1 of `voters` unless told otherwise, restored with a log of these terms."""
+    """Runs one node of `voters`, by default node 1, which starts with a log of these terms."""
 
     def __init__(
         self,
@@ -79,10 +78,7 @@ class Bench:
         self.node = RaftNode(
             RaftConfig(node_id=node_id, election_timeout_ms=ELECTION_TIMEOUT_MS, **settings),
             Restored(
-                hard_state=hard_state,
-                snapshot=snapshot,
-                entries=entries_of(*log, after=base),
-                commit_index=commit,
+                hard_state=hard_state, snapshot=snapshot, entries=entries_of(*log, after=base), commit_index=commit
             ),
             membership or members(*(voters or (1, 2, 3))),
             now_ms=0,
@@ -91,10 +87,10 @@ class Bench:
         self.settle()
         self.sent.clear()
 
-    # The shell's part.
+    # What the driver does.
 
     def settle(self) -> None:
-        """Do what the node says until it says nothing more."""
+        """Execute what the node requests until it requests nothing more."""
         while True:
             ready = self.node.ready()
             self.readies.append(ready)
@@ -113,16 +109,11 @@ class Bench:
             if self.auto_persist:
                 self.persist()
             self._send_late()
-            if (
-                ready.persist is None
-                and not ready.more
-                and not ready.apply
-                and ready.restore is None
-            ):
+            if ready.persist is None and not ready.more and not ready.apply and ready.restore is None:
                 return
 
     def persist(self) -> None:
-        """All that was handed over is durable now."""
+        """Make everything durable that the node has requested to persist."""
         if self.persists and self.persists[-1].sequence > self._durable:
             self._durable = self.persists[-1].sequence
             self.node.persisted(self._durable, self.now_ms)
@@ -134,20 +125,20 @@ class Bench:
 
     @property
     def waiting(self) -> list[AnyMessage]:
-        """Messages that wait for the disk."""
+        """Return the messages that wait for the disk."""
         return [message for _, message in self._late]
 
-    # The others' part.
+    # What other nodes do.
 
     def receive(self, message: AnyMessage) -> list[AnyMessage]:
-        """Give the node a message; returns what it sends then."""
+        """Deliver a message to the node. Returns the messages that it sends."""
         self.sent.clear()
         self.node.step(message, self.now_ms)
         self.settle()
         return list(self.sent)
 
     def sleep(self, duration_ms: int) -> list[AnyMessage]:
-        """Let time pass, ticking whenever the node wants it; returns what it sends."""
+        """Let time pass, with a tick at each deadline of the node. Returns the messages that it sends."""
         self.sent.clear()
         end_ms = self.now_ms + duration_ms
         while self.node.next_deadline() <= end_ms:
@@ -158,18 +149,18 @@ class Bench:
         return list(self.sent)
 
     def time_out(self) -> list[AnyMessage]:
-        """Let the node's patience end; returns what it sends."""
+        """Let time pass until the node's next deadline. Returns the messages that it sends."""
         return self.sleep(self.node.next_deadline() - self.now_ms)
 
     def propose(self, *commands: bytes) -> list[AnyMessage]:
-        """Propose to the node; returns what it sends."""
+        """Propose commands to the node. Returns the messages that it sends."""
         self.sent.clear()
         self.node.propose(commands or (b"command",), self.now_ms)
         self.settle()
         return list(self.sent)
 
     def stand(self) -> list[AnyMessage]:
-        """Let the node become a candidate; returns its requests for votes."""
+        """Let the node time out and win the pre-vote. Returns its vote requests."""
         if self.node.role is not Role.PRE_CANDIDATE:
             self.time_out()
         for voter in self.voters:
@@ -179,7 +170,7 @@ class Bench:
         return list(self.sent)
 
     def lead(self) -> list[AnyMessage]:
-        """Let the node be elected by all; returns what it sends then."""
+        """Let all other voters elect the node. Returns the messages that it sends as the leader."""
         self.stand()
         for voter in self.voters:
             if self.node.role is Role.CANDIDATE:
@@ -189,77 +180,52 @@ class Bench:
 
     @property
     def voters(self) -> list[int]:
-        """The other voters."""
+        """Return the other voters."""
         return sorted(self.node.membership.voters - {self.node_id})
 
     def follow(self, leader: int = 2, term: int | None = None, commit: int = 0) -> list[AnyMessage]:
-        """A heartbeat of a leader, which fits to the node's log."""
+        """Deliver a heartbeat of a leader that matches the node's log. Returns the messages that the node sends."""
         log = self.node._core.log
         return self.receive(
             AppendEntries(
-                leader,
-                self.node_id,
-                term or max(self.node.term, 1),
-                log.last_index,
-                log.last_term,
-                commit,
-                0,
+                leader, self.node_id, term or max(self.node.term, 1), log.last_index, log.last_term, commit, 0
             )
         )
 
     def acknowledge(self, follower: int, index: int, round_: int = 0) -> list[AnyMessage]:
-        """A follower says that it has everything up to `index`."""
+        """Deliver a follower's acknowledgement of the entries up to `index`. Returns the messages of the node."""
         return self.receive(
             AppendEntriesResponse(
-                follower,
-                self.node_id,
-                self.node.term,
-                success=True,
-                index=index,
-                round=round_,
-                last_index=index,
+                follower, self.node_id, self.node.term, success=True, index=index, round=round_, last_index=index
             )
         )
 
     def ask_for_vote(
-        self,
-        candidate: int,
-        term: int,
-        last_index: int = 100,
-        last_term: int = 100,
-        *,
-        transfer: bool = False,
+        self, candidate: int, term: int, last_index: int = 100, last_term: int = 100, *, transfer: bool = False
     ) -> bool:
-        """A candidate asks; returns the answer. False also when there is none."""
-        sent = self.receive(
-            RequestVote(candidate, self.node_id, term, last_index, last_term, transfer)
-        )
+        """Deliver a candidate's vote request. Returns whether the node votes for it; False if it does not answer."""
+        sent = self.receive(RequestVote(candidate, self.node_id, term, last_index, last_term, transfer))
         answers = only(sent, RequestVoteResponse)
         return bool(answers) and answers[0].granted
 
     def ask_for_pre_vote(
         self, candidate: int, term: int, last_index: int = 100, last_term: int = 100
     ) -> PreVoteResponse:
-        """Somebody asks whether it would be voted for; returns the answer."""
-        return only(
-            self.receive(PreVote(candidate, self.node_id, term, last_index, last_term)),
-            PreVoteResponse,
-        )[0]
+        """Deliver a pre-vote request. Returns the response."""
+        return only(self.receive(PreVote(candidate, self.node_id, term, last_index, last_term)), PreVoteResponse)[0]
 
     @property
     def log(self) -> list[tuple[int, int]]:
-        """(index, term) of all entries held."""
+        """Return the index and term of all entries."""
         log = self.node._core.log
-        return [
-            (index, log.term_at(index)) for index in range(log.base_index + 1, log.last_index + 1)
-        ]
+        return [(index, log.term_at(index)) for index in range(log.base_index + 1, log.last_index + 1)]
 
     @property
     def terms(self) -> list[int]:
-        """Terms of all entries held."""
+        """Return the terms of all entries."""
         return [term for _, term in self.log]
 
 
 def only(messages: Sequence[AnyMessage], kind: type[M]) -> list[M]:
-    """The messages of one kind."""
+    """Return the messages of one type."""
     return [message for message in messages if isinstance(message, kind)]

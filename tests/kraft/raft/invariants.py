@@ -1,4 +1,4 @@
-"""What must hold in every state of a group of Raft nodes, told from outside the nodes (Raft paper, Figure 3)."""
+"""Checks the invariants of a Raft quorum (Raft paper, Figure 3)."""
 
 from collections.abc import Callable
 from zlib import crc32
@@ -16,18 +16,18 @@ from ottla.kraft.raft.messages import (
 from ottla.kraft.raft.node import RaftNode
 from ottla.kraft.raft.ready import Persist, ReadResult, Role
 
-# What the state machine makes of the log: a number that depends on every entry before it.
+# The state of the state machine: a checksum of all applied entries.
 Digest = int
 EMPTY: Digest = 0
 
 
 def digest_after(before: Digest, entry: Entry) -> Digest:
-    """The state after one more entry."""
+    """Return the state after one more entry."""
     return crc32(b"%d %d %d %s" % (entry.index, entry.term, entry.kind, entry.data), before)
 
 
-class Ghost:
-    """The history of the group as an all-seeing observer knows it."""
+class GlobalHistory:
+    """The global history of the quorum, which no single node knows."""
 
     def __init__(self, durable_copies: Callable[[int, int], set[int]]) -> None:
         self._durable_copies = durable_copies
@@ -41,15 +41,13 @@ class Ghost:
 
     @property
     def last_committed(self) -> int:
-        """The highest index that any node has ever known to be committed."""
+        """Return the highest index that any node has ever known to be committed."""
         return len(self.committed) - 1
 
     def node_changed(self, node: RaftNode, old_commit: int, old_term: int) -> None:
-        """A node has taken a step: look at its term, role and commit index."""
+        """Check the term, role and commit index of a node after a step."""
         core = node._core
-        assert node.term >= old_term, (
-            f"node {core.node_id}: term went from {old_term} to {node.term}"
-        )
+        assert node.term >= old_term, f"node {core.node_id}: term went from {old_term} to {node.term}"
         assert node.commit_index >= old_commit, f"node {core.node_id}: commit index went back"
         if node.role is Role.LEADER:
             self._leads(node)
@@ -92,22 +90,18 @@ class Ghost:
             assert log.base_term == self.committed[log.base_index][0], "snapshot of another history"
 
     def persists(self, persist: Persist, node: RaftNode) -> None:
-        """Entries were appended to a node's log (log matching: index and term name one entry and its past)."""
+        """Check appended entries. Log matching: index and term identify an entry and all entries before it."""
         log = node._core.log
         for entry in persist.entries:
             previous = log.term_at(entry.index - 1) if log.has_term(entry.index - 1) else -1
             known = self.written.setdefault((entry.index, entry.term), (previous, entry.data))
-            assert known[1] == entry.data, (
-                f"log matching: two entries {entry.index} of term {entry.term}"
-            )
+            assert known[1] == entry.data, f"log matching: two entries {entry.index} of term {entry.term}"
             assert -1 in (previous, known[0]) or known[0] == previous, (
                 f"log matching: entry {entry.index} of term {entry.term} follows two different entries"
             )
 
-    def sends(
-        self, message: AnyMessage, durable: HardState, durable_term_at: Callable[[int], int | None]
-    ) -> None:
-        """A message leaves a node: it may say nothing that a crash could make untrue."""
+    def sends(self, message: AnyMessage, durable: HardState, durable_term_at: Callable[[int], int | None]) -> None:
+        """Check a message that a node sends: it must not claim anything that a crash could revert."""
         if isinstance(message, RequestVote):
             self._votes(message, message.source, durable)
         elif isinstance(message, RequestVoteResponse) and message.granted:
@@ -123,36 +117,32 @@ class Ghost:
                 f"node {message.source} acknowledges a snapshot that is not durable"
             )
 
-    def _votes(
-        self, message: RequestVote | RequestVoteResponse, candidate: int, durable: HardState
-    ) -> None:
+    def _votes(self, message: RequestVote | RequestVoteResponse, candidate: int, durable: HardState) -> None:
         voter, term = message.source, message.term
-        known = self.votes.setdefault((voter, message.folders.source, term), candidate)
+        known = self.votes.setdefault((voter, message.directory_ids.source, term), candidate)
         assert known == candidate, f"node {voter} voted for {known} and {candidate} in term {term}"
         assert durable.term > term or (durable.term, durable.vote) == (term, candidate), (
             f"node {voter}: a vote for {candidate} in term {term} was told before it was durable"
         )
 
     def applies(self, node_id: int, entry: Entry, before: Digest) -> Digest:
-        """A state machine takes an entry."""
-        assert entry.index <= self.last_committed, (
-            f"node {node_id} applies uncommitted {entry.index}"
-        )
+        """Check an entry that a state machine applies. Returns the new state."""
+        assert entry.index <= self.last_committed, f"node {node_id} applies uncommitted {entry.index}"
         after = digest_after(before, entry)
         known = self.digests.setdefault(entry.index, after)
         assert known == after, f"state machine safety: node {node_id} differs at {entry.index}"
         return after
 
     def restores(self, index: int, digest: Digest) -> None:
-        """A state machine takes a snapshot."""
+        """Check the snapshot that a state machine restores."""
         assert self.digests[index] == digest, f"the snapshot at {index} is of another state"
 
     def read_begins(self, node_id: int, read_id: int) -> None:
-        """A read must see everything committed by now (bug R5)."""
+        """Record a read, which must see everything that is committed now (R5)."""
         self.reads[node_id, read_id] = self.last_committed
 
     def read_ends(self, node_id: int, result: ReadResult) -> None:
-        """It may be answered as of `result.index`."""
+        """Check the index at which a read can be answered."""
         needed = self.reads.pop((node_id, result.read_id))
         if result.index is not None:
             self.completed_reads += 1

@@ -1,4 +1,4 @@
-"""A simulated node's parts that are not Raft: its disk, its process, its state machine."""
+"""The disk, process and state machine of a simulated Raft node."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ ELECTION_TIMEOUT_MS = 1000
 
 @dataclass(slots=True)
 class Durable:
-    """One node's disk: all of it synced."""
+    """The durable state of a node."""
 
     hard_state: HardState = field(default_factory=HardState)
     snapshot: SnapshotMeta | None = None
@@ -24,7 +24,7 @@ class Durable:
     entries: list[Entry] = field(default_factory=list)
 
     def take(self, persist: Persist, received: dict[SnapshotMeta, bytes], steps: int) -> None:
-        """The first `steps` of the four things that a Persist asks for, in order; the last one maybe in part."""
+        """Execute the first `steps` of a Persist's four steps. If the power fails, the last one may be incomplete."""
         if persist.hard_state is not None and steps > 0:
             assert persist.hard_state.term >= self.hard_state.term, "a durable term went back"
             self.hard_state = persist.hard_state
@@ -40,7 +40,7 @@ class Durable:
             self.entries.extend(entries)
 
     def term_at(self, index: int) -> int | None:
-        """The term of a durable entry; 0 when a snapshot covers it; None when it is not there."""
+        """Return the term of a durable entry, 0 if a snapshot covers it, or None if it does not exist."""
         if self.snapshot is not None and index <= self.snapshot.index:
             return 0
         if not self.entries or not self.entries[0].index <= index <= self.entries[-1].index:
@@ -48,17 +48,17 @@ class Durable:
         return self.entries[index - self.entries[0].index].term
 
     def drop_before(self, index: int) -> None:
-        """Entries before `index` are not needed any more."""
+        """Delete the entries before `index`."""
         if self.entries:
             del self.entries[: max(index - self.entries[0].index, 0)]
 
 
 @dataclass(slots=True)
 class Machine:
-    """A node with its process (None: not running), its disk and its state machine."""
+    """A node: its process (`node`, None if it is not running), its disk and its state machine."""
 
     node_id: int
-    folder: bytes
+    directory_id: bytes
     durable: Durable = field(default_factory=Durable)
     former: Durable | None = None
     node: RaftNode | None = None
@@ -72,24 +72,24 @@ class Machine:
     disk_ms: int = 1
 
     def way_back(self, membership: Membership) -> ChangeKind:
-        """What the leader changes next for this node, which has lost its disk: out, in again, a vote."""
+        """Return the next change after the node has lost its disk: remove it, add it as a learner, promote it."""
         member = membership.find(self.node_id)
         if member is None:
             return ChangeKind.ADD_LEARNER
-        return ChangeKind.REMOVE_LOST if member.folder != self.folder else ChangeKind.PROMOTE
+        return ChangeKind.REMOVE_LOST if member.directory_id != self.directory_id else ChangeKind.PROMOTE
 
 
 def lost(membership: Membership, machines: Sequence[Machine]) -> list[int]:
-    """The voters whose folder on record is gone."""
+    """Return the voters whose recorded folder was lost."""
     return [
         each.node_id
         for each in membership.members
-        if each.voter and each.folder != machines[each.node_id].folder
+        if each.voter and each.directory_id != machines[each.node_id].directory_id
     ]
 
 
 def small_config(node_id: int, trailing_entries: int, chunk_bytes: int) -> RaftConfig:
-    """Limits so low that each of them is met."""
+    """Return a configuration with low limits, so that the simulation reaches them."""
     return RaftConfig(
         node_id=node_id,
         election_timeout_ms=ELECTION_TIMEOUT_MS,

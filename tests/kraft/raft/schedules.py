@@ -1,4 +1,4 @@
-"""What is done to a simulated group, as plain data, and schedules by chance."""
+"""Actions on a simulated quorum, as plain data, and random schedules of them."""
 
 import random
 from collections.abc import Sequence
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Act:
-    """Something that is done to the group `after_ms` of the act before; see Simulation.do_<name>."""
+    """An action that takes place `after_ms` after the previous one, by the method Simulation.do_<name>."""
 
     after_ms: int
     name: str
@@ -15,7 +15,7 @@ class Act:
 
 
 def random_acts(rng: random.Random, count: int, nodes: int) -> Sequence[Act]:
-    """A schedule by chance: mostly work, some faults, now and then everything is healed."""
+    """Return a random schedule: mostly work, some faults, and sometimes the end of all faults."""
     acts = []
     for _ in range(count):
         name, arguments = _random_act(rng, nodes)
@@ -31,12 +31,8 @@ def _random_act(rng: random.Random, nodes: int) -> tuple[str, tuple[int, ...]]:
     match name:
         case "propose":
             return name, (rng.randint(1, 6),)
-        case "weather":
-            return name, (
-                rng.choice((0, 0, 5, 30)),
-                rng.choice((0, 0, 20)),
-                rng.choice((5, 5, 50, 400)),
-            )
+        case "network":
+            return name, (rng.choice((0, 0, 5, 30)), rng.choice((0, 0, 20)), rng.choice((5, 5, 50, 400)))
         case "block" | "unblock" | "hint":
             return name, (node(), node())
         case "split" | "strand_leaders":
@@ -67,7 +63,7 @@ _WEIGHTS = {
     "crash_leaders": 4,
     "crash_all": 3,
     "heal": 10,
-    "weather": 4,
+    "network": 4,
     "disk": 6,
     "hint": 5,
     "hints": 3,

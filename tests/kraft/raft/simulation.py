@@ -1,6 +1,6 @@
-"""A seeded event scheduler around RaftNodes: virtual time, a faulty network, disks that forget what was not synced.
+"""Simulates a Raft quorum with virtual time, a faulty network, and disks that lose unsynced data.
 
-Everything that happens is drawn from one seed and one schedule of `Act`s, which is plain data, so that hypothesis can
+A seed and a schedule of `Act`s determine everything that happens. The schedule is plain data, so that hypothesis can
 shrink it. The invariants are checked after every event.
 """
 
@@ -17,13 +17,13 @@ from ottla.kraft.raft.membership import NOBODY, ChangeKind, Member, Membership, 
 from ottla.kraft.raft.messages import AnyMessage, SnapshotMeta, decode, encode
 from ottla.kraft.raft.node import RaftNode
 from ottla.kraft.raft.ready import LeadershipFact, MembershipFact, Persist, Ready, Restored, Role
-from tests.kraft.raft.invariants import EMPTY, Digest, Ghost
+from tests.kraft.raft.invariants import EMPTY, Digest, GlobalHistory
 from tests.kraft.raft.machines import ELECTION_TIMEOUT_MS, Durable, Machine, lost, small_config
 from tests.kraft.raft.schedules import Act
 
 
 class Simulation:
-    """A group of nodes 0..size-1, the first `voters` of them voting."""
+    """A quorum of nodes 0, 1, ... of which the first `voters` are voters."""
 
     def __init__(
         self,
@@ -38,7 +38,7 @@ class Simulation:
         self.rng = random.Random(seed)
         self.now_ms = 0
         self.events = 0
-        self.ghost = Ghost(self.durable_copies)
+        self.ghost = GlobalHistory(self.durable_copies)
         self.seen: Counter[str] = Counter()
         self.loss_percent = 0
         self.repeat_percent = 0
@@ -49,14 +49,11 @@ class Simulation:
         self.sent: list[AnyMessage] | None = [] if trace else None
         self._queue: list[tuple[int, int, int, int, object]] = []
         self._order = 0
-        self._configs = [
-            small_config(node_id, trailing_entries, chunk_bytes)
-            for node_id in range(voters + spares)
-        ]
+        self._configs = [small_config(node_id, trailing_entries, chunk_bytes) for node_id in range(voters + spares)]
         self.machines = [Machine(node_id, b"%d" % node_id) for node_id in range(voters + spares)]
         self.initial = Membership.of(
             *(
-                Member(each.node_id, f"node{each.node_id}:1", folder=each.folder)
+                Member(each.node_id, f"node{each.node_id}:1", directory_id=each.directory_id)
                 for each in self.machines[:voters]
             )
         )
@@ -64,8 +61,9 @@ class Simulation:
             self._start(machine)
 
     def durable_copies(self, index: int, term: int) -> set[int]:
-        """The nodes whose disks hold this entry, or a snapshot that covers it; or held it, while it is on record that
-        they vote with the disk that is lost.
+        """Return the nodes that have this entry, or a snapshot that covers it, on their disks.
+
+        A lost disk still counts until the membership no longer names its folder.
         """
         return {
             machine.node_id
@@ -79,11 +77,9 @@ class Simulation:
     def _start(self, machine: Machine) -> None:
         durable = machine.durable
         machine.node = RaftNode(
-            replace(self._configs[machine.node_id], folder=machine.folder),
-            Restored(
-                hard_state=durable.hard_state, snapshot=durable.snapshot, entries=durable.entries
-            ),
-            self.initial if machine.folder == b"%d" % machine.node_id else NOBODY,
+            replace(self._configs[machine.node_id], directory_id=machine.directory_id),
+            Restored(hard_state=durable.hard_state, snapshot=durable.snapshot, entries=durable.entries),
+            self.initial if machine.directory_id == b"%d" % machine.node_id else NOBODY,
             now_ms=self.now_ms,
             rng=random.Random(self.rng.random()),
         )
@@ -95,7 +91,7 @@ class Simulation:
         self._after(machine, machine.node.commit_index, machine.node.term)
 
     def _stop(self, machine: Machine) -> None:
-        """Power loss: of what is on its way to the disk some beginning gets there."""
+        """Simulate a power failure: a random part of the pending writes reaches the disk."""
         machine.node = None
         machine.life += 1
         for _ in range(self.rng.randrange(len(machine.persists) + 1)):
@@ -109,10 +105,10 @@ class Simulation:
         machine.received.clear()
         machine.handed = 0
 
-    # What a node wants done.
+    # What a node requests.
 
     def _after(self, machine: Machine, old_commit: int, old_term: int) -> None:
-        """The node has taken a step: check it, and do what it says."""
+        """Check a node after a step, and execute what it requests."""
         node = machine.node
         assert node is not None
         self.ghost.node_changed(node, old_commit, old_term)
@@ -160,7 +156,7 @@ class Simulation:
             if isinstance(fact, MembershipFact) and fact.committed:
                 self.seen["membership changes"] += 1
                 for member in fact.membership.members:
-                    if member.folder == self.machines[member.node_id].folder:
+                    if member.directory_id == self.machines[member.node_id].directory_id:
                         self.machines[member.node_id].former = None
             if isinstance(fact, LeadershipFact) and fact.role is Role.LEADER:
                 self.seen["elections"] += 1
@@ -236,7 +232,7 @@ class Simulation:
     # Acts.
 
     def play(self, acts: Iterable[Act]) -> None:
-        """Do these one after the other."""
+        """Execute a schedule."""
         for act in acts:
             self.run(act.after_ms)
             getattr(self, f"do_{act.name}")(*act.arguments)
@@ -249,7 +245,7 @@ class Simulation:
         ]
 
     def do_propose(self, count: int = 1) -> None:
-        """Every node that believes to lead gets commands."""
+        """Propose commands to every node that considers itself the leader."""
         for machine, node in self._running(Role.LEADER):
             commands = [b"%d" % (self.commands + place) for place in range(count)]
             self.commands += count
@@ -261,42 +257,42 @@ class Simulation:
             self._after(machine, commit_index, term)
 
     def do_read(self) -> None:
-        """Every node that believes to lead gets a read."""
+        """Request a read from every node that considers itself the leader."""
         for machine, node in self._running(Role.LEADER):
             read_id = node.request_read(self.now_ms)
             self.ghost.read_begins(machine.node_id, read_id)
             self._after(machine, node.commit_index, node.term)
 
     def do_crash(self, node_id: int) -> None:
-        """Power loss of one node."""
+        """Cut the power of one node."""
         if self.machines[node_id].node is not None:
             self._stop(self.machines[node_id])
 
     def do_restart(self, node_id: int) -> None:
-        """It comes back."""
+        """Restart a node."""
         if self.machines[node_id].node is None:
             self._start(self.machines[node_id])
 
     def do_bounce(self, node_id: int) -> None:
-        """Power loss and back at once."""
+        """Cut the power of a node and restart it at once."""
         self.do_crash(node_id)
         self.do_restart(node_id)
 
     def do_block(self, source: int, target: int) -> None:
-        """Nothing passes from one node to the other; the way back stays open."""
+        """Drop all messages from one node to another. The other direction still works."""
         self.blocked.add((source, target))
 
     def do_unblock(self, source: int, target: int) -> None:
-        """Open that way again."""
+        """End `do_block`."""
         self.blocked.discard((source, target))
 
     def do_isolate(self, node_id: int) -> None:
-        """Nothing in, nothing out."""
+        """Drop all messages from and to a node."""
         for other in range(len(self.machines)):
             self.blocked |= {(node_id, other), (other, node_id)}
 
     def do_strand_leaders(self, survivors: int) -> None:
-        """Every leader keeps its ways to the nodes whose bit is set, loses all others, and gets commands."""
+        """Disconnect every leader from the nodes whose bit is not set, and propose commands to it."""
         for leader in self.leaders():
             for other in range(len(self.machines)):
                 if not survivors >> other & 1:
@@ -305,37 +301,37 @@ class Simulation:
         self.do_read()
 
     def do_crash_leaders(self) -> None:
-        """Power loss of whoever leads."""
+        """Cut the power of all leaders."""
         for leader in self.leaders():
             self.do_crash(leader)
 
     def do_crash_all(self) -> None:
-        """Power loss of the whole group, which comes back at once."""
+        """Cut the power of all nodes and restart them at once."""
         for machine in self.machines:
             self.do_crash(machine.node_id)
         for machine in self.machines:
             self.do_restart(machine.node_id)
 
     def do_split(self, mask: int) -> None:
-        """Nodes whose bit is set on one side, the others on the other."""
+        """Partition the network between the nodes whose bit is set and the others."""
         size = range(len(self.machines))
         self.blocked = {(a, b) for a in size for b in size if (mask >> a & 1) != (mask >> b & 1)}
 
     def do_heal(self) -> None:
-        """All links are open."""
+        """End all network partitions."""
         self.blocked.clear()
 
-    def do_weather(self, loss_percent: int, repeat_percent: int, max_delay_ms: int) -> None:
-        """How the network is from now on."""
+    def do_network(self, loss_percent: int, repeat_percent: int, max_delay_ms: int) -> None:
+        """Set the network's rates of lost and repeated messages, and its longest delay."""
         self.loss_percent, self.repeat_percent = loss_percent, repeat_percent
         self.delay_ms = (1, max(max_delay_ms, 1))
 
     def do_disk(self, node_id: int, max_ms: int) -> None:
-        """How long one node's syncs take from now on."""
+        """Set the longest sync time of a node's disk."""
         self.machines[node_id].disk_ms = max_ms
 
     def do_hint(self, node_id: int, peer: int) -> None:
-        """A node is told that a peer's process is gone, true or not."""
+        """Tell a node that a peer's process has died, whether that is true or not."""
         machine = self.machines[node_id]
         if machine.node is not None and peer != node_id:
             commit_index, term = machine.node.commit_index, machine.node.term
@@ -343,12 +339,12 @@ class Simulation:
             self._after(machine, commit_index, term)
 
     def do_hints(self, peer: int) -> None:
-        """Everybody is told so."""
+        """Tell all nodes that a peer's process has died."""
         for machine in self.machines:
             self.do_hint(machine.node_id, peer)
 
     def do_transfer(self, target: int) -> None:
-        """Every leader is to hand over to that node."""
+        """Ask every leader to transfer its leadership to a node."""
         for machine, node in self._running(Role.LEADER):
             try:
                 node.transfer_leadership(target, self.now_ms)
@@ -357,7 +353,7 @@ class Simulation:
             self._after(machine, node.commit_index, node.term)
 
     def do_snapshot(self, node_id: int) -> None:
-        """A node writes a snapshot of what it has applied."""
+        """Let a node write a snapshot of its state."""
         machine = self.machines[node_id]
         node = machine.node
         if node is None or not node.applied_index:
@@ -372,17 +368,15 @@ class Simulation:
         machine.durable.drop_before(node.first_index)
 
     def do_change(self, kind: int, node_id: int) -> None:
-        """Every leader is to change the members."""
+        """Propose a membership change to every leader."""
         self._change(lambda _: list(ChangeKind)[kind], node_id)
 
     def _change(self, kind: Callable[[Membership], ChangeKind], node_id: int) -> None:
-        folder = self.machines[node_id].folder
+        directory_id = self.machines[node_id].directory_id
         for machine, node in self._running(Role.LEADER):
-            change = MembershipChange(
-                kind(node.membership), node_id, f"node{node_id}:1", folder=folder
-            )
+            change = MembershipChange(kind(node.membership), node_id, f"node{node_id}:1", directory_id=directory_id)
             if change.kind is ChangeKind.REMOVE and lost(node.membership, self.machines):
-                # Nobody who stays could make up for the lost one: the broker refuses it, too.
+                # No remaining voter could replace the one that lost its disk. The broker rejects this, too.
                 continue
             try:
                 node.propose_membership(change, self.now_ms)
@@ -391,7 +385,7 @@ class Simulation:
             self._after(machine, node.commit_index, node.term)
 
     def do_lose(self, node_id: int) -> None:
-        """A node loses its disk and comes back with an empty one: one at a time, and where a majority is left."""
+        """Restart a node with an empty disk, if no other one has lost its disk and a majority remains."""
         known = [node.membership for _, node in self._running()]
         if len(known) < len(self.machines) or any(
             len(members.voters) < 3 or lost(members, self.machines) for members in known
@@ -399,38 +393,38 @@ class Simulation:
             return
         machine = self.machines[node_id]
         self.do_crash(node_id)
-        machine.folder += b"'"
+        machine.directory_id += b"'"
         machine.former, machine.durable = machine.durable, Durable()
         self.seen["lost folders"] += 1
         self._start(machine)
 
     def do_readmit(self, node_id: int) -> None:
-        """Every leader does the next step for a node that has lost its folder: out, in again, a vote."""
+        """Propose the next change for a node that has lost its disk: remove it, add it as a learner, promote it."""
 
         machine = self.machines[node_id]
-        if b"'" in machine.folder:
+        if b"'" in machine.directory_id:
             self._change(machine.way_back, node_id)
 
-    # The end.
+    # Results.
 
     def leaders(self) -> list[int]:
-        """Who believes to lead."""
+        """Return the nodes that consider themselves the leader."""
         return [machine.node_id for machine, _ in self._running(Role.LEADER)]
 
     def node(self, node_id: int) -> RaftNode:
-        """A running node."""
+        """Return a running node."""
         node = self.machines[node_id].node
         assert node is not None
         return node
 
     def leader(self) -> RaftNode:
-        """The only leader."""
+        """Return the only leader."""
         leaders = self.leaders()
         assert len(leaders) == 1, f"leaders: {leaders}"
         return self.node(leaders[0])
 
     def wait_for_leader(self, timeouts: int = 10) -> RaftNode:
-        """Run until one node leads and has committed an entry of its term."""
+        """Run until there is one leader that has committed an entry of its term, and return it."""
         for _ in range(timeouts * 10):
             for _, node in self._running(Role.LEADER):
                 if node.commit_index >= node._core.term_start_index and len(self.leaders()) == 1:
@@ -439,9 +433,9 @@ class Simulation:
         raise AssertionError(f"no leader within {timeouts} election timeouts")
 
     def converge(self, timeouts: int = 12) -> None:
-        """Heal everything: soon there is one leader, and all its members have the same log and state."""
+        """End all faults, and check that soon there is one leader and all members have the same log and state."""
         self.do_heal()
-        self.do_weather(0, 0, 5)
+        self.do_network(0, 0, 5)
         for machine in self.machines:
             machine.disk_ms = 1
             self.do_restart(machine.node_id)
@@ -459,20 +453,14 @@ class Simulation:
         )
 
     def _idle(self, leader: RaftNode) -> bool:
-        return (
-            leader.commit_index == leader.last_index
-            and leader.last_index == self.ghost.last_committed
-        )
+        return leader.commit_index == leader.last_index and leader.last_index == self.ghost.last_committed
 
     def _has_converged(self) -> bool:
         leaders = self.leaders()
         if len(leaders) != 1 or not self.node(leaders[0]).membership.find(leaders[0]):
             return False
         leader = self.node(leaders[0])
-        if (
-            leader.commit_index != leader.last_index
-            or leader.commit_index < leader._core.term_start_index
-        ):
+        if leader.commit_index != leader.last_index or leader.commit_index < leader._core.term_start_index:
             return False
         members = [self.machines[member.node_id] for member in leader.membership.members]
         return all(

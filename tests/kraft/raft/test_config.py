@@ -1,4 +1,4 @@
-"""Settings that cannot work are refused, by name and value."""
+"""Invalid Raft settings raise an error that names them."""
 
 from typing import Any
 
@@ -7,7 +7,7 @@ import pytest
 from ottla.kraft.raft.config import RaftConfig, RaftConfigError
 
 
-def test_the_defaults_work() -> None:
+def test_the_defaults_are_valid() -> None:
     assert RaftConfig(node_id=0).election_timeout_ms == 1000
 
 
@@ -23,6 +23,6 @@ def test_the_defaults_work() -> None:
         ({"trailing_entries": -1}, "trailing_entries"),
     ],
 )
-def test_nonsense_is_refused(settings: dict[str, Any], message: str) -> None:
+def test_invalid_settings_are_rejected(settings: dict[str, Any], message: str) -> None:
     with pytest.raises(RaftConfigError, match=message):
         RaftConfig(**{"node_id": 1, **settings})

@@ -1,4 +1,4 @@
-"""`peer_unreachable`: a dead process is noticed by its refused connections, long before a timeout."""
+"""`peer_unreachable`: refused connections reveal a dead leader long before the election timeout."""
 
 import pytest
 
@@ -6,10 +6,11 @@ from ottla.kraft.raft.messages import AppendEntries
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, only
 from tests.kraft.raft.simulation import Simulation
+from tests.soak import histories
 
 
 @pytest.mark.parametrize("voters", [3, 5])
-def test_with_hints_a_dead_leader_is_replaced_in_a_fraction_of_the_timeout(voters: int) -> None:
+def test_after_a_hint_a_dead_leader_is_replaced_in_a_fraction_of_the_timeout(voters: int) -> None:
     gaps = []
     for seed in range(60):
         simulation = Simulation(seed, voters=voters)
@@ -34,8 +35,8 @@ def _has_committed(simulation: Simulation) -> bool:
     return leader.commit_index >= leader._core.term_start_index
 
 
-@pytest.mark.parametrize("seed", range(10))
-def test_a_false_hint_to_one_follower_disturbs_nobody(seed: int) -> None:
+@pytest.mark.parametrize("seed", range(histories(10)))
+def test_a_wrong_hint_to_one_follower_does_not_depose_the_leader(seed: int) -> None:
     simulation = Simulation(seed)
     leader = simulation.wait_for_leader()
     assert leader.leader_id is not None
@@ -46,7 +47,7 @@ def test_a_false_hint_to_one_follower_disturbs_nobody(seed: int) -> None:
     assert len(simulation.leader_changes) == 1
 
 
-def test_false_hints_to_everybody_cost_an_election_and_nothing_else() -> None:
+def test_wrong_hints_to_all_voters_only_cause_an_election() -> None:
     simulation = Simulation(4)
     leader = simulation.wait_for_leader()
     assert leader.leader_id is not None
@@ -59,7 +60,7 @@ def test_false_hints_to_everybody_cost_an_election_and_nothing_else() -> None:
     assert len([data for _, data in simulation.ghost.committed if data]) >= 6
 
 
-def test_a_voter_that_was_told_so_too_votes_inside_the_lease() -> None:
+def test_a_voter_that_got_the_hint_votes_before_the_election_timeout() -> None:
     bench = Bench(term=1)
     bench.follow(2)
     assert not bench.ask_for_pre_vote(3, term=2).granted
@@ -68,7 +69,7 @@ def test_a_voter_that_was_told_so_too_votes_inside_the_lease() -> None:
     assert bench.ask_for_vote(3, term=2)
 
 
-def test_a_heartbeat_takes_a_hint_back() -> None:
+def test_a_heartbeat_cancels_a_hint() -> None:
     bench = Bench(term=1)
     bench.follow(2)
     bench.node.peer_unreachable(2, bench.now_ms)
@@ -85,7 +86,7 @@ def test_a_hint_about_another_follower_changes_nothing() -> None:
     assert bench.node.next_deadline() == deadline
 
 
-def test_hints_again_and_again_do_not_put_the_election_off() -> None:
+def test_repeated_hints_do_not_delay_the_election() -> None:
     bench = Bench(term=1)
     bench.follow(2)
     for _ in range(60):
@@ -94,7 +95,7 @@ def test_hints_again_and_again_do_not_put_the_election_off() -> None:
     assert bench.node.role is Role.PRE_CANDIDATE
 
 
-def test_a_leader_probes_a_follower_that_was_reported_dead() -> None:
+def test_a_leader_resends_entries_to_a_follower_that_was_reported_dead() -> None:
     bench = Bench()
     bench.lead()
     bench.acknowledge(2, 1)

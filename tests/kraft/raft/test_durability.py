@@ -1,4 +1,4 @@
-"""What is handed to the disk, and what its answers mean when the log was cut meanwhile."""
+"""Durability decides what to persist, and what is durable when the log is truncated during a write."""
 
 from ottla.kraft.raft.durability import Durability
 from ottla.kraft.raft.log import RaftLog
@@ -26,12 +26,12 @@ class _Disk:
         return persist
 
 
-def test_nothing_new_is_nothing_to_persist() -> None:
+def test_without_changes_there_is_nothing_to_persist() -> None:
     disk = _Disk(1, 1)
     assert disk.durability.take(0, None, disk.log) is None
 
 
-def test_each_entry_and_each_hard_state_is_handed_over_once() -> None:
+def test_each_entry_and_hard_state_is_persisted_once() -> None:
     disk = _Disk()
     disk.append(*entries_of(1, 1))
     first = disk.take(1, 2)
@@ -43,7 +43,7 @@ def test_each_entry_and_each_hard_state_is_handed_over_once() -> None:
     assert second.hard_state is None
 
 
-def test_many_changes_between_two_calls_are_one_persist() -> None:
+def test_many_changes_are_persisted_together() -> None:
     disk = _Disk(1, 1, 1)
     disk.cut(3)
     disk.append(Entry(3, 2), Entry(4, 2))
@@ -54,7 +54,7 @@ def test_many_changes_between_two_calls_are_one_persist() -> None:
     assert [(entry.index, entry.term) for entry in persist.entries] == [(2, 3)]
 
 
-def test_a_cut_of_entries_never_handed_over_is_not_told_to_the_disk() -> None:
+def test_truncating_entries_that_were_never_persisted_needs_no_write() -> None:
     disk = _Disk(1)
     disk.append(Entry(2, 1), Entry(3, 1))
     disk.cut(3)
@@ -63,8 +63,8 @@ def test_a_cut_of_entries_never_handed_over_is_not_told_to_the_disk() -> None:
     assert [entry.index for entry in persist.entries] == [2]
 
 
-def test_what_was_cut_while_on_its_way_is_not_durable_when_the_answer_comes() -> None:
-    """The same index and term may come back later and be on its way anew (etcd's ABA problem)."""
+def test_entries_that_are_truncated_during_their_write_do_not_become_durable() -> None:
+    """An entry with the same index and term may be appended and written again later (etcd's ABA problem)."""
     disk = _Disk(1)
     disk.append(Entry(2, 2), Entry(3, 2))
     first = disk.take(2)
@@ -81,7 +81,7 @@ def test_what_was_cut_while_on_its_way_is_not_durable_when_the_answer_comes() ->
     assert disk.durability.durable_hard_state == HardState(4)
 
 
-def test_an_answer_covers_all_persists_before_it() -> None:
+def test_a_completed_write_covers_all_earlier_ones() -> None:
     disk = _Disk()
     for index in (1, 2, 3):
         disk.append(Entry(index, 1))
@@ -90,7 +90,7 @@ def test_an_answer_covers_all_persists_before_it() -> None:
     assert disk.durability.persisted_index == 3
 
 
-def test_until_a_snapshot_is_durable_only_the_committed_part_of_the_old_log_counts() -> None:
+def test_until_a_snapshot_is_durable_only_the_committed_entries_of_the_old_log_count() -> None:
     disk = _Disk(1, 1, 1, 1)
     snapshot = snapshot_of(9, 4, 1)
     disk.log.reset(9, 4)

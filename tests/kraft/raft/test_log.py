@@ -1,4 +1,4 @@
-"""The log in memory, against a plain list."""
+"""The log in memory, compared with a list."""
 
 import pytest
 from hypothesis import given
@@ -18,7 +18,7 @@ def test_an_empty_log_ends_at_its_base() -> None:
 
 
 @given(st.data())
-def test_appends_cuts_and_compactions_match_a_list(data: st.DataObject) -> None:
+def test_appends_truncations_and_compactions_match_a_list(data: st.DataObject) -> None:
     log, model, base, term = RaftLog(0, 0), list[Entry](), 0, 1
     for _ in range(data.draw(st.integers(0, 30))):
         act = data.draw(st.sampled_from(("append", "append", "cut", "compact")))
@@ -43,10 +43,9 @@ def test_appends_cuts_and_compactions_match_a_list(data: st.DataObject) -> None:
 
 
 @pytest.mark.parametrize(
-    ("first", "last", "max_bytes", "count"),
-    [(1, 5, 1 << 20, 5), (1, 5, 54, 2), (2, 2, 1, 1), (3, 2, 99, 0)],
+    ("first", "last", "max_bytes", "count"), [(1, 5, 1 << 20, 5), (1, 5, 54, 2), (2, 2, 1, 1), (3, 2, 99, 0)]
 )
-def test_a_slice_ends_before_the_limit_but_has_at_least_one_entry(
+def test_a_slice_respects_the_limit_but_has_at_least_one_entry(
     first: int, last: int, max_bytes: int, count: int
 ) -> None:
     log = RaftLog(0, 0, entries_of(1, 1, 1, 1, 1))
@@ -54,17 +53,14 @@ def test_a_slice_ends_before_the_limit_but_has_at_least_one_entry(
 
 
 @pytest.mark.parametrize(
-    ("index", "term", "expected"),
-    [(9, 9, 6), (4, 2, 4), (6, 2, 4), (6, 1, 2), (6, 0, 0), (3, 1, 2)],
+    ("index", "term", "expected"), [(9, 9, 6), (4, 2, 4), (6, 2, 4), (6, 1, 2), (6, 0, 0), (3, 1, 2)]
 )
-def test_where_two_logs_may_agree_at_the_latest(index: int, term: int, expected: int) -> None:
+def test_last_not_above_returns_the_last_entry_that_two_logs_may_share(index: int, term: int, expected: int) -> None:
     log = RaftLog(0, 0, entries_of(1, 1, 2, 2, 5, 5))
     assert log.last_not_above(index, term) == expected
 
 
-@pytest.mark.parametrize(
-    "entry", [Entry(2, 1), Entry(4, 1), Entry(3, 0)], ids=["twice", "gap", "older term"]
-)
-def test_an_entry_that_does_not_follow_is_our_bug(entry: Entry) -> None:
+@pytest.mark.parametrize("entry", [Entry(2, 1), Entry(4, 1), Entry(3, 0)], ids=["twice", "gap", "older term"])
+def test_an_entry_out_of_order_fails_an_assertion(entry: Entry) -> None:
     with pytest.raises(AssertionError):
         RaftLog(0, 0, entries_of(1, 1)).append(entry)

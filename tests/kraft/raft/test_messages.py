@@ -1,4 +1,4 @@
-"""Messages survive their bytes; bytes that are none are refused."""
+"""The encoding of Raft messages."""
 
 import msgspec
 import pytest
@@ -35,9 +35,7 @@ message = st.one_of(
     st.builds(PreVoteResponse, *head, st.booleans()),
     st.builds(RequestVote, *head, number, number, st.booleans()),
     st.builds(RequestVoteResponse, *head, st.booleans()),
-    st.builds(
-        AppendEntries, *head, number, number, number, number, st.lists(entry, max_size=3).map(tuple)
-    ),
+    st.builds(AppendEntries, *head, number, number, number, number, st.lists(entry, max_size=3).map(tuple)),
     st.builds(AppendEntriesResponse, *head, st.booleans(), number, number, number, number, number),
     st.builds(InstallSnapshot, *head, snapshot, number, st.binary(max_size=50)),
     st.builds(InstallSnapshotResponse, *head, number, number, st.booleans()),
@@ -46,26 +44,20 @@ message = st.one_of(
 
 
 @given(message)
-def test_a_message_is_the_same_after_its_bytes(sent: AnyMessage) -> None:
+def test_decoding_restores_a_message(sent: AnyMessage) -> None:
     assert decode(encode(sent)) == sent
 
 
 @given(membership)
-def test_a_membership_is_the_same_after_its_bytes(members: Membership) -> None:
+def test_decoding_restores_a_membership(members: Membership) -> None:
     assert Membership.decode(members.encode()) == members
 
 
-@pytest.mark.parametrize(
-    "garbage", [b"", b"\x00", b"GET / HTTP/1.1\r\n", b"\x94\x63\x01\x02\x03", b"\x91\x05"]
-)
-def test_bytes_that_are_no_message_are_refused(garbage: bytes) -> None:
+@pytest.mark.parametrize("garbage", [b"", b"\x00", b"GET / HTTP/1.1\r\n", b"\x94\x63\x01\x02\x03", b"\x91\x05"])
+def test_invalid_bytes_are_rejected(garbage: bytes) -> None:
     with pytest.raises(msgspec.DecodeError):
         decode(garbage)
 
 
-def test_the_numbers_of_entry_kinds_stand_in_logs_and_never_change() -> None:
-    assert {kind.name: int(kind) for kind in EntryKind} == {
-        "COMMAND": 0,
-        "NOOP": 1,
-        "MEMBERSHIP": 2,
-    }
+def test_the_numbers_of_entry_kinds_never_change() -> None:
+    assert {kind.name: int(kind) for kind in EntryKind} == {"COMMAND": 0, "NOOP": 1, "MEMBERSHIP": 2}

@@ -1,6 +1,6 @@
-"""Thousands of histories by chance: the invariants hold after every event, and after healing everybody converges.
+"""Thousands of random schedules: the invariants hold after every event, and the nodes converge when all faults end.
 
-Replay one seed with `simulate(seed)`; what hypothesis finds it shrinks to a schedule that can be pasted into a test.
+To repeat one, call `simulate(seed)`. Hypothesis shrinks a failure to a short schedule, which can be copied into a test.
 """
 
 import random
@@ -19,7 +19,7 @@ SEEDS_PER_TEST = 50
 
 
 def simulate(seed: int) -> Simulation:
-    """One history: some work and some faults, then everything is healed."""
+    """Run a random schedule of work and faults, then end all faults and check that the nodes converge."""
     rng = random.Random(seed)
     voters, spares = rng.choice((1, 2, 3, 3, 3, 5)), rng.choice((0, 1, 2))
     simulation = Simulation(seed, voters=voters, spares=spares)
@@ -29,7 +29,7 @@ def simulate(seed: int) -> Simulation:
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS, SEEDS_PER_TEST))
-def test_histories_by_chance_keep_every_invariant_and_converge(first: int) -> None:
+def test_random_schedules_keep_all_invariants_and_converge(first: int) -> None:
     committed = reads = events = lost = 0
     for seed in range(first, first + SEEDS_PER_TEST):
         try:
@@ -40,14 +40,14 @@ def test_histories_by_chance_keep_every_invariant_and_converge(first: int) -> No
         reads += simulation.ghost.completed_reads
         events += simulation.events
         lost += simulation.seen["lost folders"]
-    # A thin history proves nothing.
+    # Schedules in which little happens prove nothing.
     assert committed > 20 * SEEDS_PER_TEST
     assert reads > SEEDS_PER_TEST
     assert events > 200 * SEEDS_PER_TEST
     assert lost > SEEDS_PER_TEST // 10
 
 
-def test_equal_seeds_make_equal_histories() -> None:
+def test_equal_seeds_have_equal_results() -> None:
     traces = []
     for _ in range(2):
         simulation = Simulation(7, voters=3, spares=1, trace=True)
@@ -77,9 +77,7 @@ schedules = st.lists(
         _acts("isolate", _node),
         _acts("split", st.integers(0, (1 << NODES) - 1)),
         _acts("heal"),
-        _acts(
-            "weather", st.sampled_from((0, 30)), st.sampled_from((0, 20)), st.sampled_from((5, 400))
-        ),
+        _acts("network", st.sampled_from((0, 30)), st.sampled_from((0, 20)), st.sampled_from((5, 400))),
         _acts("disk", _node, st.sampled_from((0, 20, 300))),
         _acts("hint", _node, _node),
         _acts("transfer", _node),
@@ -92,11 +90,9 @@ schedules = st.lists(
 )
 
 
-@settings(
-    max_examples=150, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck)
-)
+@settings(max_examples=150, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(schedule=schedules, seed=st.integers(0, 1000))
-def test_schedules_that_hypothesis_makes_up(schedule: list[Act], seed: int) -> None:
+def test_schedules_of_hypothesis_keep_all_invariants_and_converge(schedule: list[Act], seed: int) -> None:
     simulation = Simulation(seed, voters=3, spares=NODES - 3)
     simulation.run(2000)
     simulation.play(schedule)

@@ -2,6 +2,8 @@
 
 import asyncio
 from collections import defaultdict
+from datetime import datetime, timedelta
+from itertools import pairwise
 
 import msgspec
 import pytest
@@ -14,8 +16,8 @@ from ottla.client.consumer import Consumer
 from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord
 from ottla.lab.cluster import Cluster
-from ottla.parking.retry import Exponential, Retry
-from tests.patience import LIMIT_S
+from ottla.retries.core.policy import Exponential, Retry
+from tests.timeouts import LIMIT_S
 
 QUICK = Retry(attempts=5, backoff=Exponential("20ms", "200ms"), in_memory=2, in_memory_for="1s")
 
@@ -70,7 +72,7 @@ def test_what_is_given_up_is_among_the_dead_letters(ottla_cluster: Cluster) -> N
     app = App(group, bootstrap=ottla_cluster.grpc)
     done = []
 
-    @app.listen(topic, retry=QUICK)
+    @app.listen(topic, retry=Retry(5, QUICK.backoff, outage_timeout="0s"))
     def charge(order: Order) -> None:
         if order.number == 1:
             raise ValueError("no such article")
@@ -169,7 +171,7 @@ def test_a_group_of_another_program_is_left_alone(ottla_cluster: Cluster) -> Non
             async with app:
                 raise AssertionError("it must not begin")
 
-    with pytest.raises(AppError, match=f"at work on {theirs} \\(the-others\\)"):
+    with pytest.raises(AppError, match=f"already used for {theirs} \\(the-others\\)"):
         asyncio.run(work())
 
 
@@ -202,3 +204,31 @@ def test_a_parking_log_gets_the_partitions_of_its_topic(ottla_cluster: Cluster) 
             await ottla_cluster.until(lambda: len(done) == 3, timeout=LIMIT_S)
 
     asyncio.run(work())
+
+
+def test_a_scheduled_function_runs_once_for_all_workers(ottla_cluster: Cluster) -> None:
+    group, topic = ottla_cluster.group(), ottla_cluster.topic()
+    runs: list[datetime] = []
+
+    def worker() -> App:
+        app = App(group, bootstrap=ottla_cluster.grpc)
+
+        @app.every("1s")
+        async def remind(due: datetime) -> None:
+            runs.append(due)
+            await app.send(topic, "pay!", delay="100ms")
+
+        return app
+
+    async def work() -> None:
+        async with worker():
+            async with worker():
+                await ottla_cluster.until(lambda: len(runs) >= 3, timeout=LIMIT_S)
+            seen = len(runs)
+            # One of them has left, and the schedule continues.
+            await ottla_cluster.until(lambda: len(runs) >= seen + 2, timeout=LIMIT_S)
+
+    asyncio.run(work())
+    assert len(set(runs)) == len(runs)
+    assert all((later - earlier) % timedelta(seconds=1) == timedelta(0) for earlier, later in pairwise(runs))
+    assert len(ottla_cluster.read(topic, len(runs))) == len(runs)

@@ -108,9 +108,7 @@ def test_what_was_opened_is_closed_when_a_later_factory_fails() -> None:
 
 
 def test_other_parameters_are_left_to_the_caller() -> None:
-    async def handler(
-        order: dict[str, Any], note: Annotated[str, "a note"], message: Message
-    ) -> None: ...
+    async def handler(order: dict[str, Any], note: Annotated[str, "a note"], message: Message) -> None: ...
 
     assert Dependencies(parameters(handler, "handler"), [Message]).names == frozenset()
 

@@ -6,15 +6,15 @@ import sys
 from collections import Counter, defaultdict
 from functools import partial
 
+import pytest
+
 from ottla import App, DeadLetter, DeadLetters, Exponential, Message, Retry
 from ottla.lab.cluster import Cluster
-from tests.patience import LIMIT_S
 from tests.soak import histories
+from tests.timeouts import LIMIT_S
 
 KEYS, RECORDS = 20, 600
-QUICK = Retry(
-    attempts=1000, backoff=Exponential("20ms", "200ms"), in_memory=2, pause_when_failing=None
-)
+QUICK = Retry(attempts=1000, backoff=Exponential("20ms", "200ms"), in_memory=2, outage_timeout="0s")
 
 
 class Shop:
@@ -56,6 +56,7 @@ async def through_deaths(cluster: Cluster, shop: Shop) -> None:
         await cluster.until(partial(shop.has, RECORDS), timeout=LIMIT_S)
 
 
+@pytest.mark.sampled
 def test_a_leader_dies_while_keys_are_parked(ottla_cluster: Cluster) -> None:
     for seed in range(histories(2)):
         shop = Shop(seed)
@@ -65,9 +66,10 @@ def test_a_leader_dies_while_keys_are_parked(ottla_cluster: Cluster) -> None:
             assert firsts == sorted(firsts), f"seed {seed}: {key!r} has lost its order: {numbers}"
 
 
-LETTERS = 10_000
+DEAD_LETTERS = 10_000
 
 
+@pytest.mark.extended
 def test_letters_come_back_once_though_their_redrive_is_killed(ottla_cluster: Cluster) -> None:
     topic, group, mended = ottla_cluster.topic(partitions=3), ottla_cluster.group(), False
     handled: Counter[bytes | None] = Counter()
@@ -84,12 +86,12 @@ def test_letters_come_back_once_though_their_redrive_is_killed(ottla_cluster: Cl
 
     async def work() -> None:
         nonlocal mended
-        records = [(f"key-{n % 500}", str(n)) for n in range(LETTERS)]
-        async with app, DeadLetters(group, bootstrap=ottla_cluster.grpc) as letters:
+        records = [(f"key-{n % 500}", str(n)) for n in range(DEAD_LETTERS)]
+        async with app, DeadLetters(group, bootstrap=ottla_cluster.grpc) as dead_letters:
             await asyncio.to_thread(ottla_cluster.send, topic, records)
 
             async def are_dead() -> bool:
-                return len(await letters.find()) == LETTERS
+                return len(await dead_letters.find()) == DEAD_LETTERS
 
             await ottla_cluster.until(are_dead, timeout=LIMIT_S)
             mended = True
@@ -99,7 +101,7 @@ def test_letters_come_back_once_though_their_redrive_is_killed(ottla_cluster: Cl
             await killed.wait()
             again = await asyncio.create_subprocess_exec(*command)
             assert await again.wait() == 0
-            await ottla_cluster.until(lambda: len(handled) == LETTERS, timeout=LIMIT_S)
+            await ottla_cluster.until(lambda: len(handled) == DEAD_LETTERS, timeout=LIMIT_S)
 
     asyncio.run(work())
     assert set(handled.values()) == {1}

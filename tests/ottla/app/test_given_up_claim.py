@@ -5,14 +5,14 @@ from collections.abc import Sequence
 
 import pytest
 
-from ottla.app.sdk import WallClock
+from ottla.app.sdk import SdkClock
 from ottla.client.records import TopicPartition
-from ottla.dispatch.dispatcher import Dispatcher, Settings
-from ottla.dispatch.letter_box import LetterBox, Source
-from ottla.parking.retry import Retry
-from ottla.parking.turns import Limits
 from ottla.records.record import Record
-from ottla.testing.memory_cluster import MemoryCluster, MemoryTail
+from ottla.retries.core.key_scheduler import HandlerLimits
+from ottla.retries.core.policy import Retry
+from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
+from ottla.retries.dispatcher import Dispatcher, DispatchSettings
+from ottla.testing.memory_cluster import MemoryCluster, MemoryLogReader
 
 
 class Nowhere:
@@ -23,7 +23,7 @@ class Nowhere:
         return False
 
 
-class Endless(MemoryTail):
+class Endless(MemoryLogReader):
     """Nothing comes of it."""
 
     closed = False
@@ -52,12 +52,12 @@ def test_a_claim_that_is_cancelled_reads_no_further() -> None:
         logs = Silent()
         where = TopicPartition("orders", 0)
         dispatcher = Dispatcher(
-            Source("billing", *where),
-            Settings(Retry(), Limits()),
+            SourcePartition("billing", *where),
+            DispatchSettings(Retry(), HandlerLimits()),
             logs,
-            LetterBox(logs, "billing"),
+            DeadLetterTopic(logs, "billing"),
             Nowhere(),
-            WallClock(),
+            SdkClock(),
         )
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.01):

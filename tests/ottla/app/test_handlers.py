@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import msgspec
@@ -73,7 +74,7 @@ def test_an_hour_of_waiting_takes_no_time() -> None:
 def test_handlers_say_what_becomes_of_a_record() -> None:
     app, seen = App("billing"), list[int]()
 
-    @app.listen("orders", retry=Retry(fatal=KeyError))
+    @app.listen("orders", retry=Retry(non_retryable=KeyError))
     async def charge(order: Order, message: Message) -> None:
         seen.append(order.number)
         if order.number == 0:
@@ -94,7 +95,7 @@ def test_handlers_say_what_becomes_of_a_record() -> None:
     assert seen == [0, 1, 2, 2, 3]
     assert why[-1] == "'price'"
     assert "no such customer" in why
-    assert sum("the value is no Order" in each for each in why) == 2
+    assert sum("the value is not a valid Order" in each for each in why) == 2
 
 
 @pytest.mark.parametrize("after", ["skip", "follow", "block"])
@@ -137,9 +138,9 @@ def test_the_first_handler_that_wants_a_record_gets_it() -> None:
 
 def test_handlers_of_a_topic_agree_about_its_settings() -> None:
     app = App("billing")
-    app.listen("orders", keys_at_once=2)(_nothing)
+    app.listen("orders", concurrency=2)(_nothing)
     with pytest.raises(AppError, match="all listen to orders"):
-        app.listen("orders", keys_at_once=3)(_nothing)
+        app.listen("orders", concurrency=3)(_nothing)
 
 
 def test_patterns_take_topics_of_others_and_not_those_of_apps() -> None:
@@ -196,6 +197,60 @@ def test_middleware_and_lifespan_are_around_handlers() -> None:
         test.send("orders", numbered(2))
         test.settle()
     assert told == ["open", *_around(0), *_around(1), "closed"]
+
+
+def test_middleware_is_around_batches() -> None:
+    told = list[object]()
+
+    async def decrypted(messages: list[Message], call: Callable[[list[Message]], Awaitable[Any]]) -> Any:
+        try:
+            return await call([each._replace(value=(each.value or b"").lower()) for each in messages])
+        except PartialFailure as error:
+            told.append(f"{len(messages)} messages, {error.failed} has failed")
+            raise
+
+    app = App("billing", middleware=[decrypted])
+
+    @app.listen("orders", batch=10, retry=Retry(attempts=1, outage_timeout="0s"))
+    async def charge(orders: list[dict[str, str]]) -> None:
+        told.append(orders)
+        raise PartialFailure(1)
+
+    with TestApp(app) as test:
+        test.send("orders", [("ann", b'{"A": "B"}'), ("bob", b"NO JSON"), ("eve", b'{"C": "D"}')])
+        test.settle()
+        assert {each.key for each in test.read("billing.dead-letters")} == {b"bob", b"eve"}
+    assert told[:2] == [[{"a": "b"}, {"c": "d"}], "3 messages, 1 has failed"]
+
+
+def test_a_middleware_that_withholds_messages_fails_the_batch() -> None:
+    async def first(messages: list[Message], call: Callable[[list[Message]], Awaitable[Any]]) -> Any:
+        return await call(messages[:1])
+
+    app = App("billing", middleware=[first])
+    app.listen("orders", batch=10, retry=Retry(attempts=1, outage_timeout="0s"))(_nothing)
+    with TestApp(app) as test:
+        test.send("orders", numbered(3, None))
+        test.settle()
+        assert len(test.read("billing.dead-letters")) == 3
+
+
+def test_a_delayed_record_arrives_at_its_time() -> None:
+    app = App("billing")
+
+    @app.listen("orders")
+    async def remind(order: Order) -> None:
+        await app.send("reminders", "pay!", key="ann", delay="5m")
+        await app.send("reminders", "last call", key="ann", deliver_at=datetime.now(UTC) + timedelta(days=2))
+
+    with TestApp(app) as test:
+        test.send("orders", numbered(1))
+        test.advance("4m")
+        assert not test.read("reminders")
+        test.advance("1m")
+        assert [each.value for each in test.read("reminders")] == [b"pay!"]
+        test.advance("2d")
+        assert [each.value for each in test.read("reminders")] == [b"pay!", b"last call"]
 
 
 def _around(number: int) -> list[str]:
@@ -278,10 +333,10 @@ def unasked(acknowledgment: Acknowledgment) -> None: ...
         (unreadable, {}, "parameter order"),
         (unasked, {}, "ack=Ack\\(manual=True\\)"),
         (_nothing, {"ack": Ack(manual=True)}, "needs a parameter annotated with ottla.Acknowl"),
-        (_nothing, {"keys_at_once": 0}, "at least one record"),
+        (_nothing, {"concurrency": 0}, "must be at least 1"),
         (two_payloads, {"batch": 5}, "parameter first must be a list"),
-        (_nothing, {"batch": 5, "to": "receipts"}, "for single records"),
-        (_nothing, {"batch": 5, "wanted": bool}, "for single records"),
+        (_nothing, {"batch": 5, "to": "receipts"}, "do not work with batches"),
+        (_nothing, {"batch": 5, "wanted": bool}, "do not work with batches"),
     ],
 )
 def test_a_function_that_cannot_be_served_is_refused_at_once(
@@ -311,7 +366,7 @@ def test_a_batch_counts_for_what_is_committed() -> None:
 
 def test_retry_topics_are_those_of_spring_kafka() -> None:
     app, seen = App("billing"), list[tuple[str, int, int]]()
-    retry = RetryTopics(attempts=3, backoff=Exponential("1h", "2h"), fatal=KeyError)
+    retry = RetryTopics(attempts=3, backoff=Exponential("1h", "2h"), non_retryable=KeyError)
 
     @app.listen("orders", retry=retry)
     async def charge(order: Order, message: Message) -> None:
@@ -326,13 +381,10 @@ def test_retry_topics_are_those_of_spring_kafka() -> None:
         test.advance("59m")
         assert [each[1] for each in seen] == [0, 1, 2], "others of its key overtake it"
         test.settle()
-        letters = test.read("orders-dlt")
+        dead_letters = test.read("orders-dlt")
     assert seen[3:] == [("orders-retry-0", 0, 2), ("orders-retry-1", 0, 3)]
-    headers = [dict(each.headers) for each in letters]
-    assert [each["kafka_exception-fqcn"] for each in headers] == [
-        b"KeyError",
-        b"ConnectionError",
-    ]
+    headers = [dict(each.headers) for each in dead_letters]
+    assert [each["kafka_exception-fqcn"] for each in headers] == [b"KeyError", b"ConnectionError"]
     assert headers[1]["kafka_original-topic"] == b"orders"
     assert headers[1]["retry_topic-attempts"] == b"\0\0\0\x04"
 
@@ -368,13 +420,13 @@ def test_who_is_not_answered_is_told_so() -> None:
     with TestApp(app) as test:
         test.send("orders", numbered(1))
         test.settle()
-    assert "nobody has answered to nobody within 0.01 s" in told[0]
+    assert "no reply to the request to nobody within 0.01 s" in told[0]
 
 
 def test_what_a_handler_sets_in_its_context_is_not_there_for_the_next_one() -> None:
     app, seen, tenant = App("billing"), list[str](), ContextVar("tenant", default="nobody")
 
-    @app.listen("orders", keys_at_once=1)
+    @app.listen("orders", concurrency=1)
     async def charge(order: Order) -> None:
         seen.append(tenant.get())
         tenant.set(f"tenant {order.number}")

@@ -6,9 +6,9 @@ import pytest
 
 from tests.mutants.table import ROOT
 
-BLOCKS = re.findall(
-    r"```python\n(.*?)```", (ROOT / "docs/handlers.md").read_text(encoding="utf-8"), re.DOTALL
-)
+pytestmark = pytest.mark.extended
+
+BLOCKS = re.findall(r"```python\n(.*?)```", (ROOT / "docs/handlers.md").read_text(encoding="utf-8"), re.DOTALL)
 
 
 def test_every_block_of_the_page_runs(pytester: pytest.Pytester) -> None:

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import random
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -12,12 +11,12 @@ import pytest
 from ottla.app.app import App
 from ottla.app.errors import DeadLetter
 from ottla.app.message import Message
-from ottla.dead_letters.letters import Letters
-from ottla.dispatch import dispatcher
-from ottla.dispatch.ports import NewRecord
 from ottla.lab.loop import simulate
-from ottla.parking.retry import AfterExhaustion, Exponential, Retry
-from tests.ottla.app.house import House, Process
+from ottla.retries import dispatcher
+from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry
+from ottla.retries.ports import NewRecord
+from tests.ottla.app.harness import Process
+from tests.ottla.app.workers import Workers
 from tests.soak import histories
 
 PARTITIONS, RECORDS = 2, 50
@@ -41,45 +40,30 @@ class Effect(NamedTuple):
     offset: int
 
 
-class History:
-    """One app in several processes, and what happens to them."""
+class History(Workers):
+    """Each record has a fate."""
 
     def __init__(self, seed: int, after: AfterExhaustion) -> None:
-        self.house = House(seed)
-        self.rng: random.Random = self.house.rng
+        super().__init__(seed)
         self.retry = Retry(
-            attempts=6,
-            backoff=Exponential("100ms", "2s"),
-            after_exhaustion=after,
-            in_memory=2,
-            in_memory_for="400ms",
+            attempts=6, backoff=Exponential("100ms", "2s"), after_exhaustion=after, in_memory=2, in_memory_for="400ms"
         )
-        self.fates = {
-            (partition, offset): self._fate()
-            for partition in range(PARTITIONS)
-            for offset in range(RECORDS)
-        }
+        self.fates = {(partition, offset): self._fate() for partition in range(PARTITIONS) for offset in range(RECORDS)}
         self.calls: defaultdict[tuple[int, int], int] = defaultdict(int)
         self.deaths: defaultdict[tuple[int, int], int] = defaultdict(int)
-        self.mended: set[tuple[int, int]] = set()
         self.effects: list[Effect] = []
-        self.processes: list[tuple[Process, App]] = []
 
     def _fate(self) -> Fate:
         kind = self.rng.random()
         failures = self.rng.randint(1, 9) if kind < 0.2 else 0
         return Fate(failures, kind > 0.97, self.rng.randint(1, 3) if 0.5 < kind < 0.52 else 0)
 
-    async def begin(self) -> None:
-        """Another process."""
-        process, app = Process(self.house), App("billing")
+    def listen(self, app: App, process: Process) -> None:
+        """See Workers."""
 
-        @app.listen("orders", retry=self.retry, keys_at_once=self.rng.choice((1, 4)))
+        @app.listen("orders", retry=self.retry, concurrency=self.rng.choice((1, 4)))
         async def handle(message: Message) -> None:
             await self._handle(process, message)
-
-        await app.serve(process)
-        self.processes.append((process, app))
 
     async def _handle(self, process: Process, message: Message) -> None:
         where = message.partition, message.offset
@@ -101,56 +85,15 @@ class History:
     async def play(self) -> None:
         """Faults for some time, then quiet until all is done."""
         for partition in range(PARTITIONS):
-            log = self.house.partition("orders", partition)
+            log = self.harness.partition("orders", partition)
             for _ in range(RECORDS):
                 log.append(NewRecord(self.rng.choice(KEYS), b"", ()), 0)
         await self.begin()
         for _ in range(self.rng.randint(0, 8)):
             await asyncio.sleep(self.rng.random() * 3)
-            await self._harm()
+            await self.harm()
         await self._calm()
         await self.end()
-
-    async def _harm(self) -> None:
-        living = [each for each in self.processes if not each[0].dead]
-        kind = self.rng.random()
-        if kind < 0.3 or not living:
-            await self.begin()
-            return
-        process, app = self.rng.choice(living)
-        if kind < 0.5:
-            process.kill()
-        elif kind < 0.7 and process.member is not None:
-            now_s = asyncio.get_running_loop().time()
-            process.member.silent_until_s = now_s + self.rng.random() * 5
-            self.house.expire(process.member)
-        elif kind < 0.8:
-            self.processes.remove((process, app))
-            await self._stop(process, app)
-        else:
-            await self._redrive(killed=self.rng.random() < 0.5)
-
-    async def _stop(self, process: Process, app: App) -> None:
-        """One of the handlers that come to their end may be deadly."""
-        stopping = asyncio.get_running_loop().create_task(app.stop())
-        died = asyncio.get_running_loop().create_task(process.died.wait())
-        await asyncio.wait((stopping, died), return_when=asyncio.FIRST_COMPLETED)
-        died.cancel()
-        if not process.dead:
-            stopping.result()
-
-    async def _redrive(self, *, killed: bool) -> None:
-        """Whoever sends dead letters again has mended what was wrong."""
-        process = Process(self.house)
-        letters = Letters(process, "billing")
-        found = await letters.find()
-        self.mended.update((each.origin.partition, each.origin.offset) for each in found)
-        work = asyncio.get_running_loop().create_task(letters.redrive(found))
-        if killed:
-            await asyncio.sleep(self.rng.random() * 0.2)
-            process.kill()
-            work.cancel()
-        await asyncio.wait([work])
 
     async def _calm(self) -> None:
         loop = asyncio.get_running_loop()
@@ -160,17 +103,10 @@ class History:
             if all(process.dead for process, _ in self.processes):
                 await self.begin()
             await asyncio.sleep(5)
-            await self._redrive(killed=False)
+            await self.redrive(killed=False)
         for process, app in self.processes:
             if not process.dead:
-                await self._stop(process, app)
-
-    async def end(self) -> None:
-        """What is left of killed processes; their tasks begin others while they end."""
-        while others := asyncio.all_tasks() - {asyncio.current_task()}:
-            for task in others:
-                task.cancel()
-            await asyncio.wait(others, timeout=1)
+                await self.stop(process, app)
 
     def missing(self) -> list[tuple[int, int]]:
         """Records without an effect."""
@@ -184,12 +120,10 @@ class History:
             firsts.setdefault((effect.partition, effect.offset), place)
         for partition in range(PARTITIONS):
             by_key: dict[bytes, int] = {}
-            for record in self.house.partition("orders", partition).records:
+            for record in self.harness.partition("orders", partition).records:
                 where = partition, record.offset
                 if record.key is not None and (waits or where not in self.mended):
-                    assert firsts[where] > by_key.get(record.key, -1), (
-                        f"record {where} overtook its key {record.key!r}"
-                    )
+                    assert firsts[where] > by_key.get(record.key, -1), f"record {where} overtook its key {record.key!r}"
                     by_key[record.key] = firsts[where]
 
 
@@ -201,6 +135,7 @@ def _cleans_often(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     logging.getLogger("ottla").setLevel(logging.NOTSET)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("after", AfterExhaustion)
 def test_workers_keep_the_order_of_keys(after: AfterExhaustion) -> None:
     for seed in range(histories(8)):

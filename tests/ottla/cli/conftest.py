@@ -32,7 +32,18 @@ Ottla = Callable[..., Ran]
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    """Four nodes that serve: one more than a topic has replicas."""
+    """Four nodes for the tests of one file, which may stop them."""
+    yield from four_nodes(tmp_path_factory)
+
+
+@pytest.fixture(scope="package")
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    """Four nodes for all files whose tests stop none."""
+    yield from four_nodes(tmp_path_factory)
+
+
+def four_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    """One more than a topic has replicas."""
     made = LocalCluster.init(
         tmp_path_factory.mktemp("cluster"),
         nodes=4,
@@ -57,10 +68,7 @@ def ottla(cluster: LocalCluster) -> Ottla:
     """Runs a command line against the cluster."""
 
     def run(line: str, *words: str, stdin: str = "") -> Ran:
-        environment = {
-            "OTTLA_BOOTSTRAP": cluster.bootstrap,
-            "OTTLA_LOCAL_DIR": str(cluster.folder),
-        }
+        environment = {"OTTLA_BOOTSTRAP": cluster.bootstrap, "OTTLA_LOCAL_DIR": str(cluster.folder)}
         done = CliRunner().invoke(app, [*line.split(), *words], input=stdin, env=environment)
         if done.exception is not None and not isinstance(done.exception, SystemExit):
             raise done.exception

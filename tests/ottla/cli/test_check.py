@@ -7,18 +7,18 @@ from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2 as pb
 from tests.ottla.cli.conftest import Ottla
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.integration
-def test_a_whole_cluster_one_without_a_node_and_one_that_is_waited_for(
-    ottla: Ottla, cluster: LocalCluster
-) -> None:
+def test_a_whole_cluster_one_without_a_node_and_one_that_is_waited_for(ottla: Ottla, cluster: LocalCluster) -> None:
     ottla("topics create checked --partitions 4")
     well = ottla("cluster check --wait 150s")
     assert (well.code, well.err) == (0, "")
-    assert "all is well: nodes that serve: 4" in well.out
+    assert "healthy: nodes that serve: 4" in well.out
     few = ottla("cluster check --nodes 5")
     assert (few.code, few.out) == (1, "")
-    assert few.err == "ottla: not well: 4 of 5 nodes have come\n"
+    assert few.err == "ottla: not healthy: 4 of 5 nodes have joined\n"
     cluster.kill(3)
     # It may take a moment until the cluster knows; then it says so at once, however long it may wait.
     while (broken := ottla("cluster check --json")).code == 0:
@@ -38,10 +38,7 @@ def test_a_duration_is_one(ottla: Ottla) -> None:
 
 
 def test_every_shortcoming_is_named_the_gravest_first() -> None:
-    brokers = [
-        pb.Broker(node_id=1, clock_off_ms=-90_000),
-        pb.Broker(node_id=2, fenced=True, disk_full=True),
-    ]
+    brokers = [pb.Broker(node_id=1, clock_off_ms=-90_000), pb.Broker(node_id=2, fenced=True, disk_full=True)]
     partitions = [
         pb.Partition(partition=0, leader_id=1, replicas=[1, 2], isr=[1]),
         pb.Partition(partition=1, leader_id=-1, replicas=[2], isr=[2]),
@@ -55,6 +52,6 @@ def test_every_shortcoming_is_named_the_gravest_first() -> None:
         "node 2 does not serve",
         "the disk of node 2 is full",
         "the clock of node 1 differs from the others'",
-        "nobody leads t-1 (`ottla topics describe --unavailable` names the node to start)",
+        "there is no leader for t-1 (`ottla topics describe --unavailable` names the node to start)",
         "a replica is missing in t-0",
     ]

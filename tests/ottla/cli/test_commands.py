@@ -20,25 +20,18 @@ def _partition(ottla: Ottla, topic: str, number: int = 0) -> dict[str, Any]:
 def test_a_partition_moves_and_the_move_can_be_waited_for(ottla: Ottla) -> None:
     ottla("topics create moving --replica-assignment 1:2:3")
     moved = ottla("topics reassign moving --partition 0 --replicas 4,2,3 --wait --json")
-    assert (moved.code, moved.facts) == (
-        0,
-        [{"topic": "moving", "partition": 0, "replicas": [4, 2, 3], "error": None}],
-    )
+    assert (moved.code, moved.facts) == (0, [{"topic": "moving", "partition": 0, "replicas": [4, 2, 3], "error": None}])
     assert _partition(ottla, "moving")["replicas"] == [4, 2, 3]
     assert ottla("topics reassignments --json").facts == []
 
 
-def test_a_move_that_cannot_end_is_listed_and_cancelled(
-    ottla: Ottla, cluster: LocalCluster
-) -> None:
+def test_a_move_that_cannot_end_is_listed_and_cancelled(ottla: Ottla, cluster: LocalCluster) -> None:
     ottla("topics create stuck --replica-assignment 1:2:3")
     cluster.pause(4)
     try:
         ottla("topics reassign stuck --partition 0 --replicas 4,2,3")
         listed = ottla("topics reassignments --json").facts
-        assert [(row["topic"], row["adding"], row["removing"]) for row in listed] == [
-            ("stuck", [4], [1])
-        ]
+        assert [(row["topic"], row["adding"], row["removing"]) for row in listed] == [("stuck", [4], [1])]
         assert listed[0]["caught_up"] == []
         assert "0 of 1" in ottla("topics reassignments").out
         for planned in ("--move-off 1", "--replication-factor 3"):
@@ -132,10 +125,7 @@ def test_preferred_leaders_are_elected_at_once(ottla: Ottla) -> None:
         ottla("topics reassign preferred --partition 0 --replicas 3,2 --wait")
         assert _partition(ottla, "preferred")["leader"] == 2
         elected = ottla("topics elect preferred --json")
-        assert (elected.code, [(row["leader"], row["result"]) for row in elected.facts]) == (
-            0,
-            [(3, "elected")],
-        )
+        assert (elected.code, [(row["leader"], row["result"]) for row in elected.facts]) == (0, [(3, "elected")])
         again = ottla("topics elect preferred:0 --json")
         assert (again.code, again.facts[0]["result"]) == (0, "not needed")
         assert "no partition needs" in ottla("topics elect preferred").out
@@ -208,12 +198,7 @@ def test_every_change_tells_its_facts_as_json(ottla: Ottla, cluster: LocalCluste
     created = ottla("topics create facts --partitions 1 --json").facts
     assert (created["topic"], created["created"], created["partitions"]) == ("facts", True, 1)
     altered = ottla("topics alter facts --partitions 2 --config retention.ms=5 --json").facts
-    assert altered == {
-        "topic": "facts",
-        "partitions": 2,
-        "set": {"retention.ms": "5"},
-        "unset": [],
-    }
+    assert altered == {"topic": "facts", "partitions": 2, "set": {"retention.ms": "5"}, "unset": []}
     changed = ottla("topics configs facts --set retention.ms=7 --unset segment.ms --json").facts
     assert changed == {"topic": "facts", "set": {"retention.ms": "7"}, "unset": ["segment.ms"]}
     configs = {each["name"]: each["value"] for each in ottla("topics configs facts --json").facts}
@@ -244,14 +229,14 @@ def test_a_line_without_its_key_is_named_with_what_was_sent(ottla: Ottla) -> Non
     ottla("topics create lines --partitions 1")
     done = ottla("produce lines -k :", stdin="a:1\nb:2\nno key\nc:3\n")
     assert done.code == 1
-    assert "line 3, 'no key', has no key separator ':'; the 2 before it are sent" in done.err
+    assert "line 3, 'no key', has no key separator ':'. The 2 lines before it were sent" in done.err
     assert ottla("consume lines --from-beginning -e").out == "1\n2\n"
 
 
 def test_who_is_no_member_is_told_with_who_is(ottla: Ottla) -> None:
     done = ottla("quorum remove 9")
     assert done.code == 1
-    assert "node 9 is no member of the metadata quorum, 1, 2, 3, 4 are" in done.err
+    assert "node 9 is not a member of the metadata quorum, 1, 2, 3, 4 are" in done.err
 
 
 def test_the_table_of_nodes_fits_a_terminal(

@@ -1,6 +1,7 @@
 """What rpk, kcat and Kafka's tools do daily."""
 
 import asyncio
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,9 +13,15 @@ from ottla.cli.main import app
 from ottla.client.offsets import OffsetAndTime, OffsetSpec
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(scope="module")
+def cluster(shared_cluster: LocalCluster) -> LocalCluster:
+    return shared_cluster
+
 
 Place = tuple[str, int]
 
@@ -123,3 +130,12 @@ def test_a_member_that_hangs_is_taken_out(ottla: Ottla, cluster: LocalCluster) -
             assert "UNKNOWN_MEMBER_ID" in again.err
 
     asyncio.run(run())
+
+
+def test_records_come_from_a_file(ottla: Ottla, tmp_path: Path) -> None:
+    ottla("topics create from-file")
+    lines = [f"line {number} {'x' * 50_000}" for number in range(10)]
+    (tmp_path / "lines.txt").write_text("\n".join(lines))
+    assert "sent 10 records" in ottla(f"produce from-file --file {tmp_path / 'lines.txt'}").err
+    assert ottla("consume from-file --from-beginning -e").out.splitlines() == lines
+    assert "No such file" in ottla(f"produce from-file --file {tmp_path / 'none'}").err

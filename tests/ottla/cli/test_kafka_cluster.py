@@ -8,7 +8,7 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def test_sizes_are_told_of_every_node(ottla: Ottla, kafka: str) -> None:
@@ -20,39 +20,24 @@ def test_sizes_are_told_of_every_node(ottla: Ottla, kafka: str) -> None:
     assert received == "Received log directory information from brokers 1,2,3,4"
     brokers = {each["broker"]: each["logDirs"][0] for each in json.loads(found)["brokers"]}
     held = {
-        broker: {each["partition"]: each["size"] for each in folder["partitions"]}
-        for broker, folder in brokers.items()
+        broker: {each["partition"]: each["size"] for each in folder["partitions"]} for broker, folder in brokers.items()
     }
     size = held[1]["sized-0"]
     assert size > 0
-    assert held == {
-        1: {"sized-0": size},
-        2: {"sized-0": size, "sized-1": 0},
-        3: {"sized-1": 0},
-        4: {},
-    }
+    assert held == {1: {"sized-0": size}, 2: {"sized-0": size, "sized-1": 0}, 3: {"sized-1": 0}, 4: {}}
     assert "from brokers 2\n" in ottla(f"{tool} --broker-list 2").out
     missing = ottla(f"{tool} --broker-list 2,9")
     assert missing.code == 1
     assert "do not exist from --broker-list: 9. Current existent brokers: 1,2,3,4" in missing.err
 
     listed = {each["topic"]: each for each in ottla("topics list --long --json").facts}
-    assert listed["sized"] == {
-        "topic": "sized",
-        "partitions": 2,
-        "replicas": 2,
-        "records": 2,
-        "bytes": 2 * size,
-    }
+    assert listed["sized"] == {"topic": "sized", "partitions": 2, "replicas": 2, "records": 2, "bytes": 2 * size}
     assert re.search(r"^sized +2 +2 +2 +\d+ B", ottla("topics list -l").out, re.MULTILINE)
 
 
 def test_the_quorum_is_described(ottla: Ottla, kafka: str) -> None:
     tool = f"kafka-metadata-quorum {kafka}"
-    status = dict(
-        re.split(r": +", line, maxsplit=1)
-        for line in ottla(f"{tool} describe --status").out.splitlines()
-    )
+    status = dict(re.split(r": +", line, maxsplit=1) for line in ottla(f"{tool} describe --status").out.splitlines())
     assert [len(f"{name}: ".ljust(24)) for name in status] == [24] * len(status)
     assert json.loads(status["CurrentVoters"]) == [{"id": 1}, {"id": 2}, {"id": 3}, {"id": 4}]
     assert status["CurrentObservers"] == "[]"

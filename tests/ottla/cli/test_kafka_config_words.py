@@ -32,16 +32,8 @@ def meant(*words: str, action: str = "--describe") -> Entities:
         ("--user-defaults --client-defaults", ["clients", "users"], ["", ""]),
         ("--entity-type users --entity-type clients", ["users", "clients"], []),
         ("--entity-type users --entity-name u --entity-type clients", ["users", "clients"], ["u"]),
-        (
-            "--entity-type users --entity-default --entity-type clients --entity-name c",
-            ["users", "clients"],
-            ["", "c"],
-        ),
-        (
-            "--entity-type users --entity-type clients --entity-name u --entity-default",
-            ["users", "clients"],
-            ["u", ""],
-        ),
+        ("--entity-type users --entity-default --entity-type clients --entity-name c", ["users", "clients"], ["", "c"]),
+        ("--entity-type users --entity-type clients --entity-name u --entity-default", ["users", "clients"], ["u", ""]),
     ],
 )
 def test_who_is_meant(line: str, kinds: list[str], names: list[str]) -> None:

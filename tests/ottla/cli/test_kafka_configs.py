@@ -4,7 +4,7 @@ import pytest
 
 from tests.ottla.cli.conftest import Ottla
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 SESSION, HEARTBEAT = "consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"
 
@@ -17,10 +17,7 @@ def tool(kafka: str) -> str:
 
 def test_settings_of_a_group(ottla: Ottla, tool: str) -> None:
     missing = ottla(f"{tool} --group billing --describe")
-    assert (missing.code, missing.out) == (
-        0,
-        "The group 'billing' doesn't exist and doesn't have dynamic config.\n",
-    )
+    assert (missing.code, missing.out) == (0, "The group 'billing' doesn't exist and doesn't have dynamic config.\n")
     alter = f"{tool} --entity-type groups --entity-name billing --alter"
     changed = ottla(f"{alter} --add-config {SESSION}=50000")
     assert changed.out == "Completed updating config for group billing.\n"
@@ -33,12 +30,11 @@ def test_settings_of_a_group(ottla: Ottla, tool: str) -> None:
     assert ottla(f"{tool} --entity-type groups --describe").out == shown
     assert ottla(f"{tool} --group billing --describe --all").out == (
         "All configs for group billing are:\n"
-        f"  {HEARTBEAT}=5000 sensitive=false synonyms={{DEFAULT_CONFIG:group.{HEARTBEAT}=5000}}\n"
-        + session
+        f"  {HEARTBEAT}=5000 sensitive=false synonyms={{DEFAULT_CONFIG:group.{HEARTBEAT}=5000}}\n" + session
     )
     refused = ottla(f"{alter} --add-config {SESSION}=5")
     assert (refused.code, refused.out) == (1, "")
-    assert f"{SESSION}=5: group.consumer.min.session.timeout.ms is 45000" in refused.err
+    assert f"{SESSION}=5: must be between group.consumer.min.session.timeout.ms=45000" in refused.err
     ottla(f"{alter} --add-config {HEARTBEAT}=6000 --delete-config {SESSION}")
     now = ottla(f"{tool} --group billing --describe").out.splitlines()
     assert [line.split()[0] for line in now[1:]] == [f"{HEARTBEAT}=6000"]
@@ -46,14 +42,10 @@ def test_settings_of_a_group(ottla: Ottla, tool: str) -> None:
     assert ottla(f"{tool} --entity-type groups --describe").out == ""
 
 
-def test_a_group_that_is_there_is_shown_without_settings(
-    ottla: Ottla, kafka: str, tool: str
-) -> None:
+def test_a_group_that_is_there_is_shown_without_settings(ottla: Ottla, kafka: str, tool: str) -> None:
     ottla(f"kafka-topics {kafka} --create --topic read --partitions 1")
     ottla(f"kafka-console-producer {kafka} --topic read", stdin="1\n")
-    ottla(
-        f"kafka-console-consumer {kafka} --topic read --group old --from-beginning --max-messages 1"
-    )
+    ottla(f"kafka-console-consumer {kafka} --topic read --group old --from-beginning --max-messages 1")
     shown = "Dynamic configs for group old are:\n"
     assert ottla(f"{tool} --group old --describe").out == shown
     assert shown in ottla(f"{tool} --entity-type groups --describe").out
@@ -78,7 +70,7 @@ def test_subscriptions_to_client_metrics(ottla: Ottla, tool: str) -> None:
     assert "  interval.ms=300000 sensitive=false synonyms={}\n" in everything
     refused = ottla(f"{tool} --client-metrics slow --alter --add-config interval.ms=1")
     assert refused.code == 1
-    assert "interval.ms=1: between 100 and 3600000" in refused.err
+    assert "interval.ms=1: must be between 100 and 3600000" in refused.err
     ottla(f"{tool} --client-metrics slow --alter --delete-config match,metrics")
     assert ottla(f"{tool} --entity-type client-metrics --describe").out == ""
 
@@ -115,9 +107,7 @@ def test_quotas_of_users_and_of_their_clients(ottla: Ottla, tool: str) -> None:
         assert done.code == 0, done.err
     both = "--entity-type users --entity-type clients"
     ann_c = "Quota configs for user-principal 'ann', client-id 'c' are producer_byte_rate=3.0\n"
-    ann_all = (
-        "Quota configs for user-principal 'ann', the default client-id are producer_byte_rate=4.0\n"
-    )
+    ann_all = "Quota configs for user-principal 'ann', the default client-id are producer_byte_rate=4.0\n"
     bob_c = "Quota configs for user-principal 'bob', client-id 'c' are producer_byte_rate=5.0\n"
     assert ottla(f"{tool} --entity-type users --describe").out == (
         "Quota configs for the default user-principal are producer_byte_rate=2.0\n"
@@ -132,25 +122,13 @@ def test_quotas_of_users_and_of_their_clients(ottla: Ottla, tool: str) -> None:
 @pytest.mark.parametrize(
     ("who", "rate", "words"),
     [
-        ("--client c", "request_percentage=50", "request_percentage is not enforced here"),
+        ("--client c", "request_percentage=50", "request_percentage is not enforced"),
         ("--client c", "nonsense=5", "unknown quota 'nonsense'"),
-        (
-            "--client c",
-            "producer_byte_rate=x",
-            "Cannot parse quota configuration value for producer_byte_rate: x",
-        ),
-        ("--client c", "producer_byte_rate=-5", "producer_byte_rate=-5.0: a whole number"),
-        ("--client c", "producer_byte_rate=nan", "producer_byte_rate=nan: a whole number"),
-        (
-            "--ip 1.2.3.4",
-            "connection_creation_rate=10",
-            "quotas of addresses are not enforced here",
-        ),
-        (
-            "--ip-defaults",
-            "connection_creation_rate=10",
-            "quotas of addresses are not enforced here",
-        ),
+        ("--client c", "producer_byte_rate=x", "Cannot parse quota configuration value for producer_byte_rate: x"),
+        ("--client c", "producer_byte_rate=-5", "producer_byte_rate=-5.0: must be a whole number"),
+        ("--client c", "producer_byte_rate=nan", "producer_byte_rate=nan: must be a whole number"),
+        ("--ip 1.2.3.4", "connection_creation_rate=10", "quotas of addresses are not enforced"),
+        ("--ip-defaults", "connection_creation_rate=10", "quotas of addresses are not enforced"),
     ],
 )
 def test_quotas_that_are_refused(ottla: Ottla, tool: str, who: str, rate: str, words: str) -> None:
@@ -173,7 +151,4 @@ def test_brokers_and_topics_without_a_name_are_all_of_them(ottla: Ottla, tool: s
         "The broker '9' doesn't exist and doesn't have dynamic config.\n"
     )
     missing = ottla(f"{tool} --topic nothing --describe")
-    assert (missing.code, missing.out) == (
-        0,
-        "The topic 'nothing' doesn't exist and doesn't have dynamic config.\n",
-    )
+    assert (missing.code, missing.out) == (0, "The topic 'nothing' doesn't exist and doesn't have dynamic config.\n")

@@ -9,17 +9,8 @@ from typer.testing import CliRunner
 
 from ottla.cli.kafka.group_json import key_and_value
 from ottla.cli.main import app
-from ottla.cluster.groups.classic.records import (
-    GroupMetadataKey,
-    GroupMetadataValue,
-    MemberMetadata,
-)
-from ottla.cluster.groups.records import (
-    OffsetCommitKey,
-    OffsetCommitValue,
-    encode_key,
-    encode_value,
-)
+from ottla.cluster.groups.classic.records import GroupMetadataKey, GroupMetadataValue, MemberMetadata
+from ottla.cluster.groups.records import OffsetCommitKey, OffsetCommitValue, encode_key, encode_value
 from ottla.kraft.metadata.records import Topic, encode
 from ottla.kraft.raft.messages import EntryKind
 from ottla.records.compression import Compression
@@ -50,9 +41,7 @@ def segment() -> bytes:
     packed.append(NOW_MS, None, b"w" * 30)
     return (
         one.build(leader_epoch=3)
-        + three.build(
-            base_offset=1, leader_epoch=3, producer_id=7, producer_epoch=1, base_sequence=5
-        )
+        + three.build(base_offset=1, leader_epoch=3, producer_id=7, producer_epoch=1, base_sequence=5)
         + packed.build(base_offset=5, leader_epoch=3, compression=Compression.ZSTD)
     )
 
@@ -130,7 +119,7 @@ def test_other_files_are_refused_by_name(tmp_path: Path) -> None:
     other.touch()
     done = CliRunner().invoke(app, ["kafka-dump-log", "--files", str(other)])
     assert done.exit_code == 1
-    assert "does not begin with 20 digits" in done.stderr
+    assert "does not begin with an offset of 20 digits" in done.stderr
 
 
 def test_what_is_kept_of_groups_is_shown_in_words() -> None:
@@ -146,9 +135,7 @@ def test_what_is_kept_of_groups_is_shown_in_words() -> None:
     )
     subscription = write(ConsumerProtocolSubscription(topics=("t",)), VERSION)
     member = MemberMetadata(
-        member_id=str(UUID(int=random.Random(1).getrandbits(128))),
-        subscription=subscription,
-        assignment=b"\xff",
+        member_id=str(UUID(int=random.Random(1).getrandbits(128))), subscription=subscription, assignment=b"\xff"
     )
     group = GroupMetadataValue(protocol_type="consumer", generation=1, members=(member,))
     found = key_and_value(encode_key(GroupMetadataKey(group="g")), encode_value(group))

@@ -13,10 +13,14 @@ from tests.ottla.cli.conftest import Ottla
 pytestmark = pytest.mark.integration
 
 
+@pytest.fixture(scope="module")
+def cluster(shared_cluster: LocalCluster) -> LocalCluster:
+    return shared_cluster
+
+
 def test_a_topic_from_beginning_to_end(ottla: Ottla, kafka: str) -> None:
     made = ottla(
-        f"kafka-topics {kafka} --create --topic fruit --partitions 2 --replication-factor 3 "
-        "--config retention.ms=60000"
+        f"kafka-topics {kafka} --create --topic fruit --partitions 2 --replication-factor 3 --config retention.ms=60000"
     )
     assert made.out == "Created topic fruit.\n"
     again = ottla(f"kafka-topics {kafka} --create --topic fruit")
@@ -55,15 +59,10 @@ def test_records_in_and_out_and_their_offsets(ottla: Ottla, kafka: str) -> None:
     )
     assert read.out == "Offset:0|a|one\nOffset:1|b|two\n"
     assert "Processed a total of 2 messages" in read.err
-    late = ottla(
-        f"kafka-console-consumer {kafka} --topic lines --partition 0 --offset 2 --max-messages 1"
-    )
+    late = ottla(f"kafka-console-consumer {kafka} --topic lines --partition 0 --offset 2 --max-messages 1")
     assert late.out == "three\n"
     assert ottla(f"kafka-get-offsets {kafka} --topic lines").out == "lines:0:3\n"
-    assert (
-        ottla(f"kafka-get-offsets {kafka} --topic-partitions lines:0 --time -2").out
-        == "lines:0:0\n"
-    )
+    assert ottla(f"kafka-get-offsets {kafka} --topic-partitions lines:0 --time -2").out == "lines:0:0\n"
     assert ottla(f"kafka-get-offsets {kafka} --topic lines --time 9000000000000").out == ""
     assert ottla(f"kafka-get-offsets {kafka} --topic nothing").code == 1
     absent = ottla(f"kafka-console-consumer {kafka} --topic lines --partition 7 --offset 0")
@@ -113,9 +112,7 @@ def test_settings_come_from_files_too(ottla: Ottla, kafka: str, tmp_path: Path) 
     prints.write_text("print.offset=true\nprint.value=false\n")
     ottla(f"kafka-topics {kafka} --create --topic filed --partitions 1")
     ottla(f"kafka-console-producer {kafka} --topic filed", stdin="1\n2\n")
-    reading = (
-        f"kafka-console-consumer {kafka} --topic filed --max-messages 1 --consumer.config {reads}"
-    )
+    reading = f"kafka-console-consumer {kafka} --topic filed --max-messages 1 --consumer.config {reads}"
     formatting = f"--formatter-config {prints} --property print.value=true"
     assert ottla(f"{reading} {formatting}").out == "Offset:0\t1\n"
     nothing = ottla(f"{reading} --formatter kafka.tools.NoOpMessageFormatter")
@@ -125,14 +122,10 @@ def test_settings_come_from_files_too(ottla: Ottla, kafka: str, tmp_path: Path) 
     assert described.splitlines()[2].split()[:4] == ["filed", "filed", "0", "2"]
 
 
-def test_a_group_is_read_with_described_moved_and_deleted(
-    ottla: Ottla, kafka: str, tmp_path: Path
-) -> None:
+def test_a_group_is_read_with_described_moved_and_deleted(ottla: Ottla, kafka: str, tmp_path: Path) -> None:
     ottla(f"kafka-topics {kafka} --create --topic grouped --partitions 1")
     ottla(f"kafka-console-producer {kafka} --topic grouped", stdin="1\n2\n3\n")
-    read = ottla(
-        f"kafka-console-consumer {kafka} --topic grouped --group old --from-beginning --max-messages 3"
-    )
+    read = ottla(f"kafka-console-consumer {kafka} --topic grouped --group old --from-beginning --max-messages 3")
     assert read.out == "1\n2\n3\n"
     tool = f"kafka-consumer-groups {kafka}"
     assert "old" in ottla(f"{tool} --list").out.splitlines()
@@ -141,17 +134,7 @@ def test_a_group_is_read_with_described_moved_and_deleted(
     assert ["old", "Empty"] in listed
     described = ottla(f"{tool} --describe --group old")
     assert "Consumer group 'old' has no active members." in described.err
-    assert described.out.splitlines()[2].split() == [
-        "old",
-        "grouped",
-        "0",
-        "3",
-        "3",
-        "0",
-        "-",
-        "-",
-        "-",
-    ]
+    assert described.out.splitlines()[2].split() == ["old", "grouped", "0", "3", "3", "0", "-", "-", "-"]
     plan = ottla(f"{tool} --reset-offsets --group old --topic grouped --shift-by -2")
     assert "No action will be performed as the --execute option is missing" in plan.err
     assert plan.out.splitlines()[2].split() == ["old", "grouped", "0", "1"]
@@ -169,16 +152,11 @@ def test_a_group_is_read_with_described_moved_and_deleted(
 def test_settings_of_topics_and_brokers(ottla: Ottla, kafka: str) -> None:
     ottla(f"kafka-topics {kafka} --create --topic settled")
     tool = f"kafka-configs {kafka} --entity-type topics --entity-name settled"
-    changed = ottla(
-        f"{tool} --alter --add-config retention.ms=5000,cleanup.policy=[compact,delete]"
-    )
+    changed = ottla(f"{tool} --alter --add-config retention.ms=5000,cleanup.policy=[compact,delete]")
     assert changed.out == "Completed updating config for topic settled.\n"
     shown = ottla(f"{tool} --describe").out
     assert shown.startswith("Dynamic configs for topic settled are:\n")
-    assert (
-        "  retention.ms=5000 sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:retention.ms=5000"
-        in shown
-    )
+    assert "  retention.ms=5000 sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:retention.ms=5000" in shown
     assert "cleanup.policy=compact,delete" in shown
     ottla(f"{tool} --alter --delete-config retention.ms")
     assert "retention.ms" not in ottla(f"{tool} --describe").out
@@ -187,13 +165,11 @@ def test_settings_of_topics_and_brokers(ottla: Ottla, kafka: str) -> None:
     assert "num.partitions=" in everything
 
 
-def test_grpc_addresses_are_taken_too_and_wrong_ones_are_named(
-    ottla: Ottla, cluster: LocalCluster
-) -> None:
+def test_grpc_addresses_are_taken_too_and_wrong_ones_are_named(ottla: Ottla, cluster: LocalCluster) -> None:
     assert ottla(f"kafka-topics --bootstrap-server {cluster.nodes[0].grpc} --list").code == 0
     nobody = ottla("kafka-topics --bootstrap-server 127.0.0.1:1 --list")
     assert nobody.code == 1
-    assert "no broker answers (127.0.0.1:1:" in nobody.err
+    assert "no broker responds (127.0.0.1:1:" in nobody.err
     wrong = ottla("kafka-topics --bootstrap-server 127.0.0.1:1 --list --create")
     assert wrong.code == 1
     assert "not allowed with" in wrong.err
@@ -201,9 +177,5 @@ def test_grpc_addresses_are_taken_too_and_wrong_ones_are_named(
 
 def test_a_record_is_printed_as_kafkas_formatter_does() -> None:
     record = ConsumerRecord("t", 3, 7, 99, None, None, (("h", b"x"), ("n", None)))
-    said = dict.fromkeys(
-        ("print.timestamp", "print.partition", "print.offset", "print.headers", "print.key"), "true"
-    )
-    assert formatted(record, said) == (
-        b"CreateTime:99\tPartition:3\tOffset:7\th:x,n:null\tnull\tnull\n"
-    )
+    said = dict.fromkeys(("print.timestamp", "print.partition", "print.offset", "print.headers", "print.key"), "true")
+    assert formatted(record, said) == (b"CreateTime:99\tPartition:3\tOffset:7\th:x,n:null\tnull\tnull\n")

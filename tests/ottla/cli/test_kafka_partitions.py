@@ -9,9 +9,9 @@ import pytest
 
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def _file(folder: Path, *partitions: dict[str, Any]) -> str:
@@ -24,18 +24,14 @@ def test_records_below_an_offset_go(ottla: Ottla, kafka: str, tmp_path: Path) ->
     ottla("topics create short --partitions 1")
     ottla("produce short", stdin="a\nb\nc\n")
     names = _file(
-        tmp_path,
-        {"topic": "short", "partition": 0, "offset": 2},
-        {"topic": "short", "partition": 7, "offset": 1},
+        tmp_path, {"topic": "short", "partition": 0, "offset": 2}, {"topic": "short", "partition": 7, "offset": 1}
     )
     done = ottla(f"kafka-delete-records {kafka} --offset-json-file {names}").out
     assert "partition: short-0\tlow_watermark: 2" in done
     assert "partition: short-7\terror: " in done
 
 
-def test_partitions_move_as_a_file_says(
-    ottla: Ottla, kafka: str, cluster: LocalCluster, tmp_path: Path
-) -> None:
+def test_partitions_move_as_a_file_says(ottla: Ottla, kafka: str, cluster: LocalCluster, tmp_path: Path) -> None:
     ottla("topics create moves --replica-assignment 1:2")
     tool = f"kafka-reassign-partitions {kafka}"
     to = _file(tmp_path, {"topic": "moves", "partition": 0, "replicas": [2, 3]})

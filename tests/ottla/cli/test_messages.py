@@ -14,7 +14,7 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from ottla.local.errors import LocalClusterError
 from ottla.local.ports import free_base_port
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 
 def ottla(*words: str, stdin: str = "", **environment: str) -> "subprocess.CompletedProcess[str]":
@@ -36,12 +36,13 @@ def free() -> str:
     return str(free_base_port(1, random.Random()))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("bootstrap", "words"),
     [
         ("127.0.0.1:1,127.0.0.1:2", "127.0.0.1:1, 127.0.0.1:2: connection refused"),
         ("no.such.host.invalid:9090", "no.such.host.invalid:9090: unknown host"),
-        ("nonsense", "'nonsense' is not like host:port"),
+        ("nonsense", "'nonsense' is invalid: use host:port"),
     ],
 )
 def test_a_wrong_address_is_named_in_one_line(bootstrap: str, words: str) -> None:
@@ -68,33 +69,27 @@ def test_a_door_of_something_else_is_told() -> None:
         finally:
             asking.kill()
     assert asking.returncode == 1
-    assert said.startswith(f"ottla: no broker answers ({address}: ")
+    assert said.startswith(f"ottla: no broker responds ({address}: ")
     assert "Traceback" not in said
 
 
-def test_a_broken_file_of_a_local_cluster_is_named_by_every_command(
-    tmp_path: Path, free: str
-) -> None:
-    assert (
-        ottla("local", "init", "--dir", str(tmp_path), "--nodes", "1", "--base-port", free)
-    ).returncode == 0
+@pytest.mark.extended
+def test_a_broken_file_of_a_local_cluster_is_named_by_every_command(tmp_path: Path, free: str) -> None:
+    assert (ottla("local", "init", "--dir", str(tmp_path), "--nodes", "1", "--base-port", free)).returncode == 0
     (tmp_path / "node1.toml").write_text("broken [", encoding="utf-8")
-    for words in (
-        ("local", "status"),
-        ("local", "up"),
-        ("bench", "failover"),
-    ):
+    for words in (("local", "status"), ("local", "up"), ("bench", "failover")):
         done = ottla(*words, "--dir", str(tmp_path))
         assert done.returncode == 1
         assert "node1.toml cannot be read" in done.stderr
         assert "Traceback" not in done.stderr
 
 
+@pytest.mark.extended
 def test_settings_of_new_clusters_are_not_ignored_for_old_ones(tmp_path: Path, free: str) -> None:
     ottla("local", "init", "--dir", str(tmp_path), "--nodes", "1", "--base-port", free)
     done = ottla("local", "up", "--dir", str(tmp_path), "--nodes", "3")
     assert done.returncode == 1
-    assert "--nodes, --base-port and --set are for new ones" in done.stderr
+    assert "--nodes, --base-port and --set are only for new ones" in done.stderr
     assert not list(tmp_path.glob("*.pid"))
 
 
@@ -103,17 +98,13 @@ def test_a_port_in_use_is_told_before_anything_is_made(tmp_path: Path, free: str
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", int(free) + 101))
         taken.listen()
-        done = ottla(
-            *("local", "up", "--dir", str(folder), "--nodes", "1", "--base-port", free),
-        )
+        done = ottla(*("local", "up", "--dir", str(folder), "--nodes", "1", "--base-port", free))
     assert done.returncode == 1
     assert f"port {int(free) + 101} of node 1 is in use" in done.stderr
     assert not folder.exists()
 
 
-def test_a_setting_that_no_node_takes_is_told_before_anything_is_made(
-    tmp_path: Path, free: str
-) -> None:
+def test_a_setting_that_no_node_takes_is_told_before_anything_is_made(tmp_path: Path, free: str) -> None:
     folder = tmp_path / "cluster"
     made = ("local", "up", "--dir", str(folder), "--base-port", free)
     done = ottla(*made, "--set", "log.retention.mz=1")
@@ -136,12 +127,11 @@ def test_a_node_that_does_not_serve_is_named_with_its_last_words(tmp_path: Path)
         finally:
             made.down()
 
-    with pytest.raises(
-        LocalClusterError, match=r"node 1 does not serve after 1.5 s(.|\n)*node1.log"
-    ):
+    with pytest.raises(LocalClusterError, match=r"node 1 does not serve after 1.5 s(.|\n)*node1.log"):
         asyncio.run(run())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("line", "code", "says"),
     [
@@ -168,38 +158,28 @@ def test_a_node_that_does_not_serve_is_named_with_its_last_words(tmp_path: Path)
             1,
             "key.deserializer org.apache.Long: one of StringDeserializer",
         ),
-        (
-            "kafka-console-consumer --topic t --consumer.config no-such-file",
-            1,
-            "no-such-file cannot be read",
-        ),
+        ("kafka-console-consumer --topic t --consumer.config no-such-file", 1, "no-such-file cannot be read"),
         ("kafka-console-producer --topic t --line-reader Mine", 1, "one of LineMessageReader"),
         ("kafka-topics --create --topic t --partitions 0", 1, "must be greater than 0"),
         ("kafka-topics --create --topic t --replication-factor 0", 1, "between 1 and 32767"),
         ("kafka-get-offsets --topic t --time soon", 1, "Malformed time argument soon. Please"),
         ("kafka-consumer-groups --list --state odd", 1, "Invalid state list 'odd'. Valid"),
         ("kafka-consumer-groups --group g --reset-offsets --to-latest", 1, "--all-topics"),
-        ("topics create t --partitions 0", 2, "0: at least 1, or -1"),
+        ("topics create t --partitions 0", 2, "0 is invalid: use at least 1, or -1"),
         ("groups list --state odd", 2, "'odd' is none of Empty, "),
         ("groups list --type odd", 2, "'odd' is none of classic, consumer"),
-        (
-            "groups reset-offsets g --all-topics --to-datetime soon",
-            2,
-            "'soon' is not like 2026-11-23T12:00:00",
-        ),
+        ("groups reset-offsets g --all-topics --to-datetime soon", 2, "'soon' is not like 2026-11-23T12:00:00"),
         ("health --address 127.0.0.1:1", 1, "127.0.0.1:1: connection refused; --address"),
     ],
 )
-def test_a_value_that_cannot_be_is_named_before_anything_is_asked(
-    line: str, code: int, says: str
-) -> None:
+def test_a_value_that_cannot_be_is_named_before_anything_is_asked(line: str, code: int, says: str) -> None:
     words = line.split()
     if words[0].startswith("kafka-"):
         words[1:1] = ["--bootstrap-server", "127.0.0.1:1"]
     done = ottla(*words, COLUMNS="200")
     assert done.returncode == code
     assert says in done.stderr
-    assert "bug of Ottla" not in done.stderr
+    assert "bug in Ottla" not in done.stderr
 
 
 def test_a_bug_is_called_one_and_shows_where_when_asked() -> None:
@@ -217,7 +197,7 @@ def test_a_bug_is_called_one_and_shows_where_when_asked() -> None:
             env={**os.environ, "OTTLA_DEBUG": debug},
         )
         assert done.returncode == 1
-        assert "this is a bug of Ottla: ZeroDivisionError" in done.stderr
+        assert "this is a bug in Ottla: ZeroDivisionError" in done.stderr
         assert ("Traceback" in done.stderr) is shown
 
 
@@ -225,11 +205,10 @@ def test_the_version_is_told() -> None:
     assert ottla("--version").stdout.startswith("ottla 0.")
 
 
+@pytest.mark.extended
 def test_a_cluster_without_a_majority_is_described_as_what_it_is(tmp_path: Path) -> None:
     """The node that is left cannot know that the other is gone."""
-    made = LocalCluster.init(
-        tmp_path / "cluster", nodes=2, base_port=free_base_port(2, random.Random())
-    )
+    made = LocalCluster.init(tmp_path / "cluster", nodes=2, base_port=free_base_port(2, random.Random()))
     try:
         asyncio.run(made.up())
         made.kill(2)
@@ -239,7 +218,7 @@ def test_a_cluster_without_a_majority_is_described_as_what_it_is(tmp_path: Path)
     finally:
         made.down()
     assert "No controller: too few voters are up" in done.stderr
-    assert "what node 1 heard last" in done.stderr
+    assert "the last states known to node 1" in done.stderr
 
 
 def describe(made: LocalCluster) -> "subprocess.CompletedProcess[str]":

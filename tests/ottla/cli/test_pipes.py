@@ -16,9 +16,9 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.local.processes import ProcessState
 from tests.ottla.cli.conftest import Ottla
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 @pytest.fixture
@@ -40,9 +40,7 @@ def _started(bootstrap: str, *words: str) -> "subprocess.Popen[str]":
 
 
 @pytest.mark.parametrize("line", ["topics list", "topics describe", "topics list --json"])
-def test_nobody_reads_on_and_that_is_no_failure(
-    ottla: Ottla, cluster: LocalCluster, line: str
-) -> None:
+def test_nobody_reads_on_and_that_is_no_failure(ottla: Ottla, cluster: LocalCluster, line: str) -> None:
     """`| head -1`."""
     ottla("topics create piped --if-not-exists")
     with _started(cluster.bootstrap, *line.split()) as command:
@@ -51,9 +49,33 @@ def test_nobody_reads_on_and_that_is_no_failure(
         assert command.wait(LIMIT_S) == 0, command.stderr and command.stderr.read()
 
 
-def test_a_live_source_hears_of_each_record_and_of_trouble(
-    ottla: Ottla, cluster: LocalCluster
-) -> None:
+@pytest.mark.parametrize("line", ["--help", "--version", "topics --help", "topics list --help"])
+def test_a_help_text_that_nobody_reads_to_its_end_is_no_failure(line: str) -> None:
+    with _started("", *line.split()) as command:
+        assert command.stdout is not None
+        command.stdout.close()
+        assert command.wait(LIMIT_S) == 0, command.stderr and command.stderr.read()
+
+
+@pytest.mark.parametrize(
+    "line", ["consume", "consume --json", "kafka-console-consumer --bootstrap-server {kafka} --topic"]
+)
+def test_a_stream_ends_when_nobody_reads_on(ottla: Ottla, cluster: LocalCluster, line: str) -> None:
+    """`| head -1`: it would go on for ever."""
+    ottla("topics create streamed --if-not-exists")
+    lines = "".join(f"{number}\n" for number in range(1000))
+    assert ottla("produce streamed", stdin=lines).code == 0
+    words = line.format(kafka=cluster.nodes[0].kafka).split()
+    with _started(cluster.bootstrap, *words, "streamed", "--from-beginning") as command:
+        assert command.stdout is not None
+        assert command.stdout.readline()
+        command.stdout.close()
+        # What comes now is written to nobody.
+        assert ottla("produce streamed", stdin=lines).code == 0
+        assert command.wait(LIMIT_S) == 0, command.stderr and command.stderr.read()
+
+
+def test_a_live_source_hears_of_each_record_and_of_trouble(ottla: Ottla, cluster: LocalCluster) -> None:
     ottla("topics create live --replica-assignment 4")
     with _started(cluster.bootstrap, "produce", "live", "--json") as command:
         assert command.stdin is not None

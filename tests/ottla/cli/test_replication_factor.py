@@ -4,14 +4,14 @@ import pytest
 
 from ottla.cli.advice import growth_advice
 from ottla.cli.replication_factor import moves_to_factor
-from ottla.cli.room import Held, NoRoomError
+from ottla.cli.room import PlacedPartition, TooFewBrokersError
 
 NO_RACKS = {1: "", 2: "", 3: "", 4: ""}
 
 
 def _moves(
     factor: int,
-    held: list[Held],
+    held: list[PlacedPartition],
     racks: dict[int, str] = NO_RACKS,
     registered: tuple[int, ...] = (1, 2, 3, 4),
 ) -> list[list[int]]:
@@ -20,7 +20,7 @@ def _moves(
 
 
 def test_what_grew_from_one_node_keeps_its_leaders_and_spreads_the_rest() -> None:
-    held = [Held("t", number, [1]) for number in range(6)]
+    held = [PlacedPartition("t", number, [1]) for number in range(6)]
     found = _moves(3, held)
     assert all(each[0] == 1 and len(set(each)) == 3 for each in found)
     others = [broker for each in found for broker in each[1:]]
@@ -28,38 +28,38 @@ def test_what_grew_from_one_node_keeps_its_leaders_and_spreads_the_rest() -> Non
 
 
 def test_who_has_as_many_as_wanted_stays_even_with_a_dead_one() -> None:
-    assert _moves(3, [Held("t", 0, [1, 2, 3])], {1: "", 2: "", 4: ""}) == [[]]
+    assert _moves(3, [PlacedPartition("t", 0, [1, 2, 3])], {1: "", 2: "", 4: ""}) == [[]]
 
 
 def test_a_broker_that_was_struck_off_is_replaced() -> None:
     racks = {1: "", 2: "", 4: ""}
-    assert _moves(3, [Held("t", 0, [3, 1, 2])], racks, (1, 2, 4)) == [[1, 2, 4]]
+    assert _moves(3, [PlacedPartition("t", 0, [3, 1, 2])], racks, (1, 2, 4)) == [[1, 2, 4]]
 
 
 def test_another_rack_is_preferred_to_an_empty_broker() -> None:
     racks = {1: "x", 2: "x", 3: "y"}
-    held = [Held("t", 0, [1]), Held("u", 0, [3, 1]), Held("u", 1, [3, 1])]
+    held = [PlacedPartition("t", 0, [1]), PlacedPartition("u", 0, [3, 1]), PlacedPartition("u", 1, [3, 1])]
     assert _moves(2, held, racks) == [[1, 3], [], []]
 
 
 def test_the_preferred_leader_stays_and_the_fullest_broker_gives_up() -> None:
-    held = [Held("t", 0, [1, 2, 3]), Held("u", 0, [2, 1])]
+    held = [PlacedPartition("t", 0, [1, 2, 3]), PlacedPartition("u", 0, [2, 1])]
     assert _moves(2, held) == [[1, 3], []]
 
 
 def test_of_two_in_one_rack_one_goes() -> None:
     racks = {1: "x", 2: "x", 3: "y"}
-    held = [Held("t", 0, [1, 2, 3]), Held("u", 0, [3, 1])]
+    held = [PlacedPartition("t", 0, [1, 2, 3]), PlacedPartition("u", 0, [3, 1])]
     assert _moves(2, held, racks) == [[1, 3], []]
 
 
 def test_the_dead_go_first_also_the_preferred_leader() -> None:
-    assert _moves(2, [Held("t", 0, [1, 2, 3])], {2: "", 3: ""}) == [[2, 3]]
+    assert _moves(2, [PlacedPartition("t", 0, [1, 2, 3])], {2: "", 3: ""}) == [[2, 3]]
 
 
 def test_too_few_live_brokers_are_said_by_number() -> None:
-    with pytest.raises(NoRoomError, match="t-0 cannot have 3 replicas: 2 brokers are alive"):
-        _moves(3, [Held("t", 0, [1])], {1: "", 2: ""})
+    with pytest.raises(TooFewBrokersError, match="t-0 cannot have 3 replicas: 2 brokers are alive"):
+        _moves(3, [PlacedPartition("t", 0, [1])], {1: "", 2: ""})
 
 
 @pytest.mark.parametrize(

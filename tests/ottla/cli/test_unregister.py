@@ -8,7 +8,7 @@ from ottla.wire.messages.unregister_broker import UnregisterBrokerRequest
 from tests.compat.target import Target
 from tests.ottla.cli.conftest import Ottla
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def test_each_refusal_names_the_command_that_leads_on(ottla: Ottla, cluster: LocalCluster) -> None:
@@ -16,9 +16,9 @@ def test_each_refusal_names_the_command_that_leads_on(ottla: Ottla, cluster: Loc
     ottla("topics create kept --replica-assignment 3:1:2,1:2:4")
     alive = ottla("cluster unregister 3")
     assert (alive.code, alive.out) == (1, "")
-    assert "broker 3 lives: stop it first" in alive.err
+    assert "broker 3 is alive: stop it first" in alive.err
     cluster.kill(3)
-    while "lives" in (voter := ottla("cluster unregister 3")).err:
+    while "is alive" in (voter := ottla("cluster unregister 3")).err:
         pass
     assert "`ottla quorum remove 3`" in voter.err
     ottla("quorum remove 3")
@@ -42,11 +42,11 @@ def test_kafkas_own_request_does_the_same(ottla: Ottla, cluster: LocalCluster) -
     request = UnregisterBrokerRequest(broker_id=4)
     alive = target.call(request, 0)
     assert alive.error_code == ErrorCode.INVALID_REQUEST
-    assert "broker 4 lives" in alive.error_message
+    assert "broker 4 is alive" in alive.error_message
     ottla("quorum remove 4")
     cluster.kill(4)
     while (answer := target.call(request, 0)).error_code == ErrorCode.INVALID_REQUEST:
-        assert "lives" in answer.error_message
+        assert "is alive" in answer.error_message
     assert (answer.error_code, answer.error_message) == (ErrorCode.NONE, None)
     assert target.call(request, 0).error_code == ErrorCode.BROKER_ID_NOT_REGISTERED
     target.close()

@@ -9,11 +9,7 @@ import pytest
 import ottla
 from ottla import sync
 
-PAIRS = [
-    (ottla.Producer, sync.Producer),
-    (ottla.Consumer, sync.Consumer),
-    (ottla.Admin, sync.Admin),
-]
+PAIRS = [(ottla.Producer, sync.Producer), (ottla.Consumer, sync.Consumer), (ottla.Admin, sync.Admin)]
 OTHERWISE = {
     "Producer": {"start", "stop", "send"}
     | {"knows", "learn_of", "send_now", "checked_size", "check_fits", "buffer_full", "trouble"},

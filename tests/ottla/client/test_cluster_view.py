@@ -50,9 +50,7 @@ def met(bootstrap: str | None) -> list[str]:
     return view._by_trust()
 
 
-def test_who_says_nothing_gets_the_first_local_cluster_that_answers(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_who_says_nothing_gets_the_first_local_cluster_that_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     """And stays there: what listens at the other addresses may be another cluster."""
     monkeypatch.delenv("OTTLA_BOOTSTRAP", raising=False)
     assert ClusterView(None)._by_trust() == DEFAULT_BOOTSTRAP.split(",")
@@ -73,9 +71,7 @@ def test_who_writes_to_many_topics_asks_for_no_more_at_once_than_a_node_answers(
         return pb.GetMetadataResponse(topics=[pb.Topic(name=each) for each in request.topics])
 
     async def ask(_view: ClusterView, attempt: Any) -> pb.GetMetadataResponse:
-        return cast(
-            "pb.GetMetadataResponse", await attempt(SimpleNamespace(GetMetadata=metadata), 1.0)
-        )
+        return cast("pb.GetMetadataResponse", await attempt(SimpleNamespace(GetMetadata=metadata), 1.0))
 
     async def run() -> None:
         view = ClusterView(["127.0.0.1:1"])

@@ -4,22 +4,22 @@ from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
 
-from ottla.client.delayed.due import Due
-from ottla.client.errors import ClientError
+from ottla.client.delayed.due import DeliveryTime
+from ottla.errors import OttlaError
 
 NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
 
 def test_a_time_or_a_delay_says_when() -> None:
-    assert Due.of(None, None) is None
-    assert Due.of(None, 1.5) == Due.of(None, timedelta(seconds=1.5)) == Due(delay_s=1.5)
-    assert Due.of(NOON, None) == Due(at_ms=1_767_268_800_000)
+    assert DeliveryTime.of(None, None) is None
+    assert DeliveryTime.of(None, 1.5) == DeliveryTime.of(None, timedelta(seconds=1.5)) == DeliveryTime(delay_s=1.5)
+    assert DeliveryTime.of(NOON, None) == DeliveryTime(at_ms=1_767_268_800_000)
     elsewhere = NOON.astimezone(timezone(timedelta(hours=-9)))
-    assert Due.of(elsewhere, None) == Due.of(NOON, None)
+    assert DeliveryTime.of(elsewhere, None) == DeliveryTime.of(NOON, None)
 
 
 def test_a_part_of_a_millisecond_is_waited_for() -> None:
-    assert Due.of(NOON + timedelta(microseconds=1), None) == Due(at_ms=1_767_268_800_001)
+    assert DeliveryTime.of(NOON + timedelta(microseconds=1), None) == DeliveryTime(at_ms=1_767_268_800_001)
 
 
 @pytest.mark.parametrize(
@@ -27,13 +27,11 @@ def test_a_part_of_a_millisecond_is_waited_for() -> None:
     [
         (NOON, 1, "one of them"),
         (NOON.replace(tzinfo=None), None, "no time zone"),
-        (None, -1, "cannot be"),
-        (None, float("nan"), "cannot be"),
+        (None, -1, "is not a duration"),
+        (None, float("nan"), "is not a duration"),
         (None, timedelta(days=367), "366 days"),
     ],
 )
-def test_what_cannot_be_meant_is_refused(
-    deliver_at: datetime | None, delay: float | None, reason: str
-) -> None:
-    with pytest.raises(ClientError, match=reason):
-        Due.of(deliver_at, delay)
+def test_what_cannot_be_meant_is_refused(deliver_at: datetime | None, delay: float | None, reason: str) -> None:
+    with pytest.raises(OttlaError, match=reason):
+        DeliveryTime.of(deliver_at, delay)

@@ -12,10 +12,10 @@ def test_many_partitions_are_subscribed_to_in_several_messages() -> None:
 
     async def run() -> None:
         async with grpc.aio.insecure_channel("127.0.0.1:1") as channel:
-            link = FetchLink(1, channel, 100, lambda *_: None, lambda *_: None)
+            link = FetchLink(1, "node1:9090", channel, 100, lambda *_: None, lambda *_: None)
             for number in range(many):
                 link.unsubscribe("t", number)
-                link.subscribe("t", number, 0, 1)
+                link.subscribe("t", number, 0, 1, 1)
             subscribed: set[int] = set()
             said = 0
             while link._subscribe or link._unsubscribe:
@@ -30,3 +30,15 @@ def test_many_partitions_are_subscribed_to_in_several_messages() -> None:
             assert said == 5
 
     asyncio.run(run())
+
+
+def test_an_error_names_the_address_that_does_not_answer() -> None:
+    errors: list[Exception] = []
+
+    async def run() -> None:
+        async with grpc.aio.insecure_channel("127.0.0.1:1") as channel:
+            link = FetchLink(1, "127.0.0.1:1", channel, 100, lambda *_: None, lambda _, error: errors.append(error))
+            await link.run()
+
+    asyncio.run(run())
+    assert [str(each) for each in errors] == ["the connection to node 1 at 127.0.0.1:1 broke: connection refused"]

@@ -5,6 +5,7 @@ import pytest
 from ottla.client.group_diagnosis import diagnose
 from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts
 from ottla.client.records import TopicPartition
+from ottla.retries.core.retry_summary import RetrySummary
 
 NOW_MS = 1_800_000_000_000
 MEMBER = MemberFacts("c-1", "", "c", "/10.0.0.7", (TopicPartition("orders", 0),))
@@ -41,102 +42,95 @@ def _group(
     since_s: int = 90,
     now_ms: int = NOW_MS,
 ) -> GroupFacts:
-    return GroupFacts(
-        "billing",
-        state,
-        "classic",
-        "range",
-        1,
-        members,
-        partitions,
-        NOW_MS - since_s * 1000,
-        now_ms,
-    )
+    return GroupFacts("billing", state, "classic", "range", 1, members, partitions, NOW_MS - since_s * 1000, now_ms)
 
 
 EMPTY = {"state": "Empty", "members": ()}
 TABLE = {
+    "records wait for a retry": (
+        _group(_partition(12, 12)._replace(retries=RetrySummary(6, NOW_MS + 40_000))),
+        [
+            "6 records are waiting for a retry, the next in 40 s: `ottla retries list billing` says why.",
+            "The group has no lag.",
+        ],
+    ),
+    "an outage": (
+        _group(_partition(12, 12)._replace(retries=RetrySummary(1, 0, is_outage=True))),
+        [
+            "1 record is waiting for a retry: `ottla retries list billing` says why.",
+            "Its handlers fail for most keys. This is treated as an outage: they pause, and no record is given up.",
+            "The group has no lag.",
+        ],
+    ),
     "nobody, records wait": (
         _group(_partition(5, 12, member=None), state="Empty", members=()),
-        [
-            (
-                "Nobody reads since 90 s: the group has no members, and 7 records wait. Start a consumer with group id "
-                "billing."
-            )
-        ],
+        [("The group has no members (for 90 s), and its lag is 7 records. Start a consumer with group id billing.")],
     ),
     "nobody, nothing waits": (
         _group(_partition(12, 12, member=None), state="Empty", members=(), since_s=7200),
-        ["Nobody reads since 2 h: the group has no members. No record waits for it either."],
+        ["The group has no members (for 2 h), and no lag."],
     ),
     "nobody ever": (
         _group(state="Dead", members=(), since_s=0),
-        [
-            "Nobody reads since 0 s, and no position was ever committed: the group has a name and nothing else."
-        ],
+        ["The group has no members (for 0 s) and no committed offsets."],
     ),
     "rebalancing": (
         _group(state="PreparingRebalance", members=(MEMBER, IDLE)),
         [
             (
-                "The group is rebalancing since 90 s: it waits for every one of 2 members to join again; one that does "
-                "not poll holds the others up until its max.poll.interval.ms is over, one that ended without leaving "
-                "until its session.timeout.ms is."
+                "The group is rebalancing (for 90 s): it waits for every one of 2 members to rejoin. One "
+                "that does not poll blocks the others until its max.poll.interval.ms is over; one that "
+                "died, until its session.timeout.ms is over."
             )
         ],
     ),
     "of KIP-848: the target is not made yet": (
         _group(state="Assigning")._replace(epoch=5, assignment_epoch=4),
-        [
-            "The group is at epoch 5, its targets at 4: they are made with the next heartbeat of a member."
-        ],
+        ["The group epoch is 5, the assignment epoch 4: the next heartbeat of a member updates the assignment."],
     ),
     "of KIP-848: somebody has to let go": (
         _group(
             state="Reconciling",
-            members=(
-                MEMBER._replace(epoch=4, target=()),
-                IDLE._replace(epoch=5, target=MEMBER.partitions),
-            ),
+            members=(MEMBER._replace(epoch=4, target=()), IDLE._replace(epoch=5, target=MEMBER.partitions)),
         )._replace(epoch=5, assignment_epoch=5),
-        ["Member c-1 at 10.0.0.7 has to let go orders-0 before others get them."],
+        ["Member c-1 at 10.0.0.7 must revoke orders-0 before others get them."],
     ),
     "of KIP-848: somebody has not heard of it": (
-        _group(
-            state="Reconciling", members=(MEMBER._replace(epoch=4, target=MEMBER.partitions),)
-        )._replace(epoch=5, assignment_epoch=5),
-        ["c-1 has not heard of epoch 5 yet."],
+        _group(state="Reconciling", members=(MEMBER._replace(epoch=4, target=MEMBER.partitions),))._replace(
+            epoch=5, assignment_epoch=5
+        ),
+        ["c-1 has not received epoch 5 yet."],
     ),
     "the leader of the group does not assign": (
         _group(state="CompletingRebalance"),
-        ["The group is rebalancing since 90 s: its only member has joined, and has to assign."],
+        [("The group is rebalancing (for 90 s): its only member has joined and must send the assignment.")],
     ),
     "a topic is gone": (
         _group(_partition(5, -1, start=-1, leader=-1, exists=False, member=None)),
-        ["orders is gone, positions are left: `ottla groups delete-offsets` forgets them."],
+        [("orders is deleted, but offsets remain: `ottla groups delete-offsets billing --topic orders` deletes them.")],
     ),
     "no leader": (
         _group(_partition(5, -1, start=-1, leader=-1)),
-        [
-            "orders-0 has no leader, so that nothing can be read there: see `ottla topics describe --unavailable`."
-        ],
+        ["orders-0 has no leader and cannot be read: see `ottla topics describe --unavailable`."],
     ),
     "committed beyond the end": (
         _group(_partition(50, 12)),
         [
             (
-                "orders-0: the committed offset 50 is beyond the end 12. The topic was made anew or records were lost; "
-                "consumers go on by their auto.offset.reset, or after `ottla groups reset-offsets`."
+                "orders-0: the committed offset 50 is beyond the end 12. The topic was recreated or "
+                "records were lost. Consumers continue by their auto.offset.reset or, if all were "
+                "stopped, after `ottla groups reset-offsets billing --topic orders --to-earliest "
+                "--execute`."
             ),
-            "The group is at the end of all it reads: no record waits.",
+            "The group has no lag.",
         ],
     ),
     "went by retention": (
         _group(_partition(5, 40, start=30)),
         [
             (
-                "orders-0: the committed offset 5 is before the start 30: 25 records went by retention before they "
-                "were read. Consumers go on by their auto.offset.reset."
+                "orders-0: the committed offset 5 is before the start 30: retention has deleted 25 "
+                "records before they were read. Consumers use their auto.offset.reset."
             )
         ],
     ),
@@ -144,8 +138,8 @@ TABLE = {
         _group(_partition(5, 40, member=None)),
         [
             (
-                "No member reads orders-0, where 35 records wait: the topic is no longer subscribed to, or its "
-                "positions are from before."
+                "No member reads orders-0, where 35 records wait: the group has committed offsets there, but is no "
+                "longer subscribed."
             )
         ],
     ),
@@ -153,8 +147,8 @@ TABLE = {
         _group(_partition(-1, 40)),
         [
             (
-                "orders-0 has a reader and records, but nothing was committed: the members do not commit "
-                "(enable.auto.commit off?), are paused, or have not finished with a first record."
+                "orders-0 has a member and records, but no committed offset: the members do not commit "
+                "(check enable.auto.commit), are paused, or are still processing their first record."
             )
         ],
     ),
@@ -169,24 +163,16 @@ TABLE = {
     ),
     "more members than partitions": (
         _group(_partition(40, 40), members=(MEMBER, IDLE)),
-        [
-            "c-2 has no partition: 2 members share 1. More partitions, or fewer members.",
-            "The group is at the end of all it reads: no record waits.",
-        ],
+        ["c-2 has no partition: 2 members share 1. Add partitions or remove members.", "The group has no lag."],
     ),
-    "at the end": (
-        _group(_partition(40, 40)),
-        ["The group is at the end of all it reads: no record waits."],
-    ),
+    "at the end": (_group(_partition(40, 40)), ["The group has no lag."]),
     "it reads": (
         _group(_partition(39, 40), _partition(40, 40, number=1)),
         ["The group reads: 1 record waits in 1 partition."],
     ),
     "members without anything to read": (
         _group(),
-        [
-            "1 member, and no partition: what they subscribe to does not exist, or is empty of partitions."
-        ],
+        ["1 member, but no partition: the subscribed topics do not exist or have no partitions."],
     ),
 }
 
@@ -207,8 +193,8 @@ def test_a_lag_that_grows_is_told_with_its_rates() -> None:
     before, after = _group(_partition(100, 200)), _later(_partition(150, 400))
     assert diagnose(after, before) == [
         (
-            "The lag of 250 records grows: 100 records a second come, 25 are committed. More members help as long as "
-            "there are partitions for them (1)."
+            "The lag of 250 records grows: 100 records per second arrive, 25 are committed. You can "
+            "add members up to the number of partitions (1)."
         )
     ]
 
@@ -216,7 +202,7 @@ def test_a_lag_that_grows_is_told_with_its_rates() -> None:
 def test_a_lag_that_shrinks_is_told_with_the_time_that_is_left() -> None:
     before, after = _group(_partition(100, 500)), _later(_partition(200, 500))
     assert diagnose(after, before) == [
-        "The group catches up: 300 records wait, 50 a second are committed, 0 come; about 6 s left."
+        "The group is catching up: the lag is 300 records, 50 per second are committed, 0 arrive; about 6 s left."
     ]
 
 
@@ -224,9 +210,9 @@ def test_what_is_seen_between_two_automatic_commits_is_not_taken_for_a_verdict()
     before, after = _group(_partition(100, 200)), _later(_partition(100, 400), _partition(7, 7))
     assert diagnose(after, before) == [
         (
-            "300 records wait in 1 partition, 100 a second come, and nothing was committed within 2 s, which says "
-            "little: members commit every 5 s by default. If --sample-s 10 sees no commit either, they are busy with "
-            "what they were given, paused, or do not commit."
+            "300 records wait in 1 partition, 100 per second arrive, and nothing was committed within"
+            " 2 s, but members commit only every 5 s by default. If --sample-s 10 shows no commit "
+            "either, the members are processing their records, paused, or do not commit."
         )
     ]
 
@@ -236,8 +222,8 @@ def test_a_longer_look_without_a_commit_tells_that_nobody_commits() -> None:
     after = _group(_partition(100, 200), now_ms=NOW_MS + 10_000)
     assert diagnose(after, before) == [
         (
-            "100 records wait in 1 partition, 0 a second come, and nothing was committed within 10 s: the members are "
-            "busy with what they were given, paused, or do not commit."
+            "100 records wait in 1 partition, 0 per second arrive, and nothing was committed within "
+            "10 s: the members are processing their records, paused, or do not commit."
         )
     ]
 

@@ -1,123 +1,195 @@
-"""A member of a group that changes its mind while it joins."""
+"""A member of a group whose requests overtake each other."""
 
 import asyncio
+import random
+from collections.abc import Coroutine, Sequence
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from ottla.client.errors import BrokerError
-from ottla.client.group_member import GroupMembership, MemberSettings, MembershipLostError
-from ottla.client.named_assignors import assignors
+from ottla.client.group_member import GroupMembership
+from ottla.client.group_offsets import CommitAs
+from ottla.client.group_session import GroupSession
+from ottla.client.membership_state import MemberSettings
+from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2
 from ottla.v1 import groups_pb2 as pb
+
+WHERE = TopicPartition("orders", 0)
+SETTINGS = MemberSettings("g", None, "c", "", 10_000, 3_000, 30_000)
 
 
 def _refusal(code: ErrorCode) -> BrokerError:
     return BrokerError(common_pb2.Error(code=common_pb2.ErrorCode.ValueType(code.value)))
 
 
-def _member(coordinator: "Coordinator") -> GroupMembership:
-    link: Any = coordinator
-    view: Any = SimpleNamespace()
-    settings = MemberSettings("g", None, "c", tuple(assignors(["range"])), 10_000, 3_000, 30_000)
-    return GroupMembership(settings, view, link, lambda: None)
-
-
 class Coordinator:
-    """In place of the link: the first join waits until it may be answered, and its sync comes too late."""
+    """In place of the link, the offsets, the reader and the background of a session.
+
+    epoch: what it answers heartbeats with, when it may. committed: with which epoch, and how far.
+    """
 
     def __init__(self) -> None:
-        self.members: set[str] = set()
+        self.epoch = 1
+        self.assigned = [0]
         self.may_answer = asyncio.Event()
-        self.sync_refused = True
-        self.attends: str | None = None
+        self.may_answer.set()
+        self.asked: list[int] = []
+        self.heartbeats: list[int] = []
+        self.fences = False
+        self.attended = True
+        self.committed: list[tuple[int, int]] = []
+        self.arrived = asyncio.Event()
+        self.positions: dict[TopicPartition, Any] = {}
+        stand_in: Any = self
+        self.member = GroupMembership(SETTINGS, stand_in, random.Random(1), self.arrived.set)
+        self.member.polling = True
+        self.session = GroupSession(
+            self.member, stand_in, stand_in, stand_in, stand_in, auto_commit_interval_s=None, metadata_max_age_s=30.0
+        )
 
-    async def ask(self, attempt: Any, refusal: Any, **_times: Any) -> Any:
-        reply = await attempt(self, 1.0)
-        refused = refusal(reply)
-        if refused is not None:
-            raise refused
-        return reply
+    async def ask(self, attempt: Any, _refusal: Any, **_times: Any) -> Any:
+        return await attempt(self, 1.0)
 
-    def attend(self, request: pb.AttendRequest) -> None:
-        """In place of the open call."""
-        self.attends = request.member_id
-
-    def end_attendance(self) -> None:
-        """In place of its end."""
-        self.attends = None
-
-    async def JoinGroup(
-        self, _request: pb.JoinGroupRequest, timeout: float
-    ) -> pb.JoinGroupResponse:
+    async def ConsumerGroupHeartbeat(
+        self, request: pb.ConsumerGroupHeartbeatRequest, timeout: float
+    ) -> pb.ConsumerGroupHeartbeatResponse:
         assert timeout > 0
+        self.asked.append(request.member_epoch)
         await self.may_answer.wait()
-        self.members.add("me")
-        return pb.JoinGroupResponse(member_id="me", generation_id=1, leader_id="other")
+        self.heartbeats.append(request.member_epoch)
+        if self.fences:
+            raise _refusal(ErrorCode.FENCED_MEMBER_EPOCH)
+        orders = pb.AssignedTopic(topic="orders", partitions=self.assigned)
+        return pb.ConsumerGroupHeartbeatResponse(
+            member_epoch=self.epoch, heartbeat_interval_ms=60_000, assignment=[orders]
+        )
 
-    async def SyncGroup(
-        self, _request: pb.SyncGroupRequest, timeout: float
-    ) -> pb.SyncGroupResponse:
-        assert timeout > 0
-        if self.sync_refused:
-            raise _refusal(ErrorCode.REBALANCE_IN_PROGRESS)
-        return pb.SyncGroupResponse()
+    def end_attend_call(self) -> None:
+        """In place of the open call's end."""
+        self.attended = False
 
-    async def LeaveGroup(
-        self, request: pb.LeaveGroupRequest, timeout: float
-    ) -> pb.LeaveGroupResponse:
-        assert timeout > 0
-        self.members -= {each.member_id for each in request.members}
-        return pb.LeaveGroupResponse()
+    def assign(self, partitions: Sequence[TopicPartition], _start: str) -> None:
+        self.positions = {each: SimpleNamespace(next_offset=20) for each in partitions}
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        work.close()
+
+    def begin(self) -> int:
+        return 1
+
+    async def commit(
+        self, offsets: dict[TopicPartition, OffsetAndMetadata], who: CommitAs, _max_wait_s: float, _number: int
+    ) -> bool:
+        if who.epoch != self.epoch:
+            raise _refusal(ErrorCode.STALE_MEMBER_EPOCH)
+        self.committed.append((who.epoch, offsets[WHERE].offset))
+        return True
+
+    async def reading(self) -> None:
+        """The program has its partitions."""
+        await self.session.subscribe(["orders"], None)
+        while not self.member.state.owned:
+            self.arrived.clear()
+            await self.session.step(0.0)
+            if not self.member.state.owned:
+                await self.arrived.wait()
 
 
-def test_who_left_before_it_knew_its_id_leaves_nobody_behind() -> None:
-    """The others would wait a session for it."""
+async def _running(coordinator: Coordinator, work: Coroutine[Any, Any, None]) -> None:
+    heartbeats = asyncio.create_task(coordinator.member.run())
+    try:
+        async with asyncio.timeout(10):
+            await work
+    finally:
+        heartbeats.cancel()
+
+
+def test_a_commit_with_the_epoch_before_is_made_again_with_the_new_one() -> None:
+    """The coordinator moves members to their next epoch at any time: nothing was lost."""
 
     async def run() -> None:
         coordinator = Coordinator()
-        member = _member(coordinator)
-        joining = asyncio.create_task(member.join(["t"], (), member.begin()))
-        await asyncio.sleep(0)
-        await member.leave()
-        coordinator.may_answer.set()
-        async with asyncio.timeout(5):
-            try:
-                await joining
-            except MembershipLostError:
-                pass
-            else:
-                raise AssertionError("it is a member all the same")
-        assert coordinator.members == set()
-        assert coordinator.attends is None
+
+        async def work() -> None:
+            await coordinator.reading()
+            coordinator.epoch = 2
+            await coordinator.session.commit(coordinator.session.positions())
+            assert coordinator.committed == [(2, 20)]
+
+        await _running(coordinator, work())
 
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("code", [ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION])
-def test_what_is_said_of_the_generation_before_while_it_joins_makes_no_further_rebalance(
-    code: ErrorCode,
-) -> None:
-    """A heartbeat or a commit was on its way, and its answer comes before that to the join."""
+def test_what_was_released_meanwhile_is_not_committed_again() -> None:
+    """Its next reader may be further."""
 
     async def run() -> None:
         coordinator = Coordinator()
-        coordinator.sync_refused = False
-        member = _member(coordinator)
-        member.ask_to_join()
-        joining = asyncio.create_task(member.join(["t"], (), member.begin()))
-        member.refused(_refusal(code))
-        await asyncio.sleep(0)
-        member.refused(_refusal(code))
-        coordinator.may_answer.set()
-        async with asyncio.timeout(5):
-            assert (await joining).generation == member.generation == 1
-        assert coordinator.attends == "me"
-        assert not member.needs_join
-        assert not member.lost
-        member.refused(_refusal(code))
-        assert member.needs_join, "of this generation it is news"
+
+        async def work() -> None:
+            await coordinator.reading()
+            coordinator.epoch, coordinator.assigned = 2, []
+            coordinator.may_answer.clear()
+            offsets = coordinator.session.positions()
+            committing = asyncio.create_task(coordinator.session.commit(offsets))
+            await asyncio.sleep(0)
+            coordinator.member.state.released([WHERE])
+            coordinator.may_answer.set()
+            with pytest.raises(BrokerError) as refused:
+                await committing
+            assert refused.value.code == ErrorCode.STALE_MEMBER_EPOCH
+            assert coordinator.committed == []
+
+        await _running(coordinator, work())
+
+    asyncio.run(run())
+
+
+def test_a_member_that_leaves_while_it_joins_says_so_after_it_has_joined() -> None:
+    """The other way round the others would wait a session for it."""
+
+    async def run() -> None:
+        coordinator = Coordinator()
+        coordinator.may_answer.clear()
+
+        async def work() -> None:
+            await coordinator.session.subscribe(["orders"], None)
+            await coordinator.session.step(0.0)
+            await asyncio.sleep(0.01)
+            leaving = asyncio.create_task(coordinator.session.close(commit=False))
+            await asyncio.wait({leaving}, timeout=0.01)
+            assert coordinator.asked == [0]
+            coordinator.may_answer.set()
+            await leaving
+            assert coordinator.heartbeats == [0, -1]
+            assert not coordinator.member.state.member_id
+
+        await _running(coordinator, work())
+
+    asyncio.run(run())
+
+
+def test_the_call_of_a_member_that_was_fenced_ends() -> None:
+    """The member that joins in its place has another id, and nobody would hear that its process is gone."""
+
+    async def run() -> None:
+        coordinator = Coordinator()
+
+        async def work() -> None:
+            await coordinator.reading()
+            assert coordinator.attended
+            coordinator.fences = True
+            coordinator.arrived.clear()
+            coordinator.member.beat_now()
+            await coordinator.arrived.wait()
+            assert not coordinator.member.state.member_id
+
+        await _running(coordinator, work())
+        assert not coordinator.attended
 
     asyncio.run(run())

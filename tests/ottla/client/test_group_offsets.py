@@ -26,9 +26,7 @@ class Coordinator:
         """In place of the link: the request is what the attempt would send."""
 
         class Stub:
-            async def CommitOffsets(
-                self, request: pb.CommitOffsetsRequest, timeout: float
-            ) -> pb.CommitOffsetsRequest:
+            async def CommitOffsets(self, request: pb.CommitOffsetsRequest, timeout: float) -> pb.CommitOffsetsRequest:
                 assert timeout > 0
                 return request
 
@@ -77,11 +75,11 @@ class Program:
     def __init__(self) -> None:
         self.coordinator = Coordinator()
         self.coordinator.may_answer.set()
-        self.positions = {
-            TopicPartition(topic, 0): SimpleNamespace(next_offset=10) for topic in ("a", "b")
-        }
+        self.positions = {TopicPartition(topic, 0): SimpleNamespace(next_offset=10) for topic in ("a", "b")}
         self.spawned: list[Coroutine[Any, Any, None]] = []
-        membership: Any = SimpleNamespace(fatal=None, needs_join=False, lost=False, generation=-1)
+        membership: Any = SimpleNamespace(
+            take_refusal=lambda: None, state=None, settings=SimpleNamespace(instance_id=None)
+        )
         stand_in: Any = self
         self.session = GroupSession(
             membership,

@@ -13,7 +13,7 @@ from ottla.client.blocking.handover import Handover
 from ottla.client.cluster_view import Leader, TopicView
 from ottla.client.errors import BufferFullError, ClientError, ClosedError, UndeliveredError
 from ottla.client.producer import Producer
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 NOWHERE = "127.0.0.1:1"
 # As ottla.sync has it: one for the life of the process.
@@ -21,7 +21,7 @@ BACKGROUND = BackgroundLoop()
 BUFFER = 20_000
 
 
-class House:
+class Harness:
     """A producer that knows a topic and sends nothing; the test says what becomes of its batches."""
 
     def __init__(self, max_block_s: float = LIMIT_S) -> None:
@@ -57,35 +57,35 @@ class House:
 
 
 @pytest.fixture
-def house() -> House:
-    return House()
+def harness() -> Harness:
+    return Harness()
 
 
-def test_records_are_taken_in_the_order_in_which_a_thread_sent_them(house: House) -> None:
-    sent = [house.send() for _ in range(50)]
-    house.settle()
+def test_records_are_taken_in_the_order_in_which_a_thread_sent_them(harness: Harness) -> None:
+    sent = [harness.send() for _ in range(50)]
+    harness.settle()
     assert [each.result(0).offset for each in sent] == list(range(50))
 
 
-def test_futures_can_be_waited_for_in_every_way_that_python_has(house: House) -> None:
+def test_futures_can_be_waited_for_in_every_way_that_python_has(harness: Harness) -> None:
     called: list[int] = []
-    early, late, unseen = house.send(), house.send(), house.send()
+    early, late, unseen = harness.send(), harness.send(), harness.send()
     early.add_done_callback(lambda done: called.append(done.result().offset))
     looking = threading.Thread(target=lambda: called.append(late.result(LIMIT_S).offset))
     looking.start()
     assert not early.done()
-    house.settle()
+    harness.settle()
     looking.join(LIMIT_S)
     assert sorted(called) == [0, 1]
     assert wait([early, late, unseen], LIMIT_S).not_done == set()
     assert unseen.exception() is None
 
 
-def test_who_begins_to_wait_for_many_records_does_not_stop_the_loop(house: House) -> None:
+def test_who_begins_to_wait_for_many_records_does_not_stop_the_loop(harness: Harness) -> None:
     """`concurrent.futures.wait` takes the locks of all, one after the other."""
     held = threading.Event()
     BACKGROUND.loop.call_soon_threadsafe(held.wait, LIMIT_S)
-    first, second = house.send(), house.send()
+    first, second = harness.send(), harness.send()
     assert not first.done()
     with first._condition:
         held.set()
@@ -95,65 +95,61 @@ def test_who_begins_to_wait_for_many_records_does_not_stop_the_loop(house: House
         looking.start()
         looking.join(LIMIT_S)
         assert not looking.is_alive()
-    house.settle()
+    harness.settle()
     assert wait([first, second], LIMIT_S).not_done == set()
 
 
-def test_a_callback_may_send_and_is_told_that_it_cannot_wait(house: House) -> None:
+def test_a_callback_may_send_and_is_told_that_it_cannot_wait(harness: Harness) -> None:
     """It is called in the loop, which would wait for itself."""
     told: list[object] = []
 
     def answered(_: Future[RecordMetadata]) -> None:
-        told.append(house.send())
+        told.append(harness.send())
         try:
-            BACKGROUND.run(house.records.flush())
+            BACKGROUND.run(harness.records.flush())
         except ClientError as error:
             told.append(str(error))
         try:
             while True:
-                house.send(b"x" * 1000)
+                harness.send(b"x" * 1000)
         except BufferFullError as error:
             told.append(error)
 
-    house.send().add_done_callback(answered)
-    house.settle()
-    house.settle()
+    harness.send().add_done_callback(answered)
+    harness.settle()
+    harness.settle()
     again, flushed, full = told
     assert isinstance(again, Future)
     assert again.result(0).offset == 0
-    assert "thread of your own" in str(flushed)
+    assert "use another thread" in str(flushed)
     assert isinstance(full, BufferFullError)
 
 
-def test_what_is_cancelled_before_it_is_taken_is_not_sent(house: House) -> None:
+def test_what_is_cancelled_before_it_is_taken_is_not_sent(harness: Harness) -> None:
     held = threading.Event()
     BACKGROUND.loop.call_soon_threadsafe(held.wait, LIMIT_S)
-    first, second = house.send(), house.send()
+    first, second = harness.send(), harness.send()
     assert first.cancel()
     held.set()
-    house.settle()
+    harness.settle()
     assert second.result(0).offset == 0
     with pytest.raises(CancelledError):
         first.result(0)
 
 
-def test_who_sends_more_than_the_buffer_holds_is_held_back_until_there_is_room(
-    house: House,
-) -> None:
+def test_who_sends_more_than_the_buffer_holds_is_held_back_until_there_is_room(harness: Harness) -> None:
     sent: list[Future[RecordMetadata]] = []
-    sending = threading.Thread(
-        target=lambda: sent.extend(house.send(b"x" * 1000) for _ in range(40))
-    )
+    sending = threading.Thread(target=lambda: sent.extend(harness.send(b"x" * 1000) for _ in range(40)))
     sending.start()
     held_back = 0
     while sending.is_alive():
-        if house.records._waiting:
-            assert house.records._held_bytes + house.producer.used_memory < BUFFER + 2000
+        if harness.records._waiting:
+            assert harness.records._held_bytes + harness.producer.used_memory < BUFFER + 2000
             held_back += 1
-            house.settle()
+            harness.settle()
         time.sleep(0.001)
     assert held_back
-    house.settle()
+    harness.settle()
     assert len([each.result(0) for each in sent]) == 40
 
 
@@ -166,53 +162,51 @@ class _Noted(bytes):
         _Noted.gone += 1
 
 
-def test_who_keeps_the_futures_does_not_keep_the_records(house: House) -> None:
+def test_who_keeps_the_futures_does_not_keep_the_records(harness: Harness) -> None:
     """Else `buffer_memory` bounds nothing: programs collect their futures and look at them at the end."""
-    kept = [house.send(_Noted(b"x")) for _ in range(3)]
-    house.settle()
+    kept = [harness.send(_Noted(b"x")) for _ in range(3)]
+    harness.settle()
     assert _Noted.gone == 3
     assert [each.result(0).offset for each in kept] == [0, 1, 2]
 
 
-def test_who_waits_too_long_for_room_is_told(house: House) -> None:
-    house.producer.max_block_s = 0.01
+def test_who_waits_too_long_for_room_is_told(harness: Harness) -> None:
+    harness.producer.max_block_s = 0.01
     sent = []
-    while house.records._held_bytes + house.producer.used_memory < BUFFER:
-        sent.append(house.send(b"x" * 1000))
-    with pytest.raises(BufferFullError, match="records come faster"):
-        house.send()
+    while harness.records._held_bytes + harness.producer.used_memory < BUFFER:
+        sent.append(harness.send(b"x" * 1000))
+    with pytest.raises(BufferFullError, match="sends records faster"):
+        harness.send()
     assert 10 < len(sent) < 20
-    house.settle()
+    harness.settle()
 
 
 def test_a_failure_that_nobody_can_hear_of_is_told_by_flush_and_close(
-    house: House, caplog: pytest.LogCaptureFixture
+    harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
     refused = ClientError("no room on the disk")
-    heard = house.send()
-    house.settle(refused)
+    heard = harness.send()
+    harness.settle(refused)
     assert heard.exception(0) is refused
-    BACKGROUND.run(house.records.flush())
+    BACKGROUND.run(harness.records.flush())
 
     for _ in range(3):
-        house.send()
-    house.settle(refused)
-    with pytest.raises(
-        UndeliveredError, match=r"3 records were not delivered.*no room on the disk"
-    ):
-        BACKGROUND.run(house.records.flush())
+        harness.send()
+    harness.settle(refused)
+    with pytest.raises(UndeliveredError, match=r"3 records were not delivered.*no room on the disk"):
+        BACKGROUND.run(harness.records.flush())
     assert len(caplog.records) == 1
     # It is told once.
-    BACKGROUND.run(house.records.stop())
+    BACKGROUND.run(harness.records.stop())
 
 
-def test_what_is_handed_over_last_is_sent_before_the_end(house: House) -> None:
+def test_what_is_handed_over_last_is_sent_before_the_end(harness: Harness) -> None:
     """The loop has had no time to look for it."""
     sent: list[Future[RecordMetadata]] = []
 
     async def last_words() -> None:
-        sent.append(house.send())
-        await house.records.stop()
+        sent.append(harness.send())
+        await harness.records.stop()
 
     async def begin() -> asyncio.Task[None]:
         saying = asyncio.create_task(last_words())
@@ -223,34 +217,34 @@ def test_what_is_handed_over_last_is_sent_before_the_end(house: House) -> None:
         await saying
 
     saying = BACKGROUND.run(begin())
-    house.settle()
+    harness.settle()
     assert sent[0].result(0).offset == 0
     BACKGROUND.run(end(saying))
 
 
-def test_who_sends_after_the_end_is_told(house: House) -> None:
-    BACKGROUND.run(house.records.stop())
+def test_who_sends_after_the_end_is_told(harness: Harness) -> None:
+    BACKGROUND.run(harness.records.stop())
     with pytest.raises(ClosedError):
-        house.send()
+        harness.send()
 
 
-def test_who_gives_up_closing_leaves_nobody_waiting(house: House) -> None:
-    sent = house.send()
+def test_who_gives_up_closing_leaves_nobody_waiting(harness: Harness) -> None:
+    sent = harness.send()
 
     async def close() -> None:
         async with asyncio.timeout(0.01):
-            await house.records.stop()
+            await harness.records.stop()
 
     with pytest.raises(TimeoutError):
         BACKGROUND.run(close())
     assert isinstance(sent.exception(LIMIT_S), ClosedError)
 
 
-def test_what_a_broken_producer_is_handed_fails(house: House) -> None:
+def test_what_a_broken_producer_is_handed_fails(harness: Harness) -> None:
     """It was checked when it was sent, and the producer has died since."""
     held = threading.Event()
     BACKGROUND.loop.call_soon_threadsafe(held.wait, LIMIT_S)
-    sent = house.send()
-    house.producer._background._error = broken = ClientError("a bug")
+    sent = harness.send()
+    harness.producer._background._error = broken = ClientError("a bug")
     held.set()
     assert sent.exception(LIMIT_S) is broken

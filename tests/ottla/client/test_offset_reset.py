@@ -31,19 +31,17 @@ NEW = Known(committed=-1, start=10, end=100)
         (Scenario.CURRENT, COMMITTED, 0, 50, ""),
         (Scenario.CURRENT, NEW, 0, 100, ""),
         (Scenario.OFFSET, COMMITTED, 60, 60, ""),
-        (Scenario.OFFSET, COMMITTED, 3, 10, "3 is before the start: 10 instead"),
-        (Scenario.OFFSET, NEW, 300, 100, "300 is beyond the end: 100 instead"),
+        (Scenario.OFFSET, COMMITTED, 3, 10, "3 is before the start; using 10"),
+        (Scenario.OFFSET, NEW, 300, 100, "300 is beyond the end; using 100"),
         (Scenario.SHIFT, COMMITTED, 7, 57, ""),
         (Scenario.SHIFT, COMMITTED, -7, 43, ""),
-        (Scenario.SHIFT, COMMITTED, -70, 10, "-20 is before the start: 10 instead"),
+        (Scenario.SHIFT, COMMITTED, -70, 10, "-20 is before the start; using 10"),
         (Scenario.TIME, COMMITTED, 0, 70, ""),
         (Scenario.TIME, NEW, 0, 100, ""),
     ],
 )
 def test_scenarios(scenario: Scenario, known: Known, number: int, after: int, note: str) -> None:
-    assert planned("g", scenario, {WHERE: known}, number=number) == [
-        Move("g", WHERE, known.committed, after, note)
-    ]
+    assert planned("g", scenario, {WHERE: known}, number=number) == [Move("g", WHERE, known.committed, after, note)]
 
 
 def test_what_has_no_position_cannot_be_shifted() -> None:
@@ -53,19 +51,13 @@ def test_what_has_no_position_cannot_be_shifted() -> None:
 
 @given(
     st.dictionaries(
-        st.builds(
-            TopicPartition,
-            st.text('ab,"- ', min_size=1).map(lambda each: f"t{each}t"),
-            st.integers(0, 9),
-        ),
+        st.builds(TopicPartition, st.text('ab,"- ', min_size=1).map(lambda each: f"t{each}t"), st.integers(0, 9)),
         st.integers(0, 2**62),
         max_size=5,
     ),
     st.booleans(),
 )
-def test_a_plan_that_was_exported_is_read_back(
-    offsets: dict[TopicPartition, int], with_group: bool
-) -> None:
+def test_a_plan_that_was_exported_is_read_back(offsets: dict[TopicPartition, int], with_group: bool) -> None:
     moves = [Move("g", where, -1, offset) for where, offset in offsets.items()]
     text = exported(moves, with_group=with_group)
     assert imported(text, ["g"]) == ({"g": offsets} if offsets else {})

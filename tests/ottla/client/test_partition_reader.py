@@ -5,12 +5,13 @@ from typing import Any
 
 import pytest
 
+from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import UnreadableRecordsError
 from ottla.client.fetching.partition_reader import PartitionReader
 from ottla.client.records import TopicPartition
 from ottla.v1 import log_pb2 as pb
 from tests.storage.batches import batch
-from tests.storage.poison import SEEN_BY_WHO_DECODES
+from tests.storage.poison import UNDECODABLE
 
 POISONED, OTHER = TopicPartition("t", 0), TopicPartition("t", 1)
 
@@ -35,16 +36,11 @@ def placed(data: bytes, offset: int) -> bytes:
     return offset.to_bytes(8, "big") + data[8:]
 
 
-@pytest.mark.parametrize("shape", SEEN_BY_WHO_DECODES)
+@pytest.mark.parametrize("shape", UNDECODABLE)
 def test_records_that_cannot_be_read_are_an_error_that_says_where_to_go_on(shape: str) -> None:
     nothing: Any = None
     reader = PartitionReader(
-        nothing,
-        nothing,
-        reset="error",
-        max_buffer_bytes=1,
-        rng=random.Random(1),
-        committed=nothing,
+        ClusterView("127.0.0.1:1"), nothing, reset="error", max_buffer_bytes=1, rng=random.Random(1), committed=nothing
     )
     reader.assign([POISONED, OTHER], 0)
     link: Any = Link()
@@ -52,21 +48,17 @@ def test_records_that_cannot_be_read_are_an_error_that_says_where_to_go_on(shape
 
     def came(where: TopicPartition, *batches: bytes) -> None:
         nonlocal sent
-        reader.positions[where].link = link
+        reader.positions[where].link, reader.positions[where].subscription_id = link, 1
         data = b"".join(batches)
         sent += len(data)
-        reader._fetched(
-            link, pb.PartitionFetched(topic="t", partition=where[1], batches=data), len(data)
-        )
+        news = pb.PartitionFetched(topic="t", partition=where[1], batches=data, subscription_id=1)
+        reader._fetched(link, news, len(data))
 
-    bad = placed(SEEN_BY_WHO_DECODES[shape], 1)
+    bad = placed(UNDECODABLE[shape], 1)
     behind = 1 + int.from_bytes(bad[23:27], "big") + 1
     came(POISONED, batch(b"before"), bad, placed(batch(b"behind"), behind))
     came(OTHER, batch(b"other"))
-    assert [record.value for record in reader.take(99) if record.key is None] == [
-        b"before",
-        b"other",
-    ]
+    assert [record.value for record in reader.take(99) if record.key is None] == [b"before", b"other"]
     for _ in range(2):
         with pytest.raises(UnreadableRecordsError) as told:
             reader.raise_error()
@@ -79,3 +71,39 @@ def test_records_that_cannot_be_read_are_an_error_that_says_where_to_go_on(shape
     came(POISONED, placed(batch(b"behind"), behind))
     assert [record.value for record in reader.take(99)] == [b"behind"]
     assert link.returned == sent
+
+
+@pytest.mark.parametrize("restart", ["resume", "seek"])
+def test_data_of_an_earlier_subscription_is_not_returned(restart: str) -> None:
+    """It begins at a later offset, so the records in between would be skipped."""
+    nothing: Any = None
+    reader = PartitionReader(
+        ClusterView("127.0.0.1:1"), nothing, reset="error", max_buffer_bytes=1, rng=random.Random(1), committed=nothing
+    )
+    reader.assign([OTHER], 0)
+    link: Any = Link()
+
+    def came(subscription_id: int, value: bytes, offset: int) -> None:
+        data = placed(batch(value), offset)
+        news = pb.PartitionFetched(topic="t", partition=OTHER[1], batches=data, subscription_id=subscription_id)
+        reader._fetched(link, news, len(data))
+
+    def subscribe(subscription_id: int) -> None:
+        reader.positions[OTHER].link, reader.positions[OTHER].subscription_id = link, subscription_id
+
+    subscribe(1)
+    came(1, b"0", 0)
+    came(1, b"1", 1)
+    assert [record.value for record in reader.take(1)] == [b"0"]
+    if restart == "resume":
+        reader.pause(OTHER)
+        came(1, b"2", 2)
+        reader.resume(OTHER)
+    else:
+        reader.seek(OTHER, 0)
+    subscribe(2)
+    came(1, b"3", 3)
+    start = reader.positions[OTHER].next_offset
+    for offset in range(start, 3):
+        came(2, b"%d" % offset, offset)
+    assert [record.value for record in reader.take(99)] == [b"%d" % offset for offset in range(start, 3)]

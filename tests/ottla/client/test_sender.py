@@ -6,13 +6,14 @@ import grpc
 import grpc.aio
 import pytest
 
+from ottla.client.batches import EPOCH_MAX, Batch, PartitionQueue
 from ottla.client.cluster_view import ClusterView, Leader, TopicView
+from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
+from ottla.client.unreported_failures import UnreportedFailures
 
 
-def test_an_odd_answer_of_a_node_or_a_proxy_does_not_end_the_producer(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_an_odd_answer_of_a_node_or_a_proxy_does_not_end_the_producer(monkeypatch: pytest.MonkeyPatch) -> None:
     again = asyncio.Event()
     asked: list[object] = []
 
@@ -36,3 +37,40 @@ def test_an_odd_answer_of_a_node_or_a_proxy_does_not_end_the_producer(
 
     monkeypatch.setattr(ClusterView, "refresh", refresh)
     asyncio.run(run())
+
+
+def in_flight(queue: PartitionQueue, count: int) -> list[Batch]:
+    """So many batches of a record each, all sent once."""
+    found = []
+    for _ in range(count):
+        queue.append(0.0, 1, 1, 0, None, b"x", ())
+        found.append(queue.take())
+    return found
+
+
+def test_what_may_still_arrive_is_not_sent_again_after_a_batch_before_it_was_given_up() -> None:
+    async def run() -> None:
+        queue = PartitionQueue("t", 0, UnreportedFailures())
+        queue.identity = (7, 0)
+        first, second, third = in_flight(queue, 3)
+        first.unanswered = second.unanswered = True
+        queue.rewind()
+        assert queue.ambiguous == []
+        first.failed(ClientError("too late"))
+        queue.finished(first)
+        assert queue.ambiguous == [second]
+        queue.finished(second)
+        queue.start_over((7, 1))
+        assert queue.take() is third
+        assert (third.identity, third.sequence) == ((7, 1), 0)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("identity", "following"), [(None, None), ((7, 0), (7, 1)), ((7, EPOCH_MAX), None)])
+def test_a_partition_goes_on_in_the_next_epoch_until_there_is_none(
+    identity: tuple[int, int] | None, following: tuple[int, int] | None
+) -> None:
+    queue = PartitionQueue("t", 0, UnreportedFailures())
+    queue.identity = identity
+    assert queue.next_epoch == following

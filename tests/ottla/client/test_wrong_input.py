@@ -8,7 +8,7 @@ import pytest
 from ottla import Consumer, Producer
 from ottla.client.batches import PartitionQueue
 from ottla.client.errors import ClientError
-from ottla.client.unheard import Unheard
+from ottla.client.unreported_failures import UnreportedFailures
 
 NOWHERE = "127.0.0.1:1"
 BATCH_BYTES = 1 << 20
@@ -17,11 +17,11 @@ BATCH_BYTES = 1 << 20
 @pytest.mark.parametrize(
     ("record", "says"),
     [
-        ({"value": "text"}, "the value 'text' is str, not bytes or None; encode"),
+        ({"value": "text"}, "the value 'text' is str, not bytes or None; use encode"),
         ({"value": 5}, "the value 5 is int, not bytes or None"),
-        ({"value": b"", "key": "k"}, "the key 'k' is str, not bytes or None; encode"),
-        ({"value": b"", "headers": {"a": b"b"}}, "the header 'a' is no pair of a name"),
-        ({"value": b"", "headers": [(b"a", b"b")]}, "is no pair of a name"),
+        ({"value": b"", "key": "k"}, "the key 'k' is str, not bytes or None; use encode"),
+        ({"value": b"", "headers": {"a": b"b"}}, "the header 'a' is not a pair of a name"),
+        ({"value": b"", "headers": [(b"a", b"b")]}, "is not a pair of a name"),
         ({"value": b"", "headers": [("a", "b")]}, "the value of the header a: 'b' is str"),
     ],
 )
@@ -38,7 +38,7 @@ def test_what_cannot_be_encoded_leaves_no_empty_batch() -> None:
     wrong: Any = [("a", 5)]
 
     async def queued() -> None:
-        queue = PartitionQueue("orders", 0, Unheard())
+        queue = PartitionQueue("orders", 0, UnreportedFailures())
         for batches in range(2):
             with pytest.raises(TypeError):
                 queue.append(0.0, BATCH_BYTES, 3, 1, None, b"bad", wrong)
@@ -53,8 +53,8 @@ def test_what_cannot_be_encoded_leaves_no_empty_batch() -> None:
 @pytest.mark.parametrize(
     ("settings", "says"),
     [
-        ({"acks": "1"}, "there is no acks='1'; there are all, leader, none"),
-        ({"compression": "zip"}, "there is no compression='zip'; there are none, gzip, "),
+        ({"acks": "1"}, "acks='1' is invalid; use one of all, leader, none"),
+        ({"compression": "zip"}, "compression='zip' is invalid; use one of none, gzip, "),
     ],
 )
 def test_a_producers_settings_are_named(settings: Any, says: str) -> None:
@@ -69,7 +69,7 @@ def test_a_consumers_reset_is_named() -> None:
     wrong: Any = "none"
 
     async def made() -> None:
-        says = "auto_offset_reset='none'; there are earliest, latest, error"
+        says = "auto_offset_reset='none' is invalid; use one of earliest, latest, error"
         with pytest.raises(ClientError, match=says):
             Consumer(NOWHERE, auto_offset_reset=wrong)
 

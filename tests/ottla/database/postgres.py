@@ -14,7 +14,7 @@ from uuid import uuid4
 import psycopg
 import pytest
 
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 USERS = ("postgres", "nobody")
 """Whom a root user starts it as, since it refuses root."""
@@ -84,9 +84,7 @@ class Postgres:
         return f"postgresql+psycopg://tests@/{name}?host={self._home}"
 
     def _connect(self) -> psycopg.Connection[tuple[object, ...]]:
-        return psycopg.connect(
-            host=str(self._home), user="tests", dbname="postgres", autocommit=True
-        )
+        return psycopg.connect(host=str(self._home), user="tests", dbname="postgres", autocommit=True)
 
     def _answers(self) -> bool:
         try:

@@ -33,9 +33,7 @@ def test_an_asynchronous_url_or_an_engine_do_as_well(url: str) -> None:
         engine = create_async_engine(asynchronous)
         for database in (Database(asynchronous), Database(engine)):
             await database.create_tables()
-            assert await database.run(
-                lambda connection: inspect(connection).has_table("ottla_inbox")
-            )
+            assert await database.run(lambda connection: inspect(connection).has_table("ottla_inbox"))
             await database.close()
         await engine.dispose()
 
@@ -47,8 +45,8 @@ def test_an_asynchronous_url_or_an_engine_do_as_well(url: str) -> None:
     [
         ("sqlite://", "name a file"),
         ("sqlite+aiosqlite:///:memory:", "name a file"),
-        ("orders.db", "not like sqlite:///orders.db"),
-        ("postgres://host/orders", "not like sqlite:///orders.db"),
+        ("orders.db", "must look like sqlite:///orders.db"),
+        ("postgres://host/orders", "must look like sqlite:///orders.db"),
         ("postgresql+asyncpg://host/orders", "driver that is not installed"),
         ("mysql+pymysql://host/orders", "driver that is not installed|not in mysql"),
     ],
@@ -64,7 +62,5 @@ def test_a_password_is_not_told() -> None:
 
 def test_without_sqlalchemy_the_extra_is_named() -> None:
     program = "import sys; sys.modules['sqlalchemy'] = None; import ottla.database"
-    done = subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, check=False
-    )
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert "pip install 'ottla[database]'" in done.stderr

@@ -106,15 +106,15 @@ def test_workers_with_the_same_messages_have_one_effect_for_each(engine: Engine)
 
 def test_old_rows_go_while_it_is_used(engine: Engine) -> None:
     old = datetime.now(UTC) - timedelta(days=8)
-    place = {"group_id": "billing", "topic": "orders", "partition": 0}
     with engine.begin() as connection:
-        rows = [{**place, "record_offset": n, "seen_at": old} for n in range(PURGED_AT_ONCE + 1)]
+        numbers = range(PURGED_AT_ONCE + 1)
+        rows = [{"group_id": "billing", "message_id": f"old-{n:04}", "seen_at": old} for n in numbers]
         connection.execute(insert(table), rows)
     inbox = Inbox("billing", keep=timedelta(days=7))
     with engine.begin() as connection:
         assert inbox.first_time(connection, message(1000))
-        left = connection.execute(select(table.c.record_offset).order_by("record_offset")).all()
-        assert [each[0] for each in left] == [PURGED_AT_ONCE, 1000]
+        left = connection.scalars(select(table.c.message_id).order_by("message_id")).all()
+        assert left == [f"old-{PURGED_AT_ONCE:04}", message(1000).id]
         for number in range(PURGE_EVERY):
             assert inbox.first_time(connection, message(2000 + number))
         assert connection.scalar(select(func.count()).select_from(table)) == PURGE_EVERY + 1

@@ -17,12 +17,12 @@ from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord
 from ottla.database import Database, Outbox, lease
 from ottla.database.errors import DatabaseError
-from ottla.database.outbox import ID
 from ottla.database.tables import outbox as table
 from ottla.lab.cluster import Cluster
 from ottla.payloads.errors import PayloadError
+from ottla.retries.core.message_id import OUTBOX_ID
 from tests.ottla.database.postgres import Postgres
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
 
 
@@ -55,7 +55,7 @@ def numbers_by_key(records: Sequence[ConsumerRecord]) -> dict[bytes | None, list
     ids: dict[bytes | None, int] = {}
     for each in records:
         number = msgspec.json.decode(each.value or b"")["number"]
-        if ids.setdefault(dict(each.headers)[ID], number) != number:
+        if ids.setdefault(dict(each.headers)[OUTBOX_ID], number) != number:
             raise AssertionError("two records have the same id")
         if number not in found[each.key]:
             found[each.key].append(number)
@@ -67,9 +67,7 @@ def in_order(count: int, keys: int = 5) -> dict[bytes | None, list[int]]:
     return {f"key-{key}".encode(): list(range(key, count, keys)) for key in range(keys)}
 
 
-def test_what_is_committed_leaves_and_nothing_else(
-    engine: Engine, outbox: Outbox, ottla_cluster: Cluster
-) -> None:
+def test_what_is_committed_leaves_and_nothing_else(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     with Session(engine) as session:
         outbox.add(session, topic, "rolled back")
@@ -93,7 +91,7 @@ def test_what_is_committed_leaves_and_nothing_else(
     assert text.headers[:2] == (("name", b"value"), ("none", None))
     assert (data.key, data.value) == (b"\xfe", b"\xff\x00")
     assert (tombstone.key, tombstone.value) == (b"gone", None)
-    assert len({dict(each.headers)[ID] for each in (text, data, tombstone)}) == 3
+    assert len({dict(each.headers)[OUTBOX_ID] for each in (text, data, tombstone)}) == 3
 
 
 def test_asynchronous_sessions_and_connections(
@@ -113,10 +111,7 @@ def test_asynchronous_sessions_and_connections(
 
     asyncio.run(work())
     drain(outbox)
-    assert [each.value for each in ottla_cluster.read(topic)] == [
-        b"of a session",
-        b"of a connection",
-    ]
+    assert [each.value for each in ottla_cluster.read(topic)] == [b"of a session", b"of a connection"]
 
 
 def test_a_late_commit_is_not_passed_over(postgres: Postgres, ottla_cluster: Cluster) -> None:
@@ -179,9 +174,7 @@ def test_a_topic_that_is_missing_holds_up_no_other(
     asyncio.run(work())
 
 
-def test_an_end_in_peace_sends_nothing_twice(
-    engine: Engine, outbox: Outbox, ottla_cluster: Cluster
-) -> None:
+def test_an_end_in_peace_sends_nothing_twice(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(partitions=2)
     add(engine, outbox, topic, range(3000))
 
@@ -229,12 +222,9 @@ def process(url: str, cluster: Cluster) -> Iterator[subprocess.Popen[bytes]]:
             made.kill()
 
 
+@pytest.mark.extended
 def test_another_goes_on_when_one_is_killed(
-    url: str,
-    engine: Engine,
-    outbox: Outbox,
-    ottla_cluster: Cluster,
-    monkeypatch: pytest.MonkeyPatch,
+    url: str, engine: Engine, outbox: Outbox, ottla_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lease, "LASTS_S", 4.0)
     monkeypatch.setattr(lease, "BEAT_S", 0.2)
@@ -250,9 +240,7 @@ def test_another_goes_on_when_one_is_killed(
     assert numbers_by_key(ottla_cluster.read(topic)) == in_order(count)
 
 
-def test_a_database_that_stops_is_waited_for(
-    ottla_cluster: Cluster, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_database_that_stops_is_waited_for(ottla_cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     server = Postgres.found()
     server.start()
     url = server.database()
@@ -282,9 +270,7 @@ def test_a_database_that_stops_is_waited_for(
         server.remove()
 
 
-def test_a_leader_that_dies_takes_nothing_along(
-    engine: Engine, outbox: Outbox, ottla_cluster: Cluster
-) -> None:
+def test_a_leader_that_dies_takes_nothing_along(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(partitions=2)
     add(engine, outbox, topic, range(2000))
 

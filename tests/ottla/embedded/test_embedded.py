@@ -17,7 +17,7 @@ import ottla
 from ottla.embedded.errors import EmbeddedError
 from ottla.lab.cluster import Cluster
 from ottla.lab.loop_thread import EndedError
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 
 def test_a_folder_keeps_its_records_from_run_to_run(tmp_path: Path) -> None:
@@ -119,15 +119,12 @@ def test_a_forked_process_is_told_where_its_cluster_is() -> None:
                 os._exit(0)
         os.close(writing)
         with os.fdopen(reading) as said:
-            assert "stayed behind in the process that this one was forked from" in said.read()
+            assert "belongs to the process that this one was forked from" in said.read()
         os.waitpid(child, 0)
 
 
 def test_a_spawned_process_is_to_get_the_address() -> None:
-    with (
-        ottla.Embedded() as cluster,
-        pytest.raises(TypeError, match=r"hand over its address, `cluster\.kafka`"),
-    ):
+    with ottla.Embedded() as cluster, pytest.raises(TypeError, match=r"pass its address, `cluster\.kafka`"):
         pickle.dumps(cluster)
 
 
@@ -158,18 +155,13 @@ def test_a_short_retention_is_soon_seen() -> None:
 
 def test_a_line_that_is_no_record_is_named(tmp_path: Path) -> None:
     (tmp_path / "records.jsonl").write_text('{"valeu": 1}\n')
-    with (
-        ottla.Embedded() as cluster,
-        pytest.raises(ottla.ClientError, match=r"the line .*valeu.* is no record"),
-    ):
+    with ottla.Embedded() as cluster, pytest.raises(ottla.ClientError, match=r"the line .*valeu.* is not a record"):
         cluster.seed(tmp_path / "records.jsonl", "orders")
 
 
 def test_a_temporary_folder_that_cannot_be_written_to_is_named() -> None:
     program = "import tempfile, ottla; tempfile.tempdir = '/proc'; ottla.Embedded().start()"
-    done = subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, check=False
-    )
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert "cannot be opened" in done.stderr
     assert "TMPDIR" in done.stderr.splitlines()[-1]
 
@@ -187,32 +179,29 @@ def test_one_node_that_cannot_start_is_named_while_the_others_do(tmp_path: Path)
 @pytest.mark.parametrize(
     ("wanted", "said"),
     [
-        ({"nodes": "3"}, "a cluster of '3' nodes cannot be"),
-        ({"nodes": 0}, "a cluster of 0 nodes cannot be"),
-        ({"settings": ["num.partitions=3"]}, "is no dict"),
-        ({"settings": {"listeners": "KAFKA://:1"}}, "listeners of embedded nodes is not for you"),
-        ({"folder": 3}, "3 is no folder; the number of nodes is written nodes=3"),
+        ({"nodes": "3"}, "nodes='3' is invalid"),
+        ({"nodes": 0}, "nodes=0 is invalid"),
+        ({"settings": ["num.partitions=3"]}, "is not a dict"),
+        ({"settings": {"listeners": "KAFKA://:1"}}, "listeners cannot be set for embedded nodes"),
+        ({"folder": 3}, "3 is not a directory; to set the number of nodes, write nodes=3"),
     ],
 )
 def test_what_no_cluster_can_be_is_said(wanted: dict[str, Any], said: str, processes: bool) -> None:
-    with (
-        pytest.raises(EmbeddedError, match=said),
-        ottla.Embedded(**wanted, processes=processes),
-    ):
+    with pytest.raises(EmbeddedError, match=said), ottla.Embedded(**wanted, processes=processes):
         pass
 
 
 def test_a_folder_has_as_many_nodes_as_it_began_with(tmp_path: Path) -> None:
     with ottla.Embedded(tmp_path, nodes=3):
         pass
-    with pytest.raises(EmbeddedError, match=f"{tmp_path} .*say nodes=3"), ottla.Embedded(tmp_path):
+    with pytest.raises(EmbeddedError, match=f"{tmp_path} .*use nodes=3"), ottla.Embedded(tmp_path):
         pass
 
 
 def test_a_cluster_that_runs_is_not_started_again() -> None:
     embedded = ottla.Embedded()
     with embedded as cluster:
-        with pytest.raises(EmbeddedError, match="runs already"):
+        with pytest.raises(EmbeddedError, match="is already running"):
             embedded.start()
         cluster.topic()
 
@@ -226,8 +215,6 @@ def test_one_record_is_not_taken_for_several(ottla_cluster: Cluster, values: Any
 
 
 def test_settings_of_a_topic_may_be_numbers(ottla_cluster: Cluster, ottla_admin: Any) -> None:
-    topic = ottla_cluster.topic(
-        configs={"retention.ms": 100, "unclean.leader.election.enable": True}
-    )
+    topic = ottla_cluster.topic(configs={"retention.ms": 100, "unclean.leader.election.enable": True})
     found = {each.name: each.value for each in ottla_admin.topic_configs(topic)}
     assert (found["retention.ms"], found["unclean.leader.election.enable"]) == ("100", "true")

@@ -9,7 +9,7 @@ import ottla
 from ottla.lab.cluster import Cluster, UnknownPartitionError
 from ottla.lab.nodes import FaultUnavailableError
 from ottla.lab.waiting import TimedOutError
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 
 def test_a_killed_leader_is_replaced_and_comes_back(ottla_cluster: Cluster) -> None:
@@ -59,9 +59,7 @@ def test_a_full_disk_moves_the_leaderships(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     leader = ottla_cluster.leader_of(topic)
     with ottla_cluster.full_disk(leader):
-        ottla_cluster.wait_until(
-            lambda: ottla_cluster.leader_of(topic) not in (leader, -1), timeout=LIMIT_S
-        )
+        ottla_cluster.wait_until(lambda: ottla_cluster.leader_of(topic) not in (leader, -1), timeout=LIMIT_S)
         ottla_cluster.send(topic, ["where there is room"])
     assert ottla_cluster.in_sync(topic)
 
@@ -84,6 +82,7 @@ def test_without_a_majority_nothing_is_waited_for(ottla_cluster: Cluster) -> Non
     ottla_cluster.wait_until(lambda: ottla_cluster.in_sync(topic), timeout=LIMIT_S)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("outer", "inner"),
     [
@@ -114,9 +113,7 @@ def test_a_keys_leader_is_that_of_its_partition(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(partitions=3)
     ottla_cluster.send(topic, [("apple", "one")])
     (record,) = ottla_cluster.read(topic)
-    assert ottla_cluster.leader_of(topic, key="apple") == ottla_cluster.leader_of(
-        topic, record.partition
-    )
+    assert ottla_cluster.leader_of(topic, key="apple") == ottla_cluster.leader_of(topic, record.partition)
 
 
 def test_what_is_not_there_is_named(ottla_cluster: Cluster) -> None:
@@ -133,7 +130,7 @@ def test_what_is_not_there_is_named(ottla_cluster: Cluster) -> None:
     [
         (lambda cluster: cluster.kill(), "no node is named; there are 1, 2, 3"),
         (lambda cluster: cluster.cut(1, 1), "node 1 cannot be cut from itself"),
-        (lambda cluster: cluster.slow(1, -5), "delay_ms=-5 is no delay"),
+        (lambda cluster: cluster.slow(1, -5), "delay_ms=-5 is not a delay"),
     ],
 )
 def test_a_fault_that_would_do_nothing_is_refused(
@@ -160,33 +157,31 @@ def test_a_condition_that_is_always_true_is_refused(ottla_cluster: Cluster) -> N
 
     with pytest.raises(ottla.OttlaError, match=r"await cluster\.until"):
         ottla_cluster.wait_until(never)
-    with pytest.raises(ottla.OttlaError, match=r"True is no condition.*write `lambda:`"):
+    with pytest.raises(ottla.OttlaError, match=r"True is a value, not a condition.*write `lambda:`"):
         ottla_cluster.wait_until(True)  # type: ignore[arg-type]
 
 
-def test_records_that_too_few_would_keep_are_not_waited_for_for_ever(
-    ottla_cluster: Cluster,
-) -> None:
+def test_records_that_too_few_would_keep_are_not_waited_for_for_ever(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     with (
         ottla_cluster.kill(1),
-        pytest.raises(TimedOutError, match=rf"after 1 s not all 1 records .* that {topic} wants"),
+        pytest.raises(TimedOutError, match=f"the in-sync replicas of {topic} have not acknowledged all 1 records"),
     ):
         ottla_cluster.send(topic, ["kept by two"], timeout=1)
 
 
 def test_a_wait_that_is_over_says_what_it_saw(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
-    with pytest.raises(TimedOutError, match=rf"after 0 s .* leader_of\({topic}-0\) = \d"):
+    with pytest.raises(TimedOutError, match=rf"not met within 0 s: .* leader_of\({topic}-0\) = \d"):
         ottla_cluster.wait_until(lambda: ottla_cluster.leader_of(topic) == 9, timeout=0)
-    with pytest.raises(TimedOutError, match=f"{topic} has not given 2 records, but 0"):
+    with pytest.raises(TimedOutError, match=f"only 0 records of {topic} have arrived; expected 2"):
         ottla_cluster.read(topic, 2, timeout=0)
 
 
 def test_a_disk_that_is_real_does_not_fail_on_demand(ottla_cluster_factory, tmp_path) -> None:  # type: ignore[no-untyped-def]
     with (
         ottla_cluster_factory(nodes=1, folder=tmp_path) as cluster,
-        pytest.raises(FaultUnavailableError, match="leave the folder out"),
+        pytest.raises(FaultUnavailableError, match="omit the directory"),
         cluster.full_disk(1),
     ):
         pass

@@ -15,16 +15,14 @@ from kafka.errors import OffsetOutOfRangeError
 import ottla
 from ottla.errors import ErrorCode
 from ottla.lab.cluster import Cluster
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 
 def produced(cluster: Cluster, topic: str, **settings: Any) -> list[int]:
     """Send one record; the error codes that its delivery is reported with."""
     reports: list[int] = []
     producer = confluent_kafka.Producer({"bootstrap.servers": cluster.kafka, **settings})
-    producer.produce(
-        topic, b"paid", callback=lambda error, _: reports.append(error.code() if error else 0)
-    )
+    producer.produce(topic, b"paid", callback=lambda error, _: reports.append(error.code() if error else 0))
     assert producer.flush(LIMIT_S) == 0
     return reports
 
@@ -85,9 +83,7 @@ def test_only_the_client_that_is_meant_is_refused(ottla_cluster: Cluster) -> Non
     with ottla_cluster.intercept("Produce", error="INVALID_RECORD", client_id="billing") as hits:
         assert produced(ottla_cluster, topic, **{"client.id": "shipping"}) == [0]
         assert hits.count == 0
-        assert produced(ottla_cluster, topic, **{"client.id": "billing"}) == [
-            ErrorCode.INVALID_RECORD
-        ]
+        assert produced(ottla_cluster, topic, **{"client.id": "billing"}) == [ErrorCode.INVALID_RECORD]
 
 
 def test_a_record_whose_acknowledgement_is_lost_is_there_once(ottla_cluster: Cluster) -> None:
@@ -160,10 +156,7 @@ def test_an_error_reaches_a_consumer_with_a_fetch_session(ottla_cluster: Cluster
     topic = ottla_cluster.topic()
     ottla_cluster.send(topic, ["1"])
     consumer = kafka.KafkaConsumer(
-        bootstrap_servers=ottla_cluster.kafka,
-        auto_offset_reset="none",
-        group_id=None,
-        fetch_max_wait_ms=50,
+        bootstrap_servers=ottla_cluster.kafka, auto_offset_reset="none", group_id=None, fetch_max_wait_ms=50
     )
     where = kafka.TopicPartition(topic, 0)
     consumer.assign([where])
@@ -228,9 +221,9 @@ def test_the_lines_of_the_nodes_tell_of_it() -> None:
     embedded = ottla.Embedded()
     with embedded as cluster, cluster.intercept("offset_commit", drop=True, times=3):
         pass
-    told = "OffsetCommit is carried out, and its connection breaks, 3 times"
+    told = "OffsetCommit is processed, and its connection closed, 3 times"
     noted = [each.text for each in embedded.journal.since(0) if "OffsetCommit" in each.text]
-    assert noted == [f"test: {told}", f"test: no longer: {told}"]
+    assert noted == [f"test: {told}", f"test: end of fault: {told}"]
 
 
 @pytest.mark.parametrize(
@@ -244,16 +237,14 @@ def test_the_lines_of_the_nodes_tell_of_it() -> None:
         ),
         ("Produce", {}, "one of error=..., delay_ms=... and drop=True"),
         ("Produce", {"drop": True, "delay_ms": 1}, "one of error=..., delay_ms=... and drop=True"),
-        ("Produce", {"delay_ms": 0}, "delay_ms=0 is no delay"),
-        ("Produce", {"error": "NONE"}, "NONE is no error"),
-        ("Produce", {"error": -185}, "there is no error -185; give Kafka's name for it"),
-        ("Produce", {"drop": True, "times": 0}, "it must happen once at least"),
+        ("Produce", {"delay_ms": 0}, "delay_ms=0 is not a delay"),
+        ("Produce", {"error": "NONE"}, "NONE is not an error"),
+        ("Produce", {"error": -185}, "there is no error -185; use Kafka's name"),
+        ("Produce", {"drop": True, "times": 0}, "times=0 must be at least 1"),
         ("ApiVersions", {"drop": True}, "ApiVersions cannot be intercepted"),
     ],
 )
-def test_what_cannot_be_is_said(
-    ottla_cluster: Cluster, api: str, told: dict[str, Any], sentence: str
-) -> None:
+def test_what_cannot_be_is_said(ottla_cluster: Cluster, api: str, told: dict[str, Any], sentence: str) -> None:
     with pytest.raises(ottla.OttlaError) as raised:
         ottla_cluster.intercept(api, **told)
     assert sentence in str(raised.value)

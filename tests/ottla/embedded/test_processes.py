@@ -19,7 +19,7 @@ def test_processes_are_killed_and_paused(ottla_cluster: Cluster) -> None:
         second = ottla_cluster.leader_of(topic)
         assert second not in (first, -1)
         ottla_cluster.send(topic, ["while it was dead"])
-        with pytest.raises(FaultUnavailableError, match="leave `processes=True` out"):
+        with pytest.raises(FaultUnavailableError, match="omit `processes=True`"):
             ottla_cluster.isolate(second).__enter__()
     with ottla_cluster.pause(second):
         assert ottla_cluster.leader_of(topic) not in (second, -1)

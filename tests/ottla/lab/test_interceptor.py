@@ -9,14 +9,14 @@ from ottla.lab.interceptor import Interceptions, Interceptor
 
 def test_a_node_answers_by_itself_but_for_the_time_of_an_interception() -> None:
     node: Any = SimpleNamespace(produce=None, header=None, api_versions=None, broke=None)
-    door: Any = SimpleNamespace()
+    listener: Any = SimpleNamespace()
     interceptions = Interceptions()
-    door.dispatcher = interceptions.answering(1, door, node)
-    assert door.dispatcher is node
+    listener.dispatcher = interceptions.answering(1, listener, node)
+    assert listener.dispatcher is node
     first, second = Interception("Fetch", Reply()), Interception("Fetch", Reply())
     interceptions.begin(first)
     interceptions.begin(second)
     interceptions.end(first)
-    assert isinstance(door.dispatcher, Interceptor)
+    assert isinstance(listener.dispatcher, Interceptor)
     interceptions.end(second)
-    assert door.dispatcher is node
+    assert listener.dispatcher is node

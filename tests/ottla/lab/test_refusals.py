@@ -12,11 +12,7 @@ from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import decode, encode
 from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from ottla.wire.messages.metadata import (
-    MetadataResponse,
-    MetadataResponseBroker,
-    MetadataResponseTopic,
-)
+from ottla.wire.messages.metadata import MetadataResponse, MetadataResponseBroker, MetadataResponseTopic
 from ottla.wire.messages.produce import ProduceRequest, ProduceResponse
 from ottla.wire.schema import Message, Response
 from tests.wire.samples import sample
@@ -76,11 +72,7 @@ def test_each_part_is_named() -> None:
         for each in topic.partition_responses
     ]
     assert told
-    assert told == [
-        (topic.name, each.index, CODE, -1)
-        for topic in produce.topic_data
-        for each in topic.partition_data
-    ]
+    assert told == [(topic.name, each.index, CODE, -1) for topic in produce.topic_data for each in topic.partition_data]
     asked = FindCoordinatorRequest(coordinator_keys=("a", "b"))
     coordinators = refusal(asked, 4, CODE)
     assert isinstance(coordinators, FindCoordinatorResponse)

@@ -2,11 +2,7 @@
 
 from typing import Any
 
-from google.protobuf.descriptor_pb2 import (
-    DescriptorProto,
-    FieldDescriptorProto,
-    FileDescriptorProto,
-)
+from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message_factory import GetMessageClass
 
@@ -17,16 +13,10 @@ STRING, INT64, MESSAGE = (
 )
 
 
-def _message(
-    name: str, *fields: tuple[str, Any, str], within: tuple[DescriptorProto, ...] = ()
-) -> DescriptorProto:
+def _message(name: str, *fields: tuple[str, Any, str], within: tuple[DescriptorProto, ...] = ()) -> DescriptorProto:
     described = [
         FieldDescriptorProto(
-            name=field,
-            number=number,
-            type=kind,
-            type_name=other or None,
-            label=FieldDescriptorProto.LABEL_OPTIONAL,
+            name=field, number=number, type=kind, type_name=other or None, label=FieldDescriptorProto.LABEL_OPTIONAL
         )
         for number, (field, kind, other) in enumerate(fields, 1)
     ]

@@ -32,9 +32,7 @@ class RegistryServer(ThreadingHTTPServer):
 
     def register(self, subject: str, schema: dict[str, Any]) -> int:
         """Returns the schema's id: one for equal ones."""
-        kept = {
-            key: schema[key] for key in ("schema", "schemaType", "references") if schema.get(key)
-        }
+        kept = {key: schema[key] for key in ("schema", "schemaType", "references") if schema.get(key)}
         with self._lock:
             if kept not in self.schemas:
                 self.schemas.append(kept)
@@ -103,9 +101,7 @@ class _Handler(BaseHTTPRequestHandler):
         elif server.users and base64.b64decode(given).decode() not in server.users:
             status, text = 401, b'{"error_code": 401, "message": "Unauthorized"}'
         else:
-            status, told = server.answer(
-                self.command, path, query, json.loads(body) if body else None
-            )
+            status, told = server.answer(self.command, path, query, json.loads(body) if body else None)
             text = json.dumps(told).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(text)))

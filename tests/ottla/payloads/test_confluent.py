@@ -152,16 +152,11 @@ def test_avro_with_references(server: RegistryServer, theirs: SchemaRegistryClie
     both = Schema(json.dumps(pair), "AVRO", [SchemaReference("shop.Order", "order", 1), item])
     value = AvroSerializer(theirs, both)({"order": DATA, "free": DATA["items"][0]}, CONTEXT)
 
-    assert read(server, dict[str, Any], value) == {
-        "order": DATA,
-        "free": {"name": "apple", "price": Decimal("0.50")},
-    }
+    assert read(server, dict[str, Any], value) == {"order": DATA, "free": {"name": "apple", "price": Decimal("0.50")}}
 
 
 @pytest.mark.parametrize("value", [ORDER, MODEL, DATA], ids=["struct", "model", "dict"])
-def test_confluent_reads_our_avro(
-    server: RegistryServer, theirs: SchemaRegistryClient, value: Any
-) -> None:
+def test_confluent_reads_our_avro(server: RegistryServer, theirs: SchemaRegistryClient, value: Any) -> None:
     encoder = SchemaRegistry(server.url).avro(order_schema(ITEM))
     assert AvroDeserializer(theirs)(asyncio.run(encoder.encode("orders", value)), CONTEXT) == DATA
     assert list(server.subjects) == ["orders-value"]
@@ -188,9 +183,7 @@ MESSAGES = [
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda each: each.DESCRIPTOR.name)
-def test_protobuf_both_ways(
-    server: RegistryServer, theirs: SchemaRegistryClient, message: Any
-) -> None:
+def test_protobuf_both_ways(server: RegistryServer, theirs: SchemaRegistryClient, message: Any) -> None:
     """Messages within messages, too, and a file that imports another."""
     kind = type(message)
     value = ProtobufSerializer(kind, theirs)(message, CONTEXT)
@@ -208,7 +201,7 @@ def test_another_message_of_the_same_file_is_not_read_as_this_one(
 ) -> None:
     value = ProtobufSerializer(messages.Delivery, theirs)(MESSAGES[1], CONTEXT)
 
-    with pytest.raises(PayloadError, match="is a protobuf message Delivery, and no Order"):
+    with pytest.raises(PayloadError, match="is a protobuf message Delivery, not Order"):
         read(server, messages.Order, value)
 
 

@@ -18,7 +18,7 @@ from ottla.payloads.schemas import ProtobufSchema, framed
 from ottla.payloads.targets import target
 from tests.ottla.payloads import messages
 from tests.ottla.payloads.registry_server import RegistryServer, registry
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 
 class Order(msgspec.Struct):
@@ -87,13 +87,13 @@ def test_a_hanging_registry_is_not_waited_for_without_end(server: RegistryServer
         async with asyncio.timeout(LIMIT_S):
             await Decoder(Order, schemas).decode(framed(1, b"x"))
 
-    with pytest.raises(SchemaRegistryError, match=f"at {server.url} cannot be asked"):
+    with pytest.raises(SchemaRegistryError, match=f"at {server.url} is unavailable"):
         asyncio.run(work())
 
 
 def test_a_registry_that_is_away_is_named() -> None:
     schemas = SchemaRegistry("http://127.0.0.1:9")
-    with pytest.raises(SchemaRegistryError, match=r"http://127.0.0.1:9 cannot be asked: .+"):
+    with pytest.raises(SchemaRegistryError, match=r"http://127.0.0.1:9 is unavailable: .+"):
         asyncio.run(schemas.schema(1))
 
 
@@ -108,15 +108,11 @@ def test_what_passes_is_tried_again(server: RegistryServer) -> None:
 @pytest.mark.parametrize(
     ("status", "text", "sentence"),
     [
-        (401, b"", "refuses .*/schemas/ids/7.* with 401: see username and password"),
-        (
-            404,
-            b'{"message": "Schema not found"}',
-            "has no schema 7: the record was written with another",
-        ),
+        (401, b"", "refused .*/schemas/ids/7.* with 401: check username and password"),
+        (404, b'{"message": "Schema not found"}', "has no schema 7: the record was written with another"),
         (400, b"<html>", "with 400: <html>"),
-        (200, b"<html>", "does not answer as a schema registry does"),
-        (200, b"{}", "does not answer as a schema registry does"),
+        (200, b"<html>", "is not that of a schema registry"),
+        (200, b"{}", "is not that of a schema registry"),
         (200, b" " * (17 << 20), "more than 16 MB"),
     ],
     ids=["credentials", "unknown", "html", "another-server", "no-schema", "endless"],
@@ -147,16 +143,12 @@ def test_credentials_in_the_address_are_sent_and_not_shown(server: RegistryServe
 
 @pytest.mark.parametrize("url", ["localhost:8081", "", "http://a:8081,http://b:8081", "http:///x"])
 def test_what_is_no_address_is_refused_at_once(url: str) -> None:
-    with pytest.raises(SchemaRegistryError, match="is no address of a schema registry"):
+    with pytest.raises(SchemaRegistryError, match="is not an address of a schema registry"):
         SchemaRegistry(url)
 
 
-def test_an_incompatible_schema_is_refused_with_the_registrys_reason(
-    server: RegistryServer,
-) -> None:
-    server.answers = [
-        (409, b'{"error_code": 409, "message": "READER_FIELD_MISSING_DEFAULT_VALUE"}')
-    ]
+def test_an_incompatible_schema_is_refused_with_the_registrys_reason(server: RegistryServer) -> None:
+    server.answers = [(409, b'{"error_code": 409, "message": "READER_FIELD_MISSING_DEFAULT_VALUE"}')]
     encoder = SchemaRegistry(server.url).avro(ORDER)
     with pytest.raises(SchemaRegistryError, match=r"orders-value.* with 409: READER_FIELD_MISSING"):
         asyncio.run(encoder.encode("orders", Order("ada")))
@@ -175,7 +167,7 @@ def test_references_in_a_circle_end(server: RegistryServer) -> None:
     other = {"name": "Other", "subject": "other", "version": 1}
     schema = json.dumps({**ORDER, "fields": [{"name": "other", "type": "Other"}]})
     server.register("other", {"schema": schema, "references": [other]})
-    with pytest.raises(PayloadError, match=r"no Avro schema|nobody defines"):
+    with pytest.raises(PayloadError, match=r"not an Avro schema|is not defined"):
         asyncio.run(Decoder(Order, SchemaRegistry(server.url)).decode(framed(1, b"x")))
     assert len(server.requests) == 2
 
@@ -187,7 +179,7 @@ def test_a_recursive_schema_is_read_and_ends_at_a_depth() -> None:
     tree = {"size": b"2", "left": leaf, "others": {"more": [leaf, {**leaf, "left": leaf}]}}
     assert schema.read(schema.write(tree), target(dict)) == tree
     for deep in (b"1\x02" * 1000 + b"1\x00\x00" + b"\x00" * 1000, b"1\x02" * 5_000_000):
-        with pytest.raises(PayloadError, match="does not fit its Avro schema"):
+        with pytest.raises(PayloadError, match="does not match its Avro schema"):
             schema.read(deep, target(dict))
 
 
@@ -204,11 +196,8 @@ def test_no_bytes_are_worse_than_unreadable(schema: AvroSchema, payload: bytes) 
 
 
 @pytest.mark.parametrize(
-    "payload",
-    [b"", b"\x02", b"\x01", b"\xff" * 10_000_000, b"\xfe\xff\xff\xff\x0f" + b"\x00" * 10_000_000],
+    "payload", [b"", b"\x02", b"\x01", b"\xff" * 10_000_000, b"\xfe\xff\xff\xff\x0f" + b"\x00" * 10_000_000]
 )
 def test_message_indexes_have_an_end(payload: bytes) -> None:
-    with pytest.raises(
-        PayloadError, match=r"the value (does not say which|names a message within)"
-    ):
+    with pytest.raises(PayloadError, match=r"the value (does not say which|names a message nested in)"):
         ProtobufSchema("").read(payload, target(messages.Money))

@@ -98,11 +98,7 @@ def test_what_is_written_is_read(annotation: Any, value: Any) -> None:
     assert decode(annotation, encode(value)) == value
 
 
-@given(
-    st.builds(
-        Order, st.text(), st.integers(-(2**63), 2**63 - 1), st.datetimes(timezones=st.just(UTC))
-    )
-)
+@given(st.builds(Order, st.text(), st.integers(-(2**63), 2**63 - 1), st.datetimes(timezones=st.just(UTC))))
 def test_every_struct_comes_back(order: Order) -> None:
     assert decode(Order, encode(order)) == order
 
@@ -130,23 +126,21 @@ def test_a_tombstone_is_none_where_that_is_allowed(annotation: Any, expected: An
     ("annotation", "value", "reason"),
     [
         (Order, None, r"the record has no value.* `Order \| None`"),
-        (Order, b"", "the value is no Order: .*truncated"),
-        (Order, b'{"customer": 5}', r"no Order: Expected `str`, got `int` - at `\$.customer`"),
-        (list[Order], b'[{"customer": 5}]', r"no list\[.*Order\]: .*\$\[0\].customer"),
-        (OrderModel, b'{"cents": "x"}', r"(?s)no OrderModel: .*customer.*cents"),
-        (str, b"\xff", "no str: 'utf-8' codec"),
-        (messages.Money, b"\x0a", "no Money: "),
-        (Order, b'{"customer":' * 1_000_000, "no Order: "),
-        (list, b"[" * 10_000_000, "no list: maximum recursion"),
-        (Order, b"\xff" * 10_000_000, "no Order: "),
-        (OrderModel, b"{" * 10_000_000, "no OrderModel: "),
-        (messages.Money, b"\xff" * 10_000_000, "no Money: "),
+        (Order, b"", "the value is not a valid Order: .*truncated"),
+        (Order, b'{"customer": 5}', r"valid Order: Expected `str`, got `int` - at `\$.customer`"),
+        (list[Order], b'[{"customer": 5}]', r"valid list\[.*Order\]: .*\$\[0\].customer"),
+        (OrderModel, b'{"cents": "x"}', r"(?s)valid OrderModel: .*customer.*cents"),
+        (str, b"\xff", "valid str: 'utf-8' codec"),
+        (messages.Money, b"\x0a", "valid Money: "),
+        (Order, b'{"customer":' * 1_000_000, "valid Order: "),
+        (list, b"[" * 10_000_000, "valid list: maximum recursion"),
+        (Order, b"\xff" * 10_000_000, "valid Order: "),
+        (OrderModel, b"{" * 10_000_000, "valid OrderModel: "),
+        (messages.Money, b"\xff" * 10_000_000, "valid Money: "),
     ],
     ids=range(12),
 )
-def test_what_cannot_be_read_is_told_with_the_reason(
-    annotation: Any, value: bytes | None, reason: str
-) -> None:
+def test_what_cannot_be_read_is_told_with_the_reason(annotation: Any, value: bytes | None, reason: str) -> None:
     with pytest.raises(PayloadError, match=reason) as told:
         decode(annotation, value)
     assert len(str(told.value)) < 3000
@@ -157,7 +151,7 @@ def test_what_cannot_be_read_is_told_with_the_reason(
     [
         (Stranger, "Stranger cannot be read from a record"),
         (Stranger | None, r"Stranger \| None cannot be read"),
-        (WithStranger, "WithStranger .* Stranger is no struct"),
+        (WithStranger, "WithStranger .* Stranger is not a struct"),
         (Order | OrderData, r"Order \| .*OrderData cannot be read"),
         (messages.Money | Order, "cannot be read"),
     ],
@@ -169,5 +163,5 @@ def test_an_annotation_that_nothing_fits_is_named_at_once(annotation: Any, named
 
 
 def test_what_has_no_json_is_refused() -> None:
-    with pytest.raises(PayloadError, match=r"list cannot be written .* Stranger is no struct"):
+    with pytest.raises(PayloadError, match=r"list cannot be written .* Stranger is not a struct"):
         encode([Stranger()])

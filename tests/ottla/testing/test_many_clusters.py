@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 TESTS = """
 import os, threading, time
@@ -45,6 +45,4 @@ def test_fresh_clusters_leave_nothing_behind(pytester: pytest.Pytester) -> None:
     result.assert_outcomes(passed=200)
     assert result.stderr.str() == ""
     made = {each.name for each in temporary.iterdir()} - before
-    assert not [
-        each for each in made if each.startswith("ottla") and each != f"ottla-ports-{os.getuid()}"
-    ]
+    assert not [each for each in made if each.startswith("ottla") and each != f"ottla-ports-{os.getuid()}"]

@@ -9,7 +9,7 @@ from ottla.lab.cluster import Cluster
 from tests.compat.clients.programs import EVERYTHING, FAILOVER, built, python, run
 from tests.compat.clients.test_clients import FRAMEWORKS, IN_HERE
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 ELSEWHERE = ["quix", "java"]
 

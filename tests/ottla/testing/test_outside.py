@@ -7,9 +7,12 @@ import pytest
 
 import ottla
 from benchmarks.compare import TOOLS, kafka
+from ottla.client.records import ConsumerRecord
 from ottla.lab.cluster import Cluster
 from ottla.lab.nodes import FaultUnavailableError
-from ottla.lab.outside.cluster import Outside
+from ottla.lab.outside.cluster import ExternalCluster
+
+pytestmark = pytest.mark.extended
 
 PROGRAM = """
 import confluent_kafka, pytest
@@ -68,6 +71,17 @@ def test_clients(ottla_cluster, ottla_producer, ottla_consumer, ottla_admin):
     assert [each.value for each in ottla_consumer.poll(60)] == [b"1"]
     assert ottla_admin.topics([topic])[0].name == topic
 """
+TRANSACTION = """
+def test_the_marker_at_the_end_is_skipped(ottla_cluster):
+    topic = ottla_cluster.topic()
+    settings = {"bootstrap.servers": ottla_cluster.kafka, "transactional.id": topic}
+    with confluent_kafka.Producer(settings) as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.produce(topic, b"1")
+        producer.commit_transaction()
+    assert [each.value for each in ottla_cluster.read(topic)] == [b"1"]
+"""
 
 
 @pytest.fixture(scope="module")
@@ -77,20 +91,20 @@ def running() -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.parametrize("door", ["kafka", "grpc"])
+@pytest.mark.parametrize("listener", ["kafka", "grpc"])
 def test_a_cluster_of_ottla_is_used_and_left_as_it_was(
-    pytester: pytest.Pytester, running: Cluster, door: str
+    pytester: pytest.Pytester, running: Cluster, listener: str
 ) -> None:
     pytester.makeini("[pytest]\naddopts = -p no:asyncio -rs")
     pytester.makepyfile(PROGRAM + OTTLAS_OWN)
-    address = getattr(running, door).split(",")[1]
+    address = getattr(running, listener).split(",")[1]
     for _ in range(2):
         result = pytester.runpytest_subprocess("--ottla-bootstrap", address)
         result.assert_outcomes(passed=3, skipped=5)
     result.stdout.fnmatch_lines_random(
         [
-            "*test_*.py:*: the nodes of a cluster outside are left in peace; *",
-            f"*test_*.py:*: this test wants a cluster of its own, * the one at {address}",
+            "*test_*.py:*: an external cluster does not support faults; *",
+            f"*test_*.py:*: this test needs its own cluster, * the one at {address}",
         ]
     )
     assert result.stderr.str() == ""
@@ -103,13 +117,11 @@ def test_apache_kafka_is_used_in_the_same_way(pytester: pytest.Pytester) -> None
         pytest.skip(f"{TOOLS} has no real-kafka to start Apache Kafka with")
     with kafka(1) as (bootstrap, _):
         pytester.makeini(f"[pytest]\naddopts = -p no:asyncio\nottla_bootstrap = {bootstrap}")
-        pytester.makepyfile(PROGRAM + OTTLAS_OWN)
-        pytester.runpytest_subprocess().assert_outcomes(passed=2, skipped=6)
+        pytester.makepyfile(PROGRAM + OTTLAS_OWN + TRANSACTION)
+        pytester.runpytest_subprocess().assert_outcomes(passed=3, skipped=6)
 
 
-def test_a_failing_test_shows_how_its_groups_are(
-    pytester: pytest.Pytester, running: Cluster
-) -> None:
+def test_a_failing_test_shows_how_its_groups_are(pytester: pytest.Pytester, running: Cluster) -> None:
     pytester.makepyfile(
         """
         def test_lost(ottla_cluster, ottla_consumer):
@@ -132,15 +144,39 @@ def test_nobody_there_is_told_in_a_sentence(pytester: pytest.Pytester) -> None:
     assert "Traceback" not in result.stdout.str()
 
 
-def test_in_a_program_a_fault_is_an_error_and_no_topic_stays(
-    running: Cluster, tmp_path: Path
-) -> None:
-    with Outside(running.kafka) as cluster:
+def test_a_missing_kafka_client_is_an_error_that_names_the_extra(pytester: pytest.Pytester) -> None:
+    pytester.makeconftest("import sys; sys.modules['confluent_kafka'] = None")
+    pytester.makepyfile("def test_it(ottla_cluster): pass")
+    result = pytester.runpytest_subprocess("--ottla-bootstrap", "127.0.0.1:1")
+    result.assert_outcomes(errors=1)
+    result.stdout.fnmatch_lines(["*no cluster: *needs confluent-kafka: pip install 'ottla[[]testing]'*"])
+
+
+def test_records_are_read_as_they_were_sent_until_they_are_deleted(running: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "records"
+    file.write_text(
+        """{"partition": 1, "timestamp_ms": 7, "key": "", "value": null, "headers": [["h", null], ["h", "1"]]}
+        {"partition": 1, "timestamp_ms": 8, "value": ""}"""
+    )
+    with ExternalCluster(running.kafka) as cluster:
+        topic = cluster.topic(partitions=2)
+        assert cluster.seed(file, topic) == 2
+        assert cluster.read(topic) == [
+            ConsumerRecord(topic, 1, 0, 7, b"", None, (("h", None), ("h", b"1"))),
+            ConsumerRecord(topic, 1, 1, 8, None, b"", ()),
+        ]
+        with ottla.sync.Admin(cluster.grpc) as admin:
+            admin.delete_records(topic, 1)
+        assert cluster.read(topic) == []
+
+
+def test_in_a_program_a_fault_is_an_error_and_no_topic_stays(running: Cluster, tmp_path: Path) -> None:
+    with ExternalCluster(running.kafka) as cluster:
         topic = cluster.topic(partitions=2)
         before = cluster.leader_of(topic, 1)
         assert cluster.move_leader(topic, 1) == running.leader_of(topic, 1) != before
         for fault in (cluster.kill(1), cluster.pause(1), cluster.slow(1, 5), cluster.power_cut()):
-            with pytest.raises(FaultUnavailableError, match="left"), fault:
+            with pytest.raises(FaultUnavailableError, match="does not support faults"), fault:
                 pass
         cluster.send(topic, ["1"])
         assert cluster.snapshot(topic, tmp_path / "kept") == 1

@@ -6,20 +6,14 @@ import pytest
 
 from tests.mutants.table import ROOT
 
-BLOCKS = re.findall(
-    r"```python\n(.*?)```",
-    (ROOT / "docs/testing-your-app.md").read_text(encoding="utf-8"),
-    re.DOTALL,
-)
+pytestmark = pytest.mark.extended
+
+BLOCKS = re.findall(r"```python\n(.*?)```", (ROOT / "docs/testing-your-app.md").read_text(encoding="utf-8"), re.DOTALL)
 
 
 def test_every_block_of_the_page_runs(pytester: pytest.Pytester) -> None:
     pytester.makeini("[pytest]\nasyncio_default_fixture_loop_scope = function\n")
-    tests = {
-        f"test_{number}": block
-        for number, block in enumerate(BLOCKS)
-        if re.search(r"def test_|TestCase", block)
-    }
+    tests = {f"test_{number}": block for number, block in enumerate(BLOCKS) if re.search(r"def test_|TestCase", block)}
     scripts = [block for block in BLOCKS if block not in tests.values()]
     assert len(tests) >= 8
     assert scripts

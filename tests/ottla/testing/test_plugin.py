@@ -78,6 +78,7 @@ def test_every_fixture_does_what_it_is_for(pytester: pytest.Pytester) -> None:
     assert result.stderr.str() == ""
 
 
+@pytest.mark.extended
 def test_clients_live_in_the_loop_of_their_test(pytester: pytest.Pytester) -> None:
     scopes = ("function", "class", "module", "session", "session")
     tests = [
@@ -96,6 +97,7 @@ def test_clients_live_in_the_loop_of_their_test(pytester: pytest.Pytester) -> No
     assert result.stderr.str() == ""
 
 
+@pytest.mark.extended
 def test_each_worker_of_xdist_has_its_own_nodes(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -111,6 +113,7 @@ def test_each_worker_of_xdist_has_its_own_nodes(pytester: pytest.Pytester) -> No
     assert len(found) == len({worker for worker, _, _ in found}) == len({at for _, _, at in found})
 
 
+@pytest.mark.extended
 def test_a_failing_test_shows_what_its_cluster_saw(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -127,12 +130,12 @@ def test_a_failing_test_shows_what_its_cluster_saw(pytester: pytest.Pytester) ->
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(
         [
-            "*TimedOutError: after 0.1 s still not: *last seen: lag(nobody) = -1",
-            "*Ottla: who led when*",
+            "*TimedOutError: condition not met within 0.1 s: *last seen: lag(nobody) = -1",
+            "*Ottla: leader changes*",
             "*leading partition=test_lost-*cause=new partition*",
             "*test: node * is killed*",
             "*leading partition=test_lost-*was fenced*",
-            "*Ottla: what the nodes said*",
+            "*Ottla: warnings of the nodes*",
             "*peer is gone*",
             "*Ottla: groups*",
             "test_lost-group-1: *",
@@ -140,6 +143,7 @@ def test_a_failing_test_shows_what_its_cluster_saw(pytester: pytest.Pytester) ->
     )
 
 
+@pytest.mark.extended
 def test_what_is_refused_is_shown_at_the_line_of_the_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -153,18 +157,17 @@ def test_what_is_refused_is_shown_at_the_line_of_the_test(pytester: pytest.Pytes
     assert "/ottla/" not in result.stdout.str().partition("= FAILURES =")[2]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("mark", "said"),
     [
         ("settings={'log.retention.hour': '1'}", "*unknown key log.retention.hour*did you mean*"),
-        ("settings={'listeners': 'KAFKA://:1'}", "*listeners of embedded nodes is not for you*"),
-        ("node=3", "*does not know node; it takes fresh, nodes, settings and processes*"),
-        ("nodes=0", "*a cluster of 0 nodes cannot be*"),
+        ("settings={'listeners': 'KAFKA://:1'}", "*listeners cannot be set for embedded nodes*"),
+        ("node=3", "*has no argument node; it accepts fresh, nodes, settings and processes*"),
+        ("nodes=0", "*nodes=0 is invalid*"),
     ],
 )
-def test_what_cannot_be_is_told_in_a_sentence(
-    pytester: pytest.Pytester, mark: str, said: str
-) -> None:
+def test_what_cannot_be_is_told_in_a_sentence(pytester: pytest.Pytester, mark: str, said: str) -> None:
     pytester.makepyfile(
         f"""
         import pytest
@@ -194,6 +197,7 @@ def test_who_uses_no_fixture_loads_nothing_of_a_broker(pytester: pytest.Pytester
     pytester.runpytest_subprocess().assert_outcomes(passed=1)
 
 
+@pytest.mark.extended
 def test_the_command_line_wins_over_the_file(pytester: pytest.Pytester) -> None:
     pytester.makeini(f"{INI}ottla_nodes = 2\nottla_settings =\n  num.partitions=3\n")
     pytester.makepyfile(
@@ -206,19 +210,15 @@ def test_the_command_line_wins_over_the_file(pytester: pytest.Pytester) -> None:
     pytester.runpytest_subprocess("--ottla-nodes", "1").assert_outcomes(passed=1)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("ottla_nodes = two", "ottla_nodes = 'two': there must be one node at least"),
-        (
-            "ottla_settings = num.partitions:3",
-            "ottla_settings: 'num.partitions:3' is not key=value",
-        ),
+        ("ottla_nodes = two", "ottla_nodes = 'two': there must be at least one node"),
+        ("ottla_settings = num.partitions:3", "ottla_settings: 'num.partitions:3' is not key=value"),
     ],
 )
-def test_a_slip_in_the_file_is_told_in_a_sentence(
-    pytester: pytest.Pytester, line: str, said: str
-) -> None:
+def test_a_slip_in_the_file_is_told_in_a_sentence(pytester: pytest.Pytester, line: str, said: str) -> None:
     pytester.makeini(f"{INI}{line}\n")
     pytester.makepyfile("def test_it(ottla_cluster): pass")
     result = pytester.runpytest_subprocess()
@@ -227,6 +227,7 @@ def test_a_slip_in_the_file_is_told_in_a_sentence(
     assert "clusters.py" not in result.stdout.str()
 
 
+@pytest.mark.extended
 def test_a_coroutine_in_trio_is_told_that_clients_need_asyncio(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -246,6 +247,7 @@ def test_a_coroutine_in_trio_is_told_that_clients_need_asyncio(pytester: pytest.
     result.stdout.fnmatch_lines(["*need asyncio*ottla.sync in a thread*"])
 
 
+@pytest.mark.extended
 def test_ctrl_c_in_a_fault_ends_the_session(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -258,6 +260,7 @@ def test_ctrl_c_in_a_fault_ends_the_session(pytester: pytest.Pytester) -> None:
     assert result.ret == pytest.ExitCode.INTERRUPTED
 
 
+@pytest.mark.extended
 def test_a_test_that_runs_out_of_time_in_a_fault_harms_no_other(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -279,6 +282,7 @@ def test_a_test_that_runs_out_of_time_in_a_fault_harms_no_other(pytester: pytest
     result.stdout.fnmatch_lines(["*Timeout*"])
 
 
+@pytest.mark.extended
 def test_unittest_has_a_case_of_its_own(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

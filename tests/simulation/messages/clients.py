@@ -15,15 +15,16 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from ottla.cluster.broker import Broker
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
-from ottla.cluster.measures.counters import Requests
+from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster
 from tests.simulation.workload import call
 
 GROUP = "workers"
@@ -83,8 +84,8 @@ class Publisher:
         name = f"{key}/{number}"
         request = pb.PublishRequest(topic=TOPIC, records=[record], request_id=name)
         while True:
-            tries = [self._once(request) for _ in range(self._rng.choice((1, 1, 1, 2)))]
-            if any(await asyncio.gather(*tries)):
+            backoff = [self._once(request) for _ in range(self._rng.choice((1, 1, 1, 2)))]
+            if any(await asyncio.gather(*backoff)):
                 return
             await asyncio.sleep(self._rng.uniform(0.01, 0.1))
 
@@ -93,9 +94,9 @@ class Publisher:
         if not brokers:
             return False
         broker = self._rng.choice(brokers)
-        door = GrpcPublish(broker.publish, broker.clock, Requests(), broker.delays)
+        listener = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
         limit_s = self._rng.choice((0.05, PUBLISH_S))
-        work = door.one(ANYBODY, request, limit_s)
+        work = listener.one(ANYBODY, request, limit_s)
         try:
             await call(self._cluster, self._rng, broker, work, limit_s)
         except (OttlaError, TimeoutError, OSError):
@@ -146,12 +147,7 @@ class Line:
 
 def subscribe(max_outstanding_records: int) -> pb.ConsumeRequest:
     """A client's first word."""
-    wanted = pb.Subscription(
-        group=GROUP,
-        topics=[TOPIC],
-        text=True,
-        max_outstanding_records=max_outstanding_records,
-    )
+    wanted = pb.Subscription(group=GROUP, topics=[TOPIC], text=True, max_outstanding_records=max_outstanding_records)
     return pb.ConsumeRequest(subscribe=wanted)
 
 
@@ -167,10 +163,10 @@ async def look_on(cluster: SimCluster, journal: Journal, broker: Broker) -> list
     """Records that a broker shows to who can acknowledge nothing, until it ends the stream."""
     line: Any = OnlookersLine(cluster.stream("onlooker"), journal)
     line.say(subscribe(100))
-    door = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
+    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
     found = []
     async with asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(door.serve(ANYBODY, line))
+        serving = tasks.create_task(listener.serve(ANYBODY, line))
         while not serving.done() or line.has_more:
             with suppress(TimeoutError):
                 async with asyncio.timeout(0.1):
@@ -202,11 +198,11 @@ class Worker:
     async def _consume(self, broker: Broker, stop: asyncio.Event) -> None:
         self.at = broker.node_id
         line: Any = Line(self._rng, self._journal)
-        door = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
+        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
         outstanding = self._rng.choice((1, 5, 100))
         line.say(subscribe(outstanding))
         loop = asyncio.get_running_loop()
-        serving = loop.create_task(_served(door, line))
+        serving = loop.create_task(_served(listener, line))
         dies_s = loop.time() + self._rng.expovariate(0.3)
         node = self._cluster.node(broker.node_id)
         out: dict[str, tuple[str, int]] = {}
@@ -236,9 +232,7 @@ class Worker:
             which = out[record.ack_id] = self._journal.comes(record)
             fate = 1.0 if self.calm else self._rng.random()
             if fate < self._refuses:
-                answer.nack.add(
-                    ack_id=record.ack_id, delay_ms=self._rng.choice((0, 0, 100, 1000, 7000))
-                )
+                answer.nack.add(ack_id=record.ack_id, delay_ms=self._rng.choice((0, 0, 100, 1000, 7000)))
             else:
                 self._journal.settled.add(which)
                 answer.ack.append(record.ack_id)
@@ -246,9 +240,9 @@ class Worker:
             line.say(answer)
 
 
-async def _served(door: GrpcConsume, line: Any) -> None:
+async def _served(listener: GrpcConsume, line: Any) -> None:
     try:
-        await door.serve(ANYBODY, line)
+        await listener.serve(ANYBODY, line)
     except grpc.aio.AbortError:
         return
     except OSError:

@@ -10,18 +10,19 @@ from typing import NamedTuple
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from ottla.cluster.broker import Broker
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
-from ottla.cluster.measures.counters import Requests
+from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster
 from tests.simulation.workload import call
 
 CALL_S = 2.0
@@ -61,8 +62,8 @@ def at(wall_ms: int) -> Timestamp:
 
 async def publish_once(broker: Broker, sent: pb.PublishRequest) -> pb.PublishResponse:
     """At one node. Raises OttlaError."""
-    door = GrpcPublish(broker.publish, broker.clock, Requests(), broker.delays)
-    return await door.one(ANYBODY, sent, CALL_S)
+    listener = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+    return await listener.one(ANYBODY, sent, CALL_S)
 
 
 async def insist(cluster: SimCluster, name: str, sent: pb.PublishRequest) -> pb.PublishResponse:
@@ -82,9 +83,7 @@ async def insist(cluster: SimCluster, name: str, sent: pb.PublishRequest) -> pb.
         await asyncio.sleep(rng.uniform(0.005, 0.05))
 
 
-async def keep_sending(
-    cluster: SimCluster, name: str, promises: list[Promise], stop: asyncio.Event
-) -> None:
+async def keep_sending(cluster: SimCluster, name: str, promises: list[Promise], stop: asyncio.Event) -> None:
     """Some records for the same later moment, one after the other, and again."""
     rng = cluster.stream(f"client {name}")
     numbers = itertools.count()
@@ -111,19 +110,13 @@ async def create_delays_topic(cluster: SimCluster) -> None:
         name=DELAYS_TOPIC,
         partitions=1,
         replication_factor=len(cluster.nodes),
-        configs={
-            "cleanup.policy": "compact",
-            "min.insync.replicas": str(min(2, len(cluster.nodes))),
-        },
+        configs={"cleanup.policy": "compact", "min.insync.replicas": str(min(2, len(cluster.nodes)))},
     )
     while not all(DELAYS_TOPIC in each.image.topics_by_name for each in cluster.brokers()):
         for broker in cluster.brokers():
             try:
                 await call(
-                    cluster,
-                    cluster.rng,
-                    broker,
-                    broker.admin.change(ANYBODY, CreateTopics(topics=(topic,)), 1.0),
+                    cluster, cluster.rng, broker, broker.admin.change(ANYBODY, CreateTopics(topics=(topic,)), 1.0)
                 )
             except (OttlaError, TimeoutError):
                 continue
@@ -148,8 +141,7 @@ def committed(cluster: SimCluster) -> list[Entry]:
         while offset < best.high_watermark:
             read = best.read(offset, 1 << 20, end_offset=best.high_watermark)
             found += (
-                Entry((each.value or b"").decode(), each.timestamp_ms, number)
-                for each in decode_batches(read.batches)
+                Entry((each.value or b"").decode(), each.timestamp_ms, number) for each in decode_batches(read.batches)
             )
             offset = read.next_offset
     return found

@@ -7,18 +7,18 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.delays import leading
-from ottla.cluster.delays.lane import Lane
-from ottla.cluster.delays.leading import DelayLeader
-from ottla.cluster.handlers.publish import PublishHandler, PublishLeader
+from ottla.cluster.messaging.delays import delay_leader
+from ottla.cluster.messaging.delays.delay_leader import DelayLeader
+from ottla.cluster.messaging.delays.partition_delivery import PartitionDelivery
+from ottla.cluster.messaging.publishing.publish_service import PublishLeader, PublishService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import CreatePartitions, DeleteTopics
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC, ScheduledFault, inject_faults, random_faults
+from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.key_partition import partition_for_key
 from ottla.storage.producers.request_ids import KEPT_MS
 from tests.callers import ANYBODY
-from tests.simulation.cluster import TOPIC, SimCluster, until
-from tests.simulation.faults import Fault, random_faults, suffer
 from tests.simulation.invariants import Watcher
 from tests.simulation.messages.delays import (
     Promise,
@@ -45,14 +45,14 @@ LATE_S = 30.0
 
 async def begin(seed: int) -> SimCluster:
     cluster = SimCluster(seed)
-    cluster.start()
+    cluster.start_all()
     stamped = {"message.timestamp.type": "LogAppendTime"}
     await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2, **stamped)
     await create_delays_topic(cluster)
     return cluster
 
 
-async def scenario(seed: int, faults: Sequence[Fault] | None = None, seconds: float = 8.0) -> int:
+async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 8.0) -> int:
     """Clients under faults, then peace. Returns how many records were acknowledged."""
     cluster = await begin(seed)
     stop = asyncio.Event()
@@ -60,11 +60,9 @@ async def scenario(seed: int, faults: Sequence[Fault] | None = None, seconds: fl
     async with asyncio.TaskGroup() as tasks:
         watching = asyncio.Event()
         tasks.create_task(Watcher(cluster).run(watching))
-        clients = [
-            tasks.create_task(keep_sending(cluster, name, promises, stop)) for name in "abcd"
-        ]
+        clients = [tasks.create_task(keep_sending(cluster, name, promises, stop)) for name in "abcd"]
         schedule = random_faults(cluster, seconds) if faults is None else faults
-        await suffer(cluster, schedule, seconds)
+        await inject_faults(cluster, schedule, seconds)
         stop.set()
         await peace(cluster, PARTITIONS)
         await asyncio.wait(clients)
@@ -110,80 +108,79 @@ class Death:
 
 def hold_back(death: Death, until: asyncio.Event, patch: pytest.MonkeyPatch) -> None:
     """Nobody sends what is due again before that."""
-    send = Lane._send
+    send = PartitionDelivery._send
 
-    async def sent(self: Lane) -> bool:
+    async def sent(self: PartitionDelivery) -> bool:
         if death.reached.is_set():
             await until.wait()
         return await send(self)
 
-    patch.setattr(Lane, "_send", sent)
+    patch.setattr(PartitionDelivery, "_send", sent)
 
 
 def when_kept(death: Death, patch: pytest.MonkeyPatch) -> None:
     """The records are in the log of delays, and nobody was told."""
-    keep = DelayLeader.answer
+    keep = DelayLeader.handle_rpc
 
     async def kept(self: DelayLeader, sent: Any) -> Any:
         found = await keep(self, sent)
         await death.here(self.runtime._served._node_id)  # type: ignore[attr-defined]
         return found
 
-    patch.setattr(DelayLeader, "answer", kept)
+    patch.setattr(DelayLeader, "handle_rpc", kept)
 
 
 def when_due(death: Death, patch: pytest.MonkeyPatch) -> None:
     """The coordinator has read them, and sent them to nobody."""
-    publish = PublishHandler.publish
+    publish = PublishService.publish
 
-    async def due(self: PublishHandler, *sent: Any) -> Any:
+    async def due(self: PublishService, *sent: Any) -> Any:
         await death.here(self._node_id)
         return await publish(self, *sent)
 
-    patch.setattr(PublishHandler, "publish", due)
+    patch.setattr(PublishService, "publish", due)
 
 
 def when_appended(death: Death, patch: pytest.MonkeyPatch) -> None:
     """They are in their topic, and its leader has not answered."""
-    append = PublishLeader.answer
+    append = PublishLeader.handle_rpc
 
     async def appended(self: PublishLeader, sent: Any) -> Any:
         found = await append(self, sent)
         await death.here(self._produce._find.__self__._node_id)  # type: ignore[attr-defined]
         return found
 
-    patch.setattr(PublishLeader, "answer", appended)
+    patch.setattr(PublishLeader, "handle_rpc", appended)
 
 
 def when_answered(death: Death, patch: pytest.MonkeyPatch) -> None:
     """They are in their topic, and the coordinator knows it, but not its log."""
-    publish = PublishHandler.publish
+    publish = PublishService.publish
 
-    async def answered(self: PublishHandler, *sent: Any) -> Any:
+    async def answered(self: PublishService, *sent: Any) -> Any:
         found = await publish(self, *sent)
         await death.here(self._node_id)
         return found
 
-    patch.setattr(PublishHandler, "publish", answered)
+    patch.setattr(PublishService, "publish", answered)
 
 
 def when_said(death: Death, patch: pytest.MonkeyPatch) -> None:
     """That they are delivered was appended to the log of delays, and is on no disk."""
-    done = Lane._done
+    done = PartitionDelivery._done
 
-    def said(self: Lane, sent: Any) -> None:
+    def said(self: PartitionDelivery, sent: Any) -> None:
         done(self, sent)
         death.marks(self._way.publish._node_id)
 
-    patch.setattr(Lane, "_done", said)
+    patch.setattr(PartitionDelivery, "_done", said)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("power_loss", [False, True])
 @pytest.mark.parametrize("act", [when_kept, when_due, when_appended, when_answered, when_said])
 def test_a_death_between_any_two_acts_neither_loses_nor_doubles(
-    act: Callable[[Death, pytest.MonkeyPatch], None],
-    power_loss: bool,
-    monkeypatch: pytest.MonkeyPatch,
+    act: Callable[[Death, pytest.MonkeyPatch], None], power_loss: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def run(seed: int) -> None:
         cluster = await begin(seed)
@@ -199,9 +196,9 @@ def test_a_death_between_any_two_acts_neither_loses_nor_doubles(
                     tasks.create_task(insist(cluster, name, sent))
                     promises.append(Promise(value, due_ms))
                 await death.reached.wait()
-                await cluster.node(death.victim).crash(power_loss=power_loss)
+                await (cluster.node(death.victim).cut_power() if power_loss else cluster.node(death.victim).kill())
             await until_all_came(cluster, promises, LATE_S)
-            cluster.start()
+            cluster.start_all()
             await peace(cluster, PARTITIONS)
             await until(lambda: waiting(cluster) == 0, LATE_S, "a log of delays that says so")
         check(promises, committed(cluster))
@@ -223,9 +220,7 @@ def waiting(cluster: SimCluster) -> int:
 async def grow(cluster: SimCluster) -> None:
     """The topic has SEVEN partitions, and all know it."""
     wanted = CreatePartitions(topic=TOPIC, total_count=SEVEN)
-    while not all(
-        len(each.image.topics_by_name[TOPIC].partitions) == SEVEN for each in cluster.brokers()
-    ):
+    while not all(len(each.image.topics_by_name[TOPIC].partitions) == SEVEN for each in cluster.brokers()):
         for broker in cluster.brokers():
             with suppress(OttlaError, TimeoutError):
                 await call(cluster, cluster.rng, broker, broker.admin.change(ANYBODY, wanted, 1.0))
@@ -257,9 +252,7 @@ def test_a_key_goes_where_it_belongs_when_it_is_due() -> None:
     simulate(run())
 
 
-def test_what_was_sent_to_one_partition_is_not_sent_to_another(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_what_was_sent_to_one_partition_is_not_sent_to_another(monkeypatch: pytest.MonkeyPatch) -> None:
     """The coordinator dies when the records are in their topic, which grows before the next one sends them again."""
 
     async def run() -> None:
@@ -269,7 +262,7 @@ def test_what_was_sent_to_one_partition_is_not_sent_to_another(
         when_answered(death, monkeypatch)
         promises = await kept_for(cluster, cluster.wall_ms() + 1000)
         await death.reached.wait()
-        await cluster.node(death.victim).crash(power_loss=False)
+        await cluster.node(death.victim).kill()
         await grow(cluster)
         grown.set()
         await until(lambda: waiting(cluster) == 0, LATE_S, "a log of delays that says so")
@@ -291,9 +284,9 @@ def test_a_cluster_that_is_down_for_long_doubles_nothing(monkeypatch: pytest.Mon
             promises = await kept_for(cluster, cluster.wall_ms() + 1000)
             await death.reached.wait()
             for node in cluster.nodes:
-                await node.crash(power_loss=True)
+                await node.cut_power()
             await asyncio.sleep(2 * KEPT_MS / 1000)
-            cluster.start()
+            cluster.start_all()
             await peace(cluster, PARTITIONS)
             await until(lambda: settled(cluster, PARTITIONS), LATE_S, "equal replicas")
             for broker in cluster.brokers():
@@ -347,7 +340,7 @@ def test_what_waits_for_a_deleted_topic_is_dropped() -> None:
 
 def test_a_node_that_keeps_as_many_as_it_may_takes_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
     """The client is told at once: there will be no room for a while."""
-    monkeypatch.setattr(leading, "WAITING_MAX", 6)
+    monkeypatch.setattr(delay_leader, "WAITING_MAX", 6)
 
     async def run() -> None:
         cluster = await begin(5)

@@ -8,13 +8,14 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.deliveries import deliveries
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
+from ottla.cluster.messaging.consumers import consumer_registry
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.lab.faults import Isolate
 from ottla.lab.loop import simulate
+from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
+from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
-from tests.simulation.cluster import SimCluster, until
-from tests.simulation.faults import Fault, random_faults, strike, suffer
 from tests.simulation.groups import create_offsets_topic
 from tests.simulation.messages.clients import Journal, Line, Publisher, Worker, look_on, subscribe
 from tests.simulation.scenario import HEAL_S, peace, settled, whole_log
@@ -42,37 +43,32 @@ class Bugs:
 
 @pytest.fixture(autouse=True)
 def _loud_bugs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deliveries, "log", Bugs())
+    monkeypatch.setattr(consumer_registry, "log", Bugs())
 
 
-async def scenario(
-    seed: int, faults: Sequence[Fault] | None = None, seconds: float = 8.0
-) -> Journal:
+async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 8.0) -> Journal:
     """Publishers and workers under faults, then peace."""
     cluster = SimCluster(seed)
     cluster.static |= REPLICATED
-    cluster.start()
+    cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
     await create_offsets_topic(cluster)
     journal, stop, enough = Journal(), asyncio.Event(), asyncio.Event()
     async with asyncio.TaskGroup() as tasks:
         publishers = [
-            tasks.create_task(Publisher(cluster, journal, keys).run(enough))
-            for keys in (("a", "b", "c"), ("d", "e"))
+            tasks.create_task(Publisher(cluster, journal, keys).run(enough)) for keys in (("a", "b", "c"), ("d", "e"))
         ]
         workers = [Worker(cluster, journal, name) for name in ("one", "two", "three")]
         for worker in workers:
             tasks.create_task(worker.run(stop))
         schedule = random_faults(cluster, seconds) if faults is None else faults
-        await suffer(cluster, schedule, seconds)
+        await inject_faults(cluster, schedule, seconds)
         await peace(cluster, PARTITIONS)
         for worker in workers:
             worker.calm = True
         enough.set()
         await asyncio.wait(publishers)
-        await until(
-            lambda: journal.published <= journal.settled, SETTLE_S, "the end of all records (M4)"
-        )
+        await until(lambda: journal.published <= journal.settled, SETTLE_S, "the end of all records (M4)")
         stop.set()
     await until(lambda: settled(cluster, PARTITIONS), HEAL_S, "equal replicas everywhere")
     logs = [whole_log(cluster, partition) for partition in range(PARTITIONS)]
@@ -99,6 +95,7 @@ def test_messages_survive_random_faults(first: int) -> None:
     assert kept
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [1058, 2483, 3149])
 def test_what_was_found_once_stays_away(seed: int) -> None:
     """1058: a position overtook a later one, and the group went back.
@@ -113,12 +110,13 @@ async def small_cluster(seed: int) -> SimCluster:
     """With a topic of one partition, and what groups need."""
     cluster = SimCluster(seed)
     cluster.static |= REPLICATED
-    cluster.start()
+    cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
     await create_offsets_topic(cluster)
     return cluster
 
 
+@pytest.mark.extended
 def test_when_the_asked_node_dies_its_worker_goes_on_in_a_third_of_a_second() -> None:
     """In virtual time, a tenth of it the worker's own pause. Its old member is not waited for."""
 
@@ -133,7 +131,7 @@ def test_when_the_asked_node_dies_its_worker_goes_on_in_a_third_of_a_second() ->
             tasks.create_task(worker.run(stop))
             await until(lambda: journal.delivered > 20, SETTLE_S, "the first records")
             before, died_s = journal.delivered, loop.time()
-            await cluster.node(worker.at).crash(power_loss=False)
+            await cluster.node(worker.at).kill()
             await until(lambda: journal.delivered > before, SETTLE_S, "the next record")
             took_s = loop.time() - died_s
             stop.set()
@@ -152,11 +150,11 @@ def test_a_node_that_dies_does_not_wait_for_those_who_have_its_records() -> None
         broker = cluster.brokers()[0]
         line: Any = Line(cluster.stream("client"), journal)
         line.say(subscribe(1))
-        door = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
-        serving = asyncio.get_running_loop().create_task(door.serve(ANYBODY, line))
+        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
+        serving = asyncio.get_running_loop().create_task(listener.serve(ANYBODY, line))
         while not (await line.hear()).records:
             pass
-        await cluster.node(broker.node_id).crash(power_loss=False)
+        await cluster.node(broker.node_id).kill()
         serving.cancel()
         await asyncio.wait((serving,))
         await cluster.stop()
@@ -174,7 +172,7 @@ def test_who_only_looks_on_is_shown_records_though_the_group_has_no_coordinator_
         image = cluster.brokers()[0].image
         coordinator = image.partition(OFFSETS_TOPIC, 0)
         assert coordinator is not None
-        await strike(cluster, Fault(0, "isolate", coordinator.leader))
+        await Isolate(cluster, coordinator.leader).strike()
         (asked, *_) = (each for each in cluster.brokers() if each.node_id != coordinator.leader)
         found = await look_on(cluster, journal, asked)
         await cluster.stop()

@@ -1,1 +1,1 @@
-"""What answers each request of the Kafka protocol."""
+"""The handlers for the requests of the Kafka protocol."""

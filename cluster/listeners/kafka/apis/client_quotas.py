@@ -1,8 +1,8 @@
 """DescribeClientQuotas and AlterClientQuotas (KIP-546)."""
 
-from ottla.cluster.event_loop.breather import freed, in_pieces
-from ottla.cluster.handlers.client_quotas import KINDS, ClientQuotasHandler, Component
+from ottla.cluster.event_loop.yield_budget import clear_in_pieces, map_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.services.client_quotas import KINDS, ClientQuotaService, QuotaFilter
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.records import QuotaPart
@@ -14,66 +14,50 @@ ALTER_S = 15.0
 
 
 class KafkaQuotas:
-    """Wire to handler and back."""
+    """Translates quota requests of the Kafka protocol for the service."""
 
-    def __init__(self, quotas: ClientQuotasHandler) -> None:
+    def __init__(self, quotas: ClientQuotaService) -> None:
         self._quotas = quotas
 
     async def describe(
         self, _client: Client, request: describe.DescribeClientQuotasRequest
     ) -> describe.DescribeClientQuotasResponse:
-        """DescribeClientQuotas."""
-        components = (
-            Component(each.entity_type, each.match_type, each.match) for each in request.components
-        )
+        """Answer DescribeClientQuotas."""
+        components = (QuotaFilter(each.entity_type, each.match_type, each.match) for each in request.components)
         try:
             quotas = self._quotas.describe(components, strict=request.strict)
         except OttlaError as error:
-            return describe.DescribeClientQuotasResponse(
-                error_code=error.code, error_message=str(error), entries=None
-            )
+            return describe.DescribeClientQuotasResponse(error_code=error.code, error_message=str(error), entries=None)
         return describe.DescribeClientQuotasResponse(
             entries=tuple(
                 describe.EntryData(
-                    entity=tuple(
-                        describe.EntityData(entity_type=part.kind, entity_name=part.name)
-                        for part in found
-                    ),
-                    values=tuple(
-                        describe.ValueData(key=key, value=value) for key, value in rates.items()
-                    ),
+                    entity=tuple(describe.EntityData(entity_type=part.kind, entity_name=part.name) for part in found),
+                    values=tuple(describe.ValueData(key=key, value=value) for key, value in rates.items()),
                 )
                 for found, rates in quotas.items()
             )
         )
 
-    async def alter(
-        self, client: Client, request: alter.AlterClientQuotasRequest
-    ) -> alter.AlterClientQuotasResponse:
-        """AlterClientQuotas."""
+    async def alter(self, client: Client, request: alter.AlterClientQuotasRequest) -> alter.AlterClientQuotasResponse:
+        """Answer AlterClientQuotas."""
         outcomes: list[Refusal | None]
-        wanted = await in_pieces(request.entries, _alteration)
+        wanted = await map_in_pieces(request.entries, _alteration)
         try:
             outcomes = await self._quotas.alter(
-                client.caller,
-                wanted,
-                validate_only=request.validate_only,
-                time_left_s=ALTER_S,
+                client.caller, wanted, validate_only=request.validate_only, time_left_s=ALTER_S
             )
         except OttlaError as error:
             outcomes = [Refusal.of(error)] * len(request.entries)
-        await freed(wanted)
+        await clear_in_pieces(wanted)
         return alter.AlterClientQuotasResponse(
-            entries=tuple(await in_pieces(zip(request.entries, outcomes, strict=True), _altered))
+            entries=tuple(await map_in_pieces(zip(request.entries, outcomes, strict=True), _altered))
         )
 
 
 def _alteration(entry: alter.EntryData) -> QuotaAlteration:
     return QuotaAlteration(
-        # One part too many is as wrong as a thousand.
-        entity=tuple(
-            QuotaPart(part.entity_type, part.entity_name) for part in entry.entity[: len(KINDS) + 1]
-        ),
+        # One part too many already makes the entity invalid, so the rest is ignored.
+        entity=tuple(QuotaPart(part.entity_type, part.entity_name) for part in entry.entity[: len(KINDS) + 1]),
         ops=tuple((each.key, None if each.remove else each.value) for each in entry.ops),
     )
 

@@ -1,24 +1,20 @@
-"""What the cluster is made of: brokers, quorum, partitions, folders."""
+"""Describes the cluster: brokers, quorum, partitions, log directories."""
 
 from itertools import dropwhile
 
-from ottla.cluster.event_loop.breather import in_order, in_pieces
-from ottla.cluster.handlers.admin import AdminHandler
-from ottla.cluster.handlers.log_dirs import LogDirHandler, offset_lag
-from ottla.cluster.handlers.quorum import QuorumHandler
+from ottla.cluster.event_loop.yield_budget import map_in_pieces, sort_in_pieces
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
 from ottla.cluster.listeners.kafka.apis.metadata import CLUSTER_OPERATIONS
-from ottla.cluster.listeners.kafka.apis.told_topics import offline
+from ottla.cluster.listeners.kafka.apis.topic_metadata_cache import offline
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.log_dirs import LogDirService, offset_lag
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata import requests
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
 from ottla.kraft.metadata.topic_names import METADATA_TOPIC
-from ottla.wire.messages.describe_cluster import (
-    DescribeClusterBroker,
-    DescribeClusterRequest,
-    DescribeClusterResponse,
-)
+from ottla.wire.messages.describe_cluster import DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse
 from ottla.wire.messages.describe_log_dirs import (
     DescribeLogDirsPartition,
     DescribeLogDirsRequest,
@@ -47,33 +43,22 @@ PARTITIONS_MAX = 2000
 
 
 class KafkaClusterInfo:
-    """What Kafka's tools ask about."""
+    """Answers the requests of Kafka's tools about the cluster."""
 
-    def __init__(
-        self,
-        admin: AdminHandler,
-        quorum: QuorumHandler,
-        log_dir: LogDirHandler,
-    ) -> None:
+    def __init__(self, admin: AdminService, quorum: QuorumService, log_dir: LogDirService) -> None:
         self._admin = admin
         self._quorum = quorum
         self._log_dir = log_dir
 
-    async def describe_cluster(
-        self, client: Client, request: DescribeClusterRequest
-    ) -> DescribeClusterResponse:
-        """DescribeCluster (KIP-700)."""
+    async def describe_cluster(self, client: Client, request: DescribeClusterRequest) -> DescribeClusterResponse:
+        """Answer DescribeCluster (KIP-700)."""
         if request.endpoint_type != BROKERS:
             return DescribeClusterResponse(
                 error_code=ErrorCode.MISMATCHED_ENDPOINT_TYPE,
                 error_message="this is a broker's listener; it describes brokers",
             )
         image = self._admin.image
-        wanted = {
-            each.node_id
-            for each in image.brokers.values()
-            if request.include_fenced_brokers or not each.fenced
-        }
+        wanted = {each.node_id for each in image.brokers.values() if request.include_fenced_brokers or not each.fenced}
         controller = self._quorum.leader_id()
         alive = {each.node_id for each in image.brokers.values() if not each.fenced}
         return DescribeClusterResponse(
@@ -94,31 +79,22 @@ class KafkaClusterInfo:
             else -(2**31),
         )
 
-    async def unregister_broker(
-        self, client: Client, request: UnregisterBrokerRequest
-    ) -> UnregisterBrokerResponse:
-        """UnregisterBroker (KIP-631), with more care than Kafka's for what would be lost."""
+    async def unregister_broker(self, client: Client, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse:
+        """Answer UnregisterBroker (KIP-631). Unlike Kafka, this refuses the request if data would be lost."""
         try:
-            await self._admin.change(
-                client.caller, requests.UnregisterBrokerRequest(node_id=request.broker_id), None
-            )
+            await self._admin.change(client.caller, requests.UnregisterBrokerRequest(node_id=request.broker_id), None)
         except OttlaError as error:
             return UnregisterBrokerResponse(error_code=error.code, error_message=str(error))
         return UnregisterBrokerResponse()
 
-    async def describe_quorum(
-        self, client: Client, _request: DescribeQuorumRequest
-    ) -> DescribeQuorumResponse:
-        """DescribeQuorum (KIP-595), as the quorum's leader sees it."""
+    async def describe_quorum(self, client: Client, _request: DescribeQuorumRequest) -> DescribeQuorumResponse:
+        """Answer DescribeQuorum (KIP-595) with the state of the quorum's leader."""
         try:
             found = await self._quorum.describe(client.caller)
         except OttlaError as error:
             return DescribeQuorumResponse(error_code=error.code, error_message=str(error))
         states = [
-            (
-                each.voter,
-                ReplicaState(replica_id=each.node_id, log_end_offset=each.match_index),
-            )
+            (each.voter, ReplicaState(replica_id=each.node_id, log_end_offset=each.match_index))
             for each in found.replicas
         ]
         partition = ResponsePartitionData(
@@ -128,17 +104,15 @@ class KafkaClusterInfo:
             current_voters=tuple(state for voter, state in states if voter),
             observers=tuple(state for voter, state in states if not voter),
         )
-        return DescribeQuorumResponse(
-            topics=(ResponseTopicData(topic_name=METADATA_TOPIC, partitions=(partition,)),)
-        )
+        return DescribeQuorumResponse(topics=(ResponseTopicData(topic_name=METADATA_TOPIC, partitions=(partition,)),))
 
     async def describe_topic_partitions(
         self, _client: Client, request: DescribeTopicPartitionsRequest
     ) -> DescribeTopicPartitionsResponse:
-        """DescribeTopicPartitions (KIP-966): in portions, in the order of names."""
+        """Answer DescribeTopicPartitions (KIP-966): page by page, sorted by topic name."""
         image = self._admin.told.image
-        asked = set(await in_pieces(request.topics, lambda each: each.name))
-        names = await in_order(asked or image.topics_by_name)
+        asked = set(await map_in_pieces(request.topics, lambda each: each.name))
+        names = await sort_in_pieces(asked or image.topics_by_name)
         cursor = request.cursor
         if cursor is not None:
             names = dropwhile(cursor.topic_name.__gt__, names)
@@ -150,15 +124,12 @@ class KafkaClusterInfo:
                 first = max(cursor.partition_index, 0)
             if room <= 0:
                 return DescribeTopicPartitionsResponse(
-                    topics=tuple(topics),
-                    next_cursor=ResponseCursor(topic_name=name, partition_index=first),
+                    topics=tuple(topics), next_cursor=ResponseCursor(topic_name=name, partition_index=first)
                 )
             found = image.topics_by_name.get(name)
             if found is None:
                 topics.append(
-                    DescribeTopicPartitionsResponseTopic(
-                        name=name, error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-                    )
+                    DescribeTopicPartitionsResponseTopic(name=name, error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
                 )
                 room -= 1
                 continue
@@ -166,16 +137,13 @@ class KafkaClusterInfo:
             topics.append(_topic(image, found, numbers[:room]))
             if len(numbers) > room:
                 return DescribeTopicPartitionsResponse(
-                    topics=tuple(topics),
-                    next_cursor=ResponseCursor(topic_name=name, partition_index=numbers[room]),
+                    topics=tuple(topics), next_cursor=ResponseCursor(topic_name=name, partition_index=numbers[room])
                 )
             room -= len(numbers)
         return DescribeTopicPartitionsResponse(topics=tuple(topics))
 
-    async def describe_log_dirs(
-        self, _client: Client, request: DescribeLogDirsRequest
-    ) -> DescribeLogDirsResponse:
-        """DescribeLogDirs (KIP-113): the one folder of this broker."""
+    async def describe_log_dirs(self, _client: Client, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse:
+        """Answer DescribeLogDirs (KIP-113) for the only log directory of this broker."""
         named = None
         if request.topics is not None:
             named = {each.topic: each.partitions for each in request.topics}
@@ -186,26 +154,19 @@ class KafkaClusterInfo:
                 continue
             topics.setdefault(partition.topic, []).append(
                 DescribeLogDirsPartition(
-                    partition_index=number,
-                    partition_size=partition.log.size_bytes,
-                    offset_lag=offset_lag(partition),
+                    partition_index=number, partition_size=partition.log.size_bytes, offset_lag=offset_lag(partition)
                 )
             )
         result = DescribeLogDirsResult(
             log_dir=self._log_dir.path,
-            topics=tuple(
-                DescribeLogDirsTopic(name=name, partitions=tuple(found))
-                for name, found in topics.items()
-            ),
+            topics=tuple(DescribeLogDirsTopic(name=name, partitions=tuple(found)) for name, found in topics.items()),
             total_bytes=self._log_dir.total_bytes,
             usable_bytes=self._log_dir.usable_bytes,
         )
         return DescribeLogDirsResponse(results=(result,))
 
 
-def _topic(
-    image: MetadataImage, topic: TopicImage, numbers: list[int]
-) -> DescribeTopicPartitionsResponseTopic:
+def _topic(image: MetadataImage, topic: TopicImage, numbers: list[int]) -> DescribeTopicPartitionsResponseTopic:
     partitions = []
     for number in numbers:
         found = topic.partitions[number]
@@ -217,15 +178,12 @@ def _topic(
                 leader_epoch=found.leader_epoch,
                 replica_nodes=found.replicas,
                 isr_nodes=found.isr,
-                # Never null: Java's client would stumble over it.
+                # This must not be null: Java's client fails on it.
                 eligible_leader_replicas=found.elr,
                 last_known_elr=found.last_known_elr,
                 offline_replicas=offline(image, found),
             )
         )
     return DescribeTopicPartitionsResponseTopic(
-        name=topic.name,
-        topic_id=topic.topic_id,
-        is_internal=topic.name.startswith("__"),
-        partitions=tuple(partitions),
+        name=topic.name, topic_id=topic.topic_id, is_internal=topic.name.startswith("__"), partitions=tuple(partitions)
     )

@@ -1,4 +1,4 @@
-"""Configuration as Kafka shows it."""
+"""Translates configuration values to the entries of the Kafka protocol."""
 
 import types
 from typing import Annotated, Any, Literal, get_args, get_origin
@@ -39,12 +39,12 @@ _KEYS = {
 
 
 def is_known(resource: ConfigResource, key: str) -> bool:
-    """Whether a resource has a setting of this name."""
+    """Whether a resource has a setting with this name."""
     return key in _KEYS[resource.type]
 
 
 def config_type(kind: Any) -> int:
-    """Kafka's number of ConfigDef.Type."""
+    """Return Kafka's number of ConfigDef.Type."""
     plain = get_args(kind)[0] if get_origin(kind) is Annotated else kind
     if get_origin(plain) is Literal:
         return LIST if any("," in each for each in get_args(plain)) else STRING
@@ -59,10 +59,8 @@ def config_type(kind: Any) -> int:
 def shown(
     resource: ConfigResource, found: EffectiveValue, request: DescribeConfigsRequest
 ) -> DescribeConfigsResourceResult:
-    """One entry of an answer to DescribeConfigs."""
-    kind = (
-        LIST if _is_list(resource, found.key) else config_type(_KEYS[resource.type][found.key].type)
-    )
+    """Return one entry of a DescribeConfigs response."""
+    kind = LIST if _is_list(resource, found.key) else config_type(_KEYS[resource.type][found.key].type)
     return DescribeConfigsResourceResult(
         name=found.key,
         value=found.value,

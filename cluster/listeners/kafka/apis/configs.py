@@ -1,14 +1,14 @@
-"""Configuration over the Kafka protocol: shown with source and synonyms, changed key by key or as a whole."""
+"""Configuration over the Kafka protocol: describes values with source and synonyms, and changes single keys or all."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
-from ottla.cluster.event_loop.breather import Breather, in_pieces
-from ottla.cluster.handlers.admin import AdminHandler
+from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.kafka.apis.config_entries import STATIC_SOURCE, is_known, shown
 from ottla.cluster.listeners.kafka.apis.topics import refusal_of
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS
 from ottla.kraft.metadata.effective_config import broker_resource
@@ -25,13 +25,8 @@ from ottla.wire.messages.describe_configs import (
     DescribeConfigsResponse,
     DescribeConfigsResult,
 )
-from ottla.wire.messages.list_config_resources import (
-    ConfigResource as ListedResource,
-)
-from ottla.wire.messages.list_config_resources import (
-    ListConfigResourcesRequest,
-    ListConfigResourcesResponse,
-)
+from ottla.wire.messages.list_config_resources import ConfigResource as ListedResource
+from ottla.wire.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 
 TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
 RESOURCE_TYPES = {
@@ -40,37 +35,31 @@ RESOURCE_TYPES = {
     CLIENT_METRICS: ResourceType.CLIENT_METRICS,
     GROUP: ResourceType.GROUP,
 }
-"""By Kafka's numbers. Loggers (8) are known and have nothing to set."""
+"""The resource types by Kafka's numbers. Loggers (8) are valid but have no settings."""
 SET, DELETE, APPEND, SUBTRACT = 0, 1, 2, 3
 CHANGE_S = 15.0
-# Keys whose value is a list, to which may be added.
+# Keys with list values, which support APPEND and SUBTRACT.
 LISTS = frozenset({"cleanup.policy", "log.cleanup.policy"}) | THROTTLED_REPLICAS_KEYS
 
 
 class KafkaConfigs:
-    """Answers Kafka's questions about settings, and changes them.
+    """Describes and changes settings for Kafka clients.
 
-    own: what this node was told at its start and cannot be changed, as text by key.
+    own: this node's startup configuration as text by key; it cannot be changed.
     """
 
-    def __init__(self, admin: AdminHandler, node_id: int, own: Mapping[str, str]) -> None:
+    def __init__(self, admin: AdminService, node_id: int, own: Mapping[str, str]) -> None:
         self._admin = admin
         self._node_id = node_id
         self._own = own
 
-    async def describe(
-        self, _client: Client, request: DescribeConfigsRequest
-    ) -> DescribeConfigsResponse:
-        """DescribeConfigs."""
-        found = await in_pieces(request.resources, lambda each: self._describe(each, request))
+    async def describe(self, _client: Client, request: DescribeConfigsRequest) -> DescribeConfigsResponse:
+        """Answer DescribeConfigs."""
+        found = await map_in_pieces(request.resources, lambda each: self._describe(each, request))
         return DescribeConfigsResponse(results=tuple(found))
 
-    def _describe(
-        self, wanted: DescribeConfigsResource, request: DescribeConfigsRequest
-    ) -> DescribeConfigsResult:
-        result = DescribeConfigsResult(
-            resource_type=wanted.resource_type, resource_name=wanted.resource_name
-        )
+    def _describe(self, wanted: DescribeConfigsResource, request: DescribeConfigsRequest) -> DescribeConfigsResult:
+        result = DescribeConfigsResult(resource_type=wanted.resource_type, resource_name=wanted.resource_name)
         try:
             resource = _resource(wanted.resource_type, wanted.resource_name)
             entries = self._entries(resource, request)
@@ -88,24 +77,18 @@ class KafkaConfigs:
         if resource == broker_resource(self._node_id):
             entries += [
                 DescribeConfigsResourceResult(
-                    name=key,
-                    value=value,
-                    read_only=True,
-                    config_source=STATIC_SOURCE,
-                    config_type=2,
+                    name=key, value=value, read_only=True, config_source=STATIC_SOURCE, config_type=2
                 )
                 for key, value in self._own.items()
             ]
         return entries
 
-    async def alter(
-        self, client: Client, request: whole.AlterConfigsRequest
-    ) -> whole.AlterConfigsResponse:
-        """AlterConfigs: what is not named is unset."""
+    async def alter(self, client: Client, request: whole.AlterConfigsRequest) -> whole.AlterConfigsResponse:
+        """Answer AlterConfigs: keys that are missing in the request are unset."""
         responses = []
-        breather = Breather()
+        yield_budget = YieldBudget()
         for each in request.resources:
-            await breather.pause()
+            await yield_budget.pause()
             refusal = await self._alter(
                 client.caller,
                 each.resource_type,
@@ -123,25 +106,19 @@ class KafkaConfigs:
             )
         return whole.AlterConfigsResponse(responses=tuple(responses))
 
-    def _whole(
-        self, wanted: Sequence[whole.AlterableConfig], resource: ConfigResource
-    ) -> ConfigChange:
+    def _whole(self, wanted: Sequence[whole.AlterableConfig], resource: ConfigResource) -> ConfigChange:
         values = {each.name: each.value for each in wanted if each.value is not None}
         now = self._admin.image.config(resource)
-        return ConfigChange(
-            resource=resource,
-            set=values,
-            unset=tuple(key for key in now if key not in values),
-        )
+        return ConfigChange(resource=resource, set=values, unset=tuple(key for key in now if key not in values))
 
     async def alter_incrementally(
         self, client: Client, request: incremental.IncrementalAlterConfigsRequest
     ) -> incremental.IncrementalAlterConfigsResponse:
-        """IncrementalAlterConfigs (KIP-339)."""
+        """Answer IncrementalAlterConfigs (KIP-339)."""
         responses = []
-        breather = Breather()
+        yield_budget = YieldBudget()
         for each in request.resources:
-            await breather.pause()
+            await yield_budget.pause()
             refusal = await self._alter(
                 client.caller,
                 each.resource_type,
@@ -159,12 +136,10 @@ class KafkaConfigs:
             )
         return incremental.IncrementalAlterConfigsResponse(responses=tuple(responses))
 
-    def _incremental(
-        self, wanted: Sequence[incremental.AlterableConfig], resource: ConfigResource
-    ) -> ConfigChange:
+    def _incremental(self, wanted: Sequence[incremental.AlterableConfig], resource: ConfigResource) -> ConfigChange:
         names = [each.name for each in wanted]
         if len(set(names)) < len(names):
-            raise InvalidRequestError(f"a key of {resource.name} stands twice in one request")
+            raise InvalidRequestError(f"a key of {resource.name} occurs twice in one request")
         setting: dict[str, str] = {}
         for each in wanted:
             if each.config_operation == SET and each.value is not None:
@@ -172,25 +147,19 @@ class KafkaConfigs:
             elif each.config_operation in (APPEND, SUBTRACT):
                 setting[each.name] = self._list(resource, each)
             elif each.config_operation != DELETE:
-                raise InvalidRequestError(
-                    f"{each.name}: operation {each.config_operation} with value {each.value!r}"
-                )
-        # A key that is not known here is not set: MirrorMaker 2 and Kafka's own tools delete whatever Kafka has.
-        unset = tuple(
-            each.name
-            for each in wanted
-            if each.config_operation == DELETE and is_known(resource, each.name)
-        )
+                raise InvalidRequestError(f"{each.name}: operation {each.config_operation} with value {each.value!r}")
+        # Deletions of unknown keys are ignored: MirrorMaker 2 and Kafka's own tools delete every key that Kafka has.
+        unset = tuple(each.name for each in wanted if each.config_operation == DELETE and is_known(resource, each.name))
         return ConfigChange(resource=resource, set=setting, unset=unset)
 
     def _list(self, resource: ConfigResource, wanted: incremental.AlterableConfig) -> str:
         if wanted.name not in LISTS:
-            raise InvalidConfigError(f"{wanted.name} is no list: it can be set, not added to")
-        floors = self._admin.config_floors(resource)
+            raise InvalidConfigError(f"{wanted.name} is not a list: it can only be set")
+        config_layers = self._admin.settings_layers(resource)
         text = (
-            floors.topic_value(wanted.name)
+            config_layers.topic_value(wanted.name)
             if resource.type == ResourceType.TOPIC
-            else floors.broker_value(wanted.name)
+            else config_layers.broker_value(wanted.name)
         )[0]
         now = [each for each in text.split(",") if each]
         named = [each.strip() for each in (wanted.value or "").split(",") if each.strip()]
@@ -223,10 +192,8 @@ class KafkaConfigs:
         refused = await refusal_of(ask)
         return refused if refused is not None else outcome[0]
 
-    async def list_resources(
-        self, client: Client, request: ListConfigResourcesRequest
-    ) -> ListConfigResourcesResponse:
-        """ListConfigResources (KIP-1142); its first version knew subscriptions to client metrics only."""
+    async def list_resources(self, client: Client, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse:
+        """Answer ListConfigResources (KIP-1142). Its first version only lists client metrics subscriptions."""
         if client.api_version == 0:
             kinds: Iterable[int] = (CLIENT_METRICS,)
         else:

@@ -1,12 +1,12 @@
-"""KIP-848 groups over the Kafka protocol: what they are."""
+"""ConsumerGroupDescribe over the Kafka protocol (KIP-848)."""
 
-from ottla.cluster.event_loop.breather import Breather
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.consumer.reconciliation import Assignment as Partitions
 from ottla.cluster.groups.consumer.state import by_topic
 from ottla.cluster.groups.views import ConsumerGroupView, ConsumerMemberView
-from ottla.cluster.handlers.groups import GroupHandler
 from ottla.cluster.listeners.kafka.apis.group_admin import GROUP_OPERATIONS
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.services.groups import GroupService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.wire.messages.consumer_group_describe import (
@@ -19,35 +19,31 @@ from ottla.wire.messages.consumer_group_describe import (
 )
 
 CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1
-"""A member with the classic protocol, and one with that of KIP-848."""
+"""A member that uses the classic protocol, and one that uses the KIP-848 protocol."""
 
 
 class KafkaConsumerGroupDescribe:
-    """Describes groups of the consumer protocol to Kafka's tools.
+    """Describes KIP-848 groups to Kafka's tools.
 
-    `image`: this node's newest metadata, for the names of topics.
+    `metadata` provides the names of topics.
     """
 
-    def __init__(self, groups: GroupHandler, metadata: Metadata) -> None:
+    def __init__(self, groups: GroupService, metadata: Metadata) -> None:
         self._groups = groups
         self._metadata = metadata
 
-    async def answer(
-        self, client: Client, request: ConsumerGroupDescribeRequest
-    ) -> ConsumerGroupDescribeResponse:
-        """ConsumerGroupDescribe."""
+    async def answer(self, client: Client, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse:
+        """Answer ConsumerGroupDescribe."""
         groups = []
-        breather = Breather()
+        yield_budget = YieldBudget()
         for group_id in request.group_ids:
-            await breather.pause()
+            await yield_budget.pause()
             try:
                 found = self._described(self._groups.describe_consumer(client.caller, group_id))
                 if request.include_authorized_operations:
                     found.authorized_operations = GROUP_OPERATIONS
             except OttlaError as error:
-                found = DescribedGroup(
-                    group_id=group_id, error_code=error.code, error_message=str(error)
-                )
+                found = DescribedGroup(group_id=group_id, error_code=error.code, error_message=str(error))
             groups.append(found)
         return ConsumerGroupDescribeResponse(groups=tuple(groups))
 
@@ -78,13 +74,11 @@ class KafkaConsumerGroupDescribe:
         )
 
     def _assignment(self, partitions: Partitions) -> Assignment:
-        """Topics that are gone have no name to show them by."""
+        """Return the partitions by topic. Deleted topics no longer have a name and are left out."""
         topics = self._metadata.image.topics_by_id
         return Assignment(
             topic_partitions=tuple(
-                TopicPartitions(
-                    topic_id=topic_id, topic_name=topics[topic_id].name, partitions=numbers
-                )
+                TopicPartitions(topic_id=topic_id, topic_name=topics[topic_id].name, partitions=numbers)
                 for topic_id, numbers in by_topic(partitions).items()
                 if topic_id in topics
             )

@@ -1,14 +1,12 @@
-"""Fetch over the Kafka protocol, with sessions."""
+"""Fetch over the Kafka protocol, with fetch sessions."""
 
-import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from itertools import compress
 from typing import Any
 from uuid import UUID
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.event_loop.breather import Breather, freed, in_pieces, listed
-from ottla.cluster.handlers.fetch import Fetched, FetchFrom, FetchHandler, Reader
+from ottla.cluster.event_loop.yield_budget import YieldBudget, clear_in_pieces, collect_in_pieces, map_in_pieces
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
 from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.fetch_sessions import (
@@ -19,13 +17,15 @@ from ottla.cluster.listeners.kafka.fetch_sessions import (
     FetchSession,
     FetchSessions,
     PartitionKey,
-    Told,
+    SentPartition,
     WantedPartition,
 )
-from ottla.cluster.listeners.kafka.quiet_polls import MAX_WAIT_S, Asked, QuietPolls
+from ottla.cluster.listeners.kafka.idle_polls import MAX_WAIT_S, IdlePolls, PollRequest
 from ottla.cluster.listeners.kafka.quotas import ClientQuotas, throttle_ms
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService
+from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
 from ottla.kraft.metadata.errors import UnknownTopicIdError
@@ -36,23 +36,23 @@ from ottla.wire.fetch import TOPIC_IDS, PartitionFetched, TopicFetched, encode_f
 from ottla.wire.messages.fetch import FetchRequest, FetchTopic, ForgottenTopic
 
 MAX_RESPONSE_BYTES = 55 << 20
-"""Kafka's fetch.max.bytes of a broker."""
+"""Default of Kafka's broker setting fetch.max.bytes."""
 AT_ONCE = 1000
-"""An answer about more partitions is written in a thread: 5 ms."""
+"""A response with more partitions is encoded in a thread, since that takes 5 ms."""
 EMPTY = memoryview(b"")
 ANY_REPLICA_FROM = 11
-"""The version whose clients can be sent to a follower, and are served by one (KIP-392)."""
+"""From this version on, clients accept a preferred replica and may read from followers (KIP-392)."""
 
 
 class KafkaFetch:
-    """Answers Fetch, with sessions and without.
+    """Answers Fetch requests with and without sessions.
 
-    `image`: this node's newest metadata, to find topics by id and the addresses of new leaders.
+    `metadata` provides topics by id and the addresses of new leaders.
     """
 
     def __init__(
         self,
-        handler: FetchHandler,
+        handler: FetchService,
         sessions: FetchSessions,
         metadata: Metadata,
         racks: Racks,
@@ -65,17 +65,13 @@ class KafkaFetch:
         self._handler = handler
         self._sessions = sessions
         self._metadata = metadata
-        self.quiet = QuietPolls(handler, sessions, quotas)
+        self.quiet = IdlePolls(handler, sessions, quotas)
 
     async def answer(
-        self,
-        client: Client,
-        request: FetchRequest,
-        mute: Callable[[float], None],
-        asked: Asked | None = None,
+        self, client: Client, request: FetchRequest, mute: Callable[[float], None], asked: PollRequest | None = None
     ) -> Sequence[Buffer]:
-        """The body of the answer, in pieces. mute: called when the connection is to keep still for so many seconds.
-        asked: what the request was read from, for when it comes again.
+        """Return the response body in pieces. mute: called with the seconds for which the connection must be throttled.
+        asked: the encoded request, to recognize a repetition.
         """
         version = client.api_version
         if client.connection is not None:
@@ -89,20 +85,18 @@ class KafkaFetch:
         if session is not None:
             session_id = session.session_id
             incremental = request.session_epoch > INITIAL_EPOCH
-            told = await in_pieces(results, lambda each: _is_news(session, *each))
+            told = await map_in_pieces(results, lambda each: _is_news(session, *each))
             if incremental:
                 results = list(compress(results, told))
-        breather = Breather()
+        yield_budget = YieldBudget()
         found = sum(len(each.records) for _, each in results)
-        await breather.pause()
+        await yield_budget.pause()
         throttle_s = self._quotas.take(client.caller.client_id, CONSUMER_BYTE_RATE, found)
         if throttle_s:
             mute(throttle_s)
         leaders = {each.leader_id for _, each in results if each.leader_id >= 0}
-        await breather.pause()
-        endpoints = (
-            node_endpoints(self._metadata.image, leaders, client.caller.listener) if leaders else ()
-        )
+        await yield_budget.pause()
+        endpoints = node_endpoints(self._metadata.image, leaders, client.caller.listener) if leaders else ()
 
         def encoded() -> list[Buffer]:
             return encode_fetched(
@@ -113,52 +107,43 @@ class KafkaFetch:
                 throttle_ms=throttle_ms(throttle_s),
             )
 
-        pieces = encoded() if len(results) <= AT_ONCE else await asyncio.to_thread(encoded)
+        pieces = encoded() if len(results) <= AT_ONCE else await run_in_cpu_thread(encoded)
         told_all = session is None and len(read) == len(partitions)
         if asked is not None and client.connection is not None and (told_all or not results):
-            client.connection.quiet = self.quiet.remember(
-                client.caller, asked, request, session, read, pieces
-            )
+            client.connection.quiet = self.quiet.remember(client.caller, asked, request, session, read, pieces)
         if len(results) > AT_ONCE:
             lists: list[list[Any]] = [list(partitions), list(results), list(read)]
             del partitions, results, read
-            await freed(*lists)
+            await clear_in_pieces(*lists)
         return pieces
 
     async def _partitions(
         self, request: FetchRequest
     ) -> tuple[FetchSession | None, Sequence[tuple[PartitionKey, WantedPartition]]]:
-        """What is to be read, and the session that it belongs to. Raises the session errors, WireError."""
-        wanted = await listed(_wanted(request.topics))
+        """Return the partitions to read and their session. Raises session errors and WireError."""
+        wanted = await collect_in_pieces(_wanted(request.topics))
         if len(wanted) > PARTITIONS_MAX:
-            raise WireError(
-                f"a Fetch of {len(wanted)} partitions; {PARTITIONS_MAX} are read at once at most"
-            )
+            raise WireError(f"a Fetch of {len(wanted)} partitions; the maximum is {PARTITIONS_MAX}")
         if request.session_epoch in (INITIAL_EPOCH, FINAL_EPOCH):
             self._sessions.end(request.session_id)
             if request.session_epoch == FINAL_EPOCH:
                 return None, wanted
             return self._sessions.begin(wanted), wanted
         forgotten = _forgotten(request.forgotten_topics_data)
-        session = self._sessions.go_on(request.session_id, request.session_epoch, wanted, forgotten)
+        session = self._sessions.continue_session(request.session_id, request.session_epoch, wanted, forgotten)
         return session, list(session.wanted.items())
 
     async def _read(
-        self,
-        partitions: Sequence[tuple[PartitionKey, WantedPartition]],
-        request: FetchRequest,
-        client: Client,
-    ) -> tuple[
-        Sequence[tuple[PartitionKey, PartitionFetched]], Sequence[tuple[FetchFrom, Fetched]]
-    ]:
-        """What there is to tell of each, and what was read for it."""
+        self, partitions: Sequence[tuple[PartitionKey, WantedPartition]], request: FetchRequest, client: Client
+    ) -> tuple[Sequence[tuple[PartitionKey, PartitionFetched]], Sequence[tuple[FetchPosition, Fetched]]]:
+        """Return the response for each partition, and the data that was read for it."""
         by_id = client.api_version >= TOPIC_IDS
-        known: list[tuple[PartitionKey, FetchFrom]] = []
+        known: list[tuple[PartitionKey, FetchPosition]] = []
         results: dict[PartitionKey, PartitionFetched] = {}
         image = self._metadata.image
-        breather = Breather()
+        yield_budget = YieldBudget()
         for key, wanted in partitions:
-            await breather.pause()
+            await yield_budget.pause()
             name = key.topic
             if by_id:
                 topic = None if key.topic_id is None else image.topics_by_id.get(key.topic_id)
@@ -168,14 +153,9 @@ class KafkaFetch:
                     continue
                 name = topic.name
             known.append(
-                (
-                    key,
-                    FetchFrom(
-                        name, key.partition, wanted.offset, wanted.leader_epoch, wanted.max_bytes
-                    ),
-                )
+                (key, FetchPosition(name, key.partition, wanted.offset, wanted.leader_epoch, wanted.max_bytes))
             )
-        asked = await listed((each for _, each in known), breather)
+        asked = await collect_in_pieces((each for _, each in known), yield_budget)
         wait_s = 0.0 if results else min(max(request.max_wait_ms, 0) / 1000, MAX_WAIT_S)
         most = min(max(request.max_bytes, 0), MAX_RESPONSE_BYTES, self._unsent.room_bytes)
         most = self._quotas.most(client.caller.client_id, CONSUMER_BYTE_RATE, most)
@@ -183,23 +163,21 @@ class KafkaFetch:
             client.caller,
             asked,
             max_wait_s=wait_s,
-            # More would be waited for in vain.
+            # Waiting for more than the limit would always time out.
             min_bytes=min(request.min_bytes, most),
             max_bytes=most,
-            reader=Reader(
+            reader=FetchClient(
                 client.api_version >= ANY_REPLICA_FROM,
-                self._racks.near(request.rack_id, client.caller.listener)
-                if request.rack_id
-                else None,
+                self._racks.near(request.rack_id, client.caller.listener) if request.rack_id else None,
             ),
         )
-        results |= zip((key for key, _ in known), await in_pieces(found, _fetched), strict=True)
-        read = await listed(zip(asked, found, strict=True))
-        return await listed((key, results[key]) for key, _ in partitions), read
+        results |= zip((key for key, _ in known), await map_in_pieces(found, _fetched), strict=True)
+        read = await collect_in_pieces(zip(asked, found, strict=True))
+        return await collect_in_pieces((key, results[key]) for key, _ in partitions), read
 
 
 def _is_news(session: FetchSession, key: PartitionKey, found: PartitionFetched) -> bool:
-    now = Told(found.high_watermark, found.log_start_offset, found.error_code)
+    now = SentPartition(found.high_watermark, found.log_start_offset, found.error_code)
     return session.news(key, now, len(found.records)) or found.preferred_read_replica >= 0
 
 
@@ -208,9 +186,7 @@ def _wanted(topics: Iterable[FetchTopic]) -> Iterable[tuple[PartitionKey, Wanted
         for each in topic.partitions:
             yield (
                 PartitionKey(topic.topic, topic.topic_id, each.partition),
-                WantedPartition(
-                    each.fetch_offset, each.current_leader_epoch, each.partition_max_bytes
-                ),
+                WantedPartition(each.fetch_offset, each.current_leader_epoch, each.partition_max_bytes),
             )
 
 

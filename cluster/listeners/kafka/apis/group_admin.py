@@ -1,63 +1,53 @@
-"""Consumer groups over the Kafka protocol: where they are, what they are, and their end."""
+"""Group administration over the Kafka protocol: finds, describes, lists and deletes groups."""
 
-from ottla.cluster.event_loop.breather import Breather
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.errors import GroupIdNotFoundError
 from ottla.cluster.groups.views import GroupView
-from ottla.cluster.handlers.group_location import GroupLocation
-from ottla.cluster.handlers.groups import GroupHandler
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint
 from ottla.cluster.listeners.kafka.apis.producers import REASON, REFUSAL
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator
+from ottla.cluster.services.groups import GroupService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
-from ottla.wire.messages.delete_groups import (
-    DeletableGroupResult,
-    DeleteGroupsRequest,
-    DeleteGroupsResponse,
-)
+from ottla.wire.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from ottla.wire.messages.describe_groups import (
     DescribedGroup,
     DescribedGroupMember,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
 )
-from ottla.wire.messages.find_coordinator import (
-    Coordinator,
-    FindCoordinatorRequest,
-    FindCoordinatorResponse,
-)
+from ottla.wire.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from ottla.wire.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
 
 GROUP_KEY = 0
 TRANSACTION_KEY = 1
 MANY_KEYS = 4
 NOT_FOUND_IS_AN_ERROR = 6
-# Bit n is Kafka's AclOperation n: READ, DELETE, DESCRIBE.
+# Bit n stands for Kafka's AclOperation n: READ, DELETE, DESCRIBE.
 GROUP_OPERATIONS = sum(1 << bit for bit in (3, 6, 8))
 NOT_ASKED = -(2**31)
 DEAD = "Dead"
 
 
 class KafkaGroupAdmin:
-    """Answers what Kafka's tools ask of groups: list, describe, delete.
+    """Answers the group requests of Kafka's tools: find, list, describe, delete.
 
-    `image`: this node's newest metadata, for addresses.
+    `metadata` provides the addresses of coordinators.
     """
 
-    def __init__(self, groups: GroupHandler, location: GroupLocation, metadata: Metadata) -> None:
+    def __init__(self, groups: GroupService, location: CoordinatorLocator, metadata: Metadata) -> None:
         self._groups = groups
         self._location = location
         self._metadata = metadata
 
-    async def find(
-        self, client: Client, request: FindCoordinatorRequest
-    ) -> FindCoordinatorResponse:
-        """FindCoordinator: of many groups since version 4."""
+    async def find(self, client: Client, request: FindCoordinatorRequest) -> FindCoordinatorResponse:
+        """Answer FindCoordinator, for several groups since version 4."""
         if client.api_version >= MANY_KEYS:
             coordinators = []
-            breather = Breather()
+            yield_budget = YieldBudget()
             for key in request.coordinator_keys:
-                await breather.pause()
+                await yield_budget.pause()
                 coordinators.append(await self._find(client, key, request))
             return FindCoordinatorResponse(coordinators=tuple(coordinators))
         found = await self._find(client, request.key, request)
@@ -88,14 +78,12 @@ class KafkaGroupAdmin:
             return nowhere
         return Coordinator(key=key, node_id=node_id, host=endpoint.host, port=endpoint.port)
 
-    async def describe(
-        self, client: Client, request: DescribeGroupsRequest
-    ) -> DescribeGroupsResponse:
-        """DescribeGroups. Before version 6 a group that is not there is a dead one."""
+    async def describe(self, client: Client, request: DescribeGroupsRequest) -> DescribeGroupsResponse:
+        """Answer DescribeGroups. Before version 6 an unknown group has the state Dead instead of an error."""
         groups = []
-        breather = Breather()
+        yield_budget = YieldBudget()
         for group_id in request.groups:
-            await breather.pause()
+            await yield_budget.pause()
             try:
                 found = _described(self._groups.describe(client.caller, group_id))
             except GroupIdNotFoundError as error:
@@ -111,7 +99,7 @@ class KafkaGroupAdmin:
         return DescribeGroupsResponse(groups=tuple(groups))
 
     async def list_all(self, client: Client, request: ListGroupsRequest) -> ListGroupsResponse:
-        """ListGroups: of this broker."""
+        """Answer ListGroups with the groups that this broker coordinates."""
         try:
             found = self._groups.list_all(client.caller)
         except OttlaError as error:
@@ -127,17 +115,16 @@ class KafkaGroupAdmin:
                     group_type=each.group_type,
                 )
                 for each in found
-                if (not states or each.state.lower() in states)
-                and (not types or each.group_type.lower() in types)
+                if (not states or each.state.lower() in states) and (not types or each.group_type.lower() in types)
             )
         )
 
     async def delete(self, client: Client, request: DeleteGroupsRequest) -> DeleteGroupsResponse:
-        """DeleteGroups."""
+        """Answer DeleteGroups."""
         results = []
-        breather = Breather()
+        yield_budget = YieldBudget()
         for group_id in dict.fromkeys(request.groups_names):
-            await breather.pause()
+            await yield_budget.pause()
             code = ErrorCode.NONE
             try:
                 await self._groups.delete(client.caller, group_id)

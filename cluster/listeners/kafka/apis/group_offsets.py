@@ -1,13 +1,13 @@
-"""Committed offsets over the Kafka protocol. Topics come by name, or by id since version 10 (KIP-848)."""
+"""Committed offsets over the Kafka protocol. Requests have topic names, or topic ids since version 10 (KIP-848)."""
 
 from collections.abc import Iterable, Mapping
 from uuid import UUID
 
-from ottla.cluster.event_loop.breather import Breather, listed
-from ottla.cluster.groups.offsets import Position, TopicPartition
-from ottla.cluster.handlers.groups import GroupHandler
+from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
+from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.groups import GroupService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.wire.messages.offset_commit import (
@@ -44,29 +44,27 @@ MISSING_GROUP_FROM = 9
 class KafkaGroupOffsets:
     """Commits, reads and deletes the offsets of groups.
 
-    `image`: this node's newest metadata, for topics that are named by id.
+    `metadata` translates topic ids to names.
     """
 
-    def __init__(self, groups: GroupHandler, metadata: Metadata) -> None:
+    def __init__(self, groups: GroupService, metadata: Metadata) -> None:
         self._groups = groups
         self._metadata = metadata
 
     async def commit(self, client: Client, request: OffsetCommitRequest) -> OffsetCommitResponse:
-        """OffsetCommit. A client from before KIP-848 is told of a missing group as of an old generation."""
+        """Answer OffsetCommit. Before version 9, clients get ILLEGAL_GENERATION instead of GROUP_ID_NOT_FOUND."""
         if client.api_version < TOPIC_IDS:
             response = await self._groups.commit(client.caller, request)
             if client.api_version < MISSING_GROUP_FROM:
-                for each in await listed(
-                    each for topic in response.topics for each in topic.partitions
-                ):
+                for each in await collect_in_pieces(each for topic in response.topics for each in topic.partitions):
                     if each.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
                         each.error_code = ErrorCode.ILLEGAL_GENERATION
             return response
         unknown: list[OffsetCommitResponseTopic] = []
         known: list[OffsetCommitRequestTopic] = []
-        breather = Breather()
+        yield_budget = YieldBudget()
         for topic in request.topics:
-            await breather.pause()
+            await yield_budget.pause()
             name = self._name(topic.topic_id)
             if name is not None:
                 topic.name = name
@@ -75,15 +73,14 @@ class KafkaGroupOffsets:
             unknown.append(
                 OffsetCommitResponseTopic(
                     topic_id=topic.topic_id,
-                    partitions=await listed(
+                    partitions=await collect_in_pieces(
                         (
                             OffsetCommitResponsePartition(
-                                partition_index=each.partition_index,
-                                error_code=ErrorCode.UNKNOWN_TOPIC_ID,
+                                partition_index=each.partition_index, error_code=ErrorCode.UNKNOWN_TOPIC_ID
                             )
                             for each in topic.partitions
                         ),
-                        breather,
+                        yield_budget,
                     ),
                 )
             )
@@ -97,21 +94,18 @@ class KafkaGroupOffsets:
         return None if found is None else found.name
 
     async def fetch(self, client: Client, request: OffsetFetchRequest) -> OffsetFetchResponse:
-        """OffsetFetch: of many groups since version 8."""
+        """Answer OffsetFetch, for several groups since version 8."""
         if client.api_version >= MANY_GROUPS:
             by_id = client.api_version >= TOPIC_IDS
-            breather = Breather()
+            yield_budget = YieldBudget()
             found_groups = [
-                await self._fetch_group(client.caller, each, breather, by_id=by_id)
-                for each in request.groups
+                await self._fetch_group(client.caller, each, yield_budget, by_id=by_id) for each in request.groups
             ]
             return OffsetFetchResponse(groups=tuple(found_groups))
         wanted = None
         if request.topics is not None:
-            wanted = await listed(
-                TopicPartition(topic.name, index)
-                for topic in request.topics
-                for index in topic.partition_indexes
+            wanted = await collect_in_pieces(
+                OffsetPartition(topic.name, index) for topic in request.topics for index in topic.partition_indexes
             )
         try:
             found = self._groups.positions(client.caller, request.group_id, wanted)
@@ -136,47 +130,38 @@ class KafkaGroupOffsets:
         )
 
     async def _fetch_group(
-        self,
-        caller: Caller,
-        wanted: OffsetFetchRequestGroup,
-        breather: Breather,
-        *,
-        by_id: bool,
+        self, caller: Caller, wanted: OffsetFetchRequestGroup, yield_budget: YieldBudget, *, by_id: bool
     ) -> OffsetFetchResponseGroup:
-        await breather.pause()
+        await yield_budget.pause()
         ids: dict[str, UUID | None] = {}
         unknown: list[OffsetFetchResponseTopics] = []
-        asked: list[TopicPartition] | None = None
+        asked: list[OffsetPartition] | None = None
         if wanted.topics is not None:
             asked = []
             for topic in wanted.topics:
-                await breather.pause()
+                await yield_budget.pause()
                 name = self._name(topic.topic_id) if by_id else topic.name
                 if name is None:
-                    unknown.append(await _unknown(topic, breather))
+                    unknown.append(await _unknown(topic, yield_budget))
                     continue
                 ids[name] = topic.topic_id
-                asked += await listed(
-                    (TopicPartition(name, index) for index in topic.partition_indexes), breather
+                asked += await collect_in_pieces(
+                    (OffsetPartition(name, index) for index in topic.partition_indexes), yield_budget
                 )
         try:
             found = self._groups.positions(
-                caller,
-                wanted.group_id,
-                asked,
-                member_id=wanted.member_id,
-                member_epoch=wanted.member_epoch,
+                caller, wanted.group_id, asked, member_id=wanted.member_id, member_epoch=wanted.member_epoch
             )
         except OttlaError as error:
             return OffsetFetchResponseGroup(group_id=wanted.group_id, error_code=error.code)
         topics = self._metadata.image.topics_by_name
         if by_id and asked is None:
-            # A topic that is gone has no id to tell it by.
+            # The response needs an id for each topic, and a deleted topic no longer has one.
             found = {where: each for where, each in found.items() if where.topic in topics}
             ids = {where.topic: topics[where.topic].topic_id for where in found}
         by_topic: dict[str, list[OffsetFetchResponsePartitions]] = {}
         for where, position in found.items():
-            await breather.pause()
+            await yield_budget.pause()
             by_topic.setdefault(where.topic, []).append(
                 OffsetFetchResponsePartitions(
                     partition_index=where.partition,
@@ -186,78 +171,63 @@ class KafkaGroupOffsets:
                 )
             )
         known = (
-            OffsetFetchResponseTopics(
-                name=name, topic_id=ids.get(name), partitions=tuple(partitions)
-            )
+            OffsetFetchResponseTopics(name=name, topic_id=ids.get(name), partitions=tuple(partitions))
             for name, partitions in by_topic.items()
         )
         return OffsetFetchResponseGroup(
-            group_id=wanted.group_id, topics=(*unknown, *await listed(known, breather))
+            group_id=wanted.group_id, topics=(*unknown, *await collect_in_pieces(known, yield_budget))
         )
 
     async def delete(self, client: Client, request: OffsetDeleteRequest) -> OffsetDeleteResponse:
-        """OffsetDelete."""
-        wanted = await listed(
-            TopicPartition(topic.name, each.partition_index)
-            for topic in request.topics
-            for each in topic.partitions
+        """Answer OffsetDelete."""
+        wanted = await collect_in_pieces(
+            OffsetPartition(topic.name, each.partition_index) for topic in request.topics for each in topic.partitions
         )
         try:
             outcome = await self._groups.delete_offsets(client.caller, request.group_id, wanted)
         except OttlaError as error:
             return OffsetDeleteResponse(error_code=error.code)
         topics: dict[str, list[OffsetDeleteResponsePartition]] = {}
-        breather = Breather()
+        yield_budget = YieldBudget()
         for where, refusal in outcome.items():
-            await breather.pause()
+            await yield_budget.pause()
             code = ErrorCode.NONE if refusal is None else refusal.code
             topics.setdefault(where.topic, []).append(
                 OffsetDeleteResponsePartition(partition_index=where.partition, error_code=code)
             )
         return OffsetDeleteResponse(
-            topics=await listed(
-                OffsetDeleteResponseTopic(name=name, partitions=tuple(found))
-                for name, found in topics.items()
+            topics=await collect_in_pieces(
+                OffsetDeleteResponseTopic(name=name, partitions=tuple(found)) for name, found in topics.items()
             )
         )
 
 
-def _by_topic(
-    found: Mapping[TopicPartition, Position],
-) -> dict[str, list[tuple[int, Position]]]:
-    topics: dict[str, list[tuple[int, Position]]] = {}
+def _by_topic(found: Mapping[OffsetPartition, CommittedOffset]) -> dict[str, list[tuple[int, CommittedOffset]]]:
+    topics: dict[str, list[tuple[int, CommittedOffset]]] = {}
     for where, position in found.items():
         topics.setdefault(where.topic, []).append((where.partition, position))
     return topics
 
 
-async def _unknown(
-    topic: OffsetFetchRequestTopics, breather: Breather
-) -> OffsetFetchResponseTopics:
+async def _unknown(topic: OffsetFetchRequestTopics, yield_budget: YieldBudget) -> OffsetFetchResponseTopics:
     partitions = (
         OffsetFetchResponsePartitions(
-            partition_index=index,
-            committed_offset=-1,
-            metadata="",
-            error_code=ErrorCode.UNKNOWN_TOPIC_ID,
+            partition_index=index, committed_offset=-1, metadata="", error_code=ErrorCode.UNKNOWN_TOPIC_ID
         )
         for index in topic.partition_indexes
     )
     return OffsetFetchResponseTopics(
-        topic_id=topic.topic_id, partitions=await listed(partitions, breather)
+        topic_id=topic.topic_id, partitions=await collect_in_pieces(partitions, yield_budget)
     )
 
 
 def _failed(request: OffsetFetchRequest, error: OttlaError, version: int) -> OffsetFetchResponse:
-    """Version 1 has no place for the group's error: every partition says it."""
+    """Return an error for the group. Version 1 has no field for it, so every partition has the error."""
     if version >= GROUP_ERROR_FROM:
         return OffsetFetchResponse(error_code=error.code)
     return OffsetFetchResponse(
         topics=tuple(
-            OffsetFetchResponseTopic(
-                name=topic.name,
-                partitions=tuple(_refused(topic.partition_indexes, error)),
-            )
+            OffsetFetchResponseTopic(name=topic.name, partitions=tuple(_refused(topic.partition_indexes, error)))
             for topic in request.topics or ()
         )
     )

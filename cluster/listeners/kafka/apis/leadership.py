@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable, Mapping
 
-from ottla.cluster.event_loop.breather import Breather, listed
-from ottla.cluster.handlers.admin import AdminHandler
+from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.replies import LeadersElected, ReassignmentsAltered
@@ -33,19 +33,21 @@ PREFERRED, UNCLEAN = 0, 1
 
 
 class KafkaLeadership:
-    """Asks the active controller, whichever broker was asked."""
+    """Passes elections and reassignments to the active controller, whichever broker received them."""
 
-    def __init__(self, admin: AdminHandler) -> None:
+    def __init__(self, admin: AdminService) -> None:
         self._admin = admin
 
     async def elect(self, client: Client, request: ElectLeadersRequest) -> ElectLeadersResponse:
-        """ElectLeaders (KIP-460). Of all partitions only those are told that needed one."""
+        """Answer ElectLeaders (KIP-460). For a request without partitions, only those that needed an election are
+        returned.
+        """
         if request.election_type not in (PREFERRED, UNCLEAN):
             return ElectLeadersResponse(error_code=ErrorCode.INVALID_REQUEST)
         named = request.topic_partitions
         wanted = ElectLeaders(
             unclean=request.election_type == UNCLEAN,
-            partitions=await listed(
+            partitions=await collect_in_pieces(
                 (topic.topic, number) for topic in named or () for number in topic.partitions
             ),
         )
@@ -57,31 +59,26 @@ class KafkaLeadership:
             return ElectLeadersResponse(error_code=error.code)
         assert isinstance(reply, LeadersElected), reply
         topics: dict[str, list[PartitionResult]] = {}
-        breather = Breather()
+        yield_budget = YieldBudget()
         for each in reply.partitions:
-            await breather.pause()
+            await yield_budget.pause()
             code, message = _outcome(each.refusal)
             topics.setdefault(each.topic, []).append(
                 PartitionResult(partition_id=each.partition, error_code=code, error_message=message)
             )
         return ElectLeadersResponse(
-            replica_election_results=await listed(
-                ReplicaElectionResult(topic=topic, partition_result=tuple(found))
-                for topic, found in topics.items()
+            replica_election_results=await collect_in_pieces(
+                ReplicaElectionResult(topic=topic, partition_result=tuple(found)) for topic, found in topics.items()
             )
         )
 
     async def reassign(
         self, client: Client, request: AlterPartitionReassignmentsRequest
     ) -> AlterPartitionReassignmentsResponse:
-        """AlterPartitionReassignments (KIP-455); null replicas cancel."""
+        """Answer AlterPartitionReassignments (KIP-455); null replicas cancel a reassignment."""
         wanted = Alter(
-            reassignments=await listed(
-                Reassignment(
-                    topic=topic.name,
-                    partition=each.partition_index,
-                    replicas=each.replicas or (),
-                )
+            reassignments=await collect_in_pieces(
+                Reassignment(topic=topic.name, partition=each.partition_index, replicas=each.replicas or ())
                 for topic in request.topics
                 for each in topic.partitions
             )
@@ -89,39 +86,32 @@ class KafkaLeadership:
         try:
             reply = await self._admin.change(client.caller, wanted, request.timeout_ms / 1000)
         except OttlaError as error:
-            return AlterPartitionReassignmentsResponse(
-                error_code=error.code, error_message=str(error)
-            )
+            return AlterPartitionReassignmentsResponse(error_code=error.code, error_message=str(error))
         assert isinstance(reply, ReassignmentsAltered), reply
         topics: dict[str, list[ReassignablePartitionResponse]] = {}
-        breather = Breather()
+        yield_budget = YieldBudget()
         for each in reply.partitions:
-            await breather.pause()
+            await yield_budget.pause()
             code, message = _outcome(each.refusal)
             topics.setdefault(each.topic, []).append(
-                ReassignablePartitionResponse(
-                    partition_index=each.partition, error_code=code, error_message=message
-                )
+                ReassignablePartitionResponse(partition_index=each.partition, error_code=code, error_message=message)
             )
         return AlterPartitionReassignmentsResponse(
-            responses=await listed(
-                ReassignableTopicResponse(name=topic, partitions=tuple(found))
-                for topic, found in topics.items()
+            responses=await collect_in_pieces(
+                ReassignableTopicResponse(name=topic, partitions=tuple(found)) for topic, found in topics.items()
             )
         )
 
     async def list_reassignments(
         self, _client: Client, request: ListPartitionReassignmentsRequest
     ) -> ListPartitionReassignmentsResponse:
-        """ListPartitionReassignments: of all topics, or of those that are named."""
+        """Answer ListPartitionReassignments for all topics or for those in the request."""
         named: Mapping[str, Iterable[int]] | None = None
         if request.topics is not None:
             named = {each.name: each.partition_indexes for each in request.topics}
         topics: dict[str, list[OngoingPartitionReassignment]] = {}
         for topic, number, found in self._admin.image.partitions():
-            if not found.reassigning or (
-                named is not None and number not in named.get(topic.name, ())
-            ):
+            if not found.reassigning or (named is not None and number not in named.get(topic.name, ())):
                 continue
             topics.setdefault(topic.name, []).append(
                 OngoingPartitionReassignment(
@@ -132,10 +122,7 @@ class KafkaLeadership:
                 )
             )
         return ListPartitionReassignmentsResponse(
-            topics=tuple(
-                OngoingTopicReassignment(name=name, partitions=tuple(found))
-                for name, found in topics.items()
-            )
+            topics=tuple(OngoingTopicReassignment(name=name, partitions=tuple(found)) for name, found in topics.items())
         )
 
 

@@ -1,18 +1,18 @@
-"""Metadata: who is there, who leads what; and topics made because somebody asked for them."""
+"""Metadata: lists brokers, topics and leaders, and creates missing topics if that is enabled."""
 
 from collections.abc import Iterable
 from functools import partial
 from itertools import islice
 
-from ottla.cluster.event_loop.breather import in_order, in_pieces, listed
+from ottla.cluster.event_loop.yield_budget import collect_in_pieces, map_in_pieces, sort_in_pieces
+from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
-from ottla.cluster.failover.suspicion import Suspicion
-from ottla.cluster.handlers.admin import AdminHandler
-from ottla.cluster.handlers.quorum import QuorumHandler
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
-from ottla.cluster.listeners.kafka.apis.told_topics import ToldTopics
+from ottla.cluster.listeners.kafka.apis.topic_metadata_cache import TopicMetadataCache
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.errors import InvalidTopicNameError
@@ -32,41 +32,42 @@ log = get_logger("kafka")
 
 AUTO_CREATE_S = 2.0
 AUTO_CREATE_MAX = 100
-"""Topics that one request may bring into being."""
-# As TOPIC_OPERATIONS.
+"""Maximum number of topics that one request may create."""
+# Bit n stands for Kafka's AclOperation n: every operation that exists for clusters.
 CLUSTER_OPERATIONS = sum(1 << bit for bit in (5, 7, 8, 9, 10, 11, 12))
 NOT_ASKED = -(2**31)
 
 
 class KafkaMetadata:
-    """Tells Kafka clients who is there and who leads what.
+    """Answers Metadata requests with the brokers, the topics and their leaders.
 
-    `recently_fenced`: brokers that are told although they are away.
+    `recently_fenced`: fenced brokers that are still listed.
     """
 
     def __init__(
         self,
-        admin: AdminHandler,
-        quorum: QuorumHandler,
-        suspicion: Suspicion,
+        admin: AdminService,
+        quorum: QuorumService,
+        leader_liveness: LeaderLiveness,
         recently_fenced: RecentlyFenced,
     ) -> None:
         self._recently_fenced = recently_fenced
         self._admin = admin
         self._quorum = quorum
-        self._suspicion = suspicion
-        self._told = ToldTopics()
+        self._leader_liveness = leader_liveness
+        self._told = TopicMetadataCache()
         self._not_created: list[str] = []
 
     async def answer(self, client: Client, request: MetadataRequest) -> MetadataResponse:
-        """For all topics, or for those that are asked for."""
-        await self._suspicion.settled(lambda image: self._leaders(image, request))
+        """Answer Metadata for all topics or for those in the request."""
+        await self._leader_liveness.settled(lambda image: self._leaders(image, request))
         wanted = request.topics
         if not request.allow_auto_topic_creation:
-            # For clients that ask for what another node has just made; others ask again until it is there.
+            # Such clients may ask for a topic that another node has just created. Other clients repeat the request
+            # until it exists.
             await self._admin.look_for(each.name for each in wanted or () if each.name)
-        # The picture from before: a topic that is made now is there for the next request, as with Kafka. Its leaders
-        # may need a moment to know that they lead, and a producer with acks=0 would lose what it sends meanwhile.
+        # Use the image from before the creation: a new topic is included in the next response, as with Kafka. Its
+        # leaders may need a moment to learn that they lead, and a producer with acks=0 would lose records until then.
         image = self._admin.told.image
         if wanted is not None and request.allow_auto_topic_creation:
             await self._create_missing(client.caller, image, wanted)
@@ -74,14 +75,11 @@ class KafkaMetadata:
         found = (
             list(image.topics_by_name.values())
             if everything
-            else await in_pieces(wanted or (), partial(_topic_or_error, image))
+            else await map_in_pieces(wanted or (), partial(_topic_or_error, image))
         )
-        topics = await listed(
+        topics = await collect_in_pieces(
             self._told.topic(
-                image,
-                each,
-                client.api_version,
-                with_operations=request.include_topic_authorized_operations,
+                image, each, client.api_version, with_operations=request.include_topic_authorized_operations
             )
             if isinstance(each, TopicImage)
             else each
@@ -90,12 +88,8 @@ class KafkaMetadata:
         alive = {each.node_id for each in image.brokers.values() if not each.fenced}
         return MetadataResponse(
             brokers=tuple(
-                MetadataResponseBroker(
-                    node_id=each.node_id, host=each.host, port=each.port, rack=each.rack
-                )
-                for each in node_endpoints(
-                    image, alive | self._recently_fenced.nodes(), client.caller.listener
-                )
+                MetadataResponseBroker(node_id=each.node_id, host=each.host, port=each.port, rack=each.rack)
+                for each in node_endpoints(image, alive | self._recently_fenced.nodes(), client.caller.listener)
             ),
             cluster_id=image.cluster_id,
             controller_id=self._controller(alive),
@@ -106,36 +100,33 @@ class KafkaMetadata:
         )
 
     def _leaders(self, image: MetadataImage, request: MetadataRequest) -> Iterable[int]:
-        """Who would be named."""
+        """Return the leaders that the response would contain."""
         if request.topics is None:
             return self._told.leaders(image)
         found = (image.topic(each.topic_id or each.name or "") for each in request.topics)
-        return (
-            partition.leader
-            for topic in found
-            if topic is not None
-            for partition in topic.partitions.values()
-        )
+        return (partition.leader for topic in found if topic is not None for partition in topic.partitions.values())
 
     def _controller(self, alive: set[int]) -> int:
-        """Any broker passes requests on to the controller; that one is nearest."""
+        """Return a broker that accepts controller requests: the quorum's leader if it is a live broker, otherwise any
+        other.
+        """
         found = self._quorum.leader_id()
         return found if found in alive else min(alive, default=-1)
 
     async def _create_missing(
         self, caller: Caller, image: MetadataImage, wanted: Iterable[MetadataRequestTopic]
     ) -> None:
-        """`auto.create.topics.enable`: what is not there is made, with the cluster's defaults."""
+        """Create missing topics with the cluster's defaults if `auto.create.topics.enable` is set."""
         known = image.topics_by_name
-        unknown = await listed(each.name for each in wanted if each.name and each.name not in known)
-        missing = list(islice(filter(_is_valid, await in_order(set(unknown))), AUTO_CREATE_MAX))
-        if not missing or not broker_value(self._admin.own_floors(), "auto.create.topics.enable"):
+        unknown = await collect_in_pieces(each.name for each in wanted if each.name and each.name not in known)
+        missing = list(islice(filter(_is_valid, await sort_in_pieces(set(unknown))), AUTO_CREATE_MAX))
+        if not missing or not broker_value(self._admin.own_settings_layers(), "auto.create.topics.enable"):
             return
         request = CreateTopics(topics=tuple(NewTopic(name=name) for name in missing))
         try:
             await self._admin.change(caller, request, AUTO_CREATE_S)
         except OttlaError as error:
-            # Clients ask again and again.
+            # Clients retry all the time, so this is logged once.
             if missing != self._not_created:
                 log.warning("topics not created", topics=missing, reason=str(error))
             self._not_created = missing
@@ -151,20 +142,12 @@ def _is_valid(name: str) -> bool:
     return True
 
 
-def _topic_or_error(
-    image: MetadataImage, wanted: MetadataRequestTopic
-) -> TopicImage | MetadataResponseTopic:
+def _topic_or_error(image: MetadataImage, wanted: MetadataRequestTopic) -> TopicImage | MetadataResponseTopic:
     found = image.topic(wanted.topic_id or wanted.name or "")
     if found is not None:
         return found
     if wanted.topic_id is not None:
-        return MetadataResponseTopic(
-            error_code=ErrorCode.UNKNOWN_TOPIC_ID, topic_id=wanted.topic_id, name=wanted.name
-        )
+        return MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, topic_id=wanted.topic_id, name=wanted.name)
     name = wanted.name or ""
-    code = (
-        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        if _is_valid(name)
-        else ErrorCode.INVALID_TOPIC_EXCEPTION
-    )
+    code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if _is_valid(name) else ErrorCode.INVALID_TOPIC_EXCEPTION
     return MetadataResponseTopic(error_code=code, name=name)

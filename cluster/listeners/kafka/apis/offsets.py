@@ -1,14 +1,14 @@
-"""Positions in partitions: ListOffsets, OffsetForLeaderEpoch, DeleteRecords."""
+"""Offsets of partitions: ListOffsets, OffsetForLeaderEpoch, DeleteRecords."""
 
 from functools import partial
 
-from ottla.cluster.event_loop.breather import Breather, in_pieces
-from ottla.cluster.handlers.delete_records import DeleteRecordsHandler
-from ottla.cluster.handlers.offsets import OffsetsHandler, OffsetSpec
-from ottla.cluster.handlers.served_partitions import ServedPartitions
+from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.authorizer import Operation
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.delete_records import DeleteRecordsService
+from ottla.cluster.services.offsets import OffsetQuery, OffsetService
+from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.messages.delete_records import (
     DeleteRecordsPartitionResult,
@@ -31,73 +31,49 @@ from ottla.wire.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopicResult,
 )
 
-# The timestamps that stand for positions (KIP-79, KIP-734, KIP-405, KIP-1005). Nothing is tiered here: the local log
+# The timestamps with a special meaning (KIP-79, KIP-734, KIP-405, KIP-1005). There is no tiered storage: the local log
 # is the whole log.
-_SPECS = {
-    -1: OffsetSpec.LATEST,
-    -2: OffsetSpec.EARLIEST,
-    -3: OffsetSpec.MAX_TIMESTAMP,
-    -4: OffsetSpec.EARLIEST,
-}
+_SPECS = {-1: OffsetQuery.LATEST, -2: OffsetQuery.EARLIEST, -3: OffsetQuery.MAX_TIMESTAMP, -4: OffsetQuery.EARLIEST}
 NEVER_TIERED = -5
-# The version from which a client knows that an offset may not be available for a moment (KIP-207).
+# From this version on, clients know the error OFFSET_NOT_AVAILABLE (KIP-207).
 OFFSET_NOT_AVAILABLE_FROM = 5
 
 
 class KafkaOffsets:
-    """Answers ListOffsets and OffsetForLeaderEpoch.
+    """Answers ListOffsets, OffsetForLeaderEpoch and DeleteRecords."""
 
-    `lookup` finds the partition by topic name and index and raises OttlaError.
-    """
-
-    def __init__(
-        self,
-        offsets: OffsetsHandler,
-        deletes: DeleteRecordsHandler,
-        partitions: ServedPartitions,
-    ) -> None:
+    def __init__(self, offsets: OffsetService, deletes: DeleteRecordsService, partitions: ServedPartitions) -> None:
         self._offsets = offsets
         self._deletes = deletes
         self._partition = partitions.find
 
-    async def list_offsets(
-        self, client: Client, request: ListOffsetsRequest
-    ) -> ListOffsetsResponse:
-        """By position or by time."""
+    async def list_offsets(self, client: Client, request: ListOffsetsRequest) -> ListOffsetsResponse:
+        """Answer ListOffsets."""
         topics = []
-        breather = Breather()
+        yield_budget = YieldBudget()
         for topic in request.topics:
             found = []
             for each in topic.partitions:
-                await breather.pause()
+                await yield_budget.pause()
                 found.append(await self._find(client, topic.name, each))
             topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=tuple(found)))
         return ListOffsetsResponse(topics=tuple(topics))
 
-    async def _find(
-        self, client: Client, topic: str, wanted: ListOffsetsPartition
-    ) -> ListOffsetsPartitionResponse:
+    async def _find(self, client: Client, topic: str, wanted: ListOffsetsPartition) -> ListOffsetsPartitionResponse:
         index = wanted.partition_index
         try:
-            self._partition(client.caller, Operation.DESCRIBE, topic, index).check_epoch(
-                wanted.current_leader_epoch
-            )
+            self._partition(client.caller, Operation.DESCRIBE, topic, index).check_epoch(wanted.current_leader_epoch)
         except OttlaError as error:
             return ListOffsetsPartitionResponse(partition_index=index, error_code=error.code)
         if wanted.timestamp == NEVER_TIERED:
             return ListOffsetsPartitionResponse(partition_index=index)
         if wanted.timestamp < NEVER_TIERED:
-            return ListOffsetsPartitionResponse(
-                partition_index=index, error_code=ErrorCode.UNSUPPORTED_VERSION
-            )
-        spec = _SPECS.get(wanted.timestamp, OffsetSpec.TIMESTAMP)
+            return ListOffsetsPartitionResponse(partition_index=index, error_code=ErrorCode.UNSUPPORTED_VERSION)
+        spec = _SPECS.get(wanted.timestamp, OffsetQuery.TIMESTAMP)
         found = await self._offsets.find(client.caller, topic, index, spec, wanted.timestamp)
         if found.error is not None:
             code = found.error.code
-            if (
-                code is ErrorCode.LEADER_NOT_AVAILABLE
-                and client.api_version >= OFFSET_NOT_AVAILABLE_FROM
-            ):
+            if code is ErrorCode.LEADER_NOT_AVAILABLE and client.api_version >= OFFSET_NOT_AVAILABLE_FROM:
                 code = ErrorCode.OFFSET_NOT_AVAILABLE
             return ListOffsetsPartitionResponse(partition_index=index, error_code=code)
         return ListOffsetsPartitionResponse(
@@ -110,19 +86,17 @@ class KafkaOffsets:
     async def for_leader_epoch(
         self, client: Client, request: OffsetForLeaderEpochRequest
     ) -> OffsetForLeaderEpochResponse:
-        """Where leader epochs ended (KIP-320)."""
+        """Answer OffsetForLeaderEpoch with the end offsets of leader epochs (KIP-320)."""
         topics = []
-        breather = Breather()
+        yield_budget = YieldBudget()
         for topic in request.topics:
-            ends = await in_pieces(
-                topic.partitions, partial(self._epoch_end, client.caller, topic.topic), breather
+            ends = await map_in_pieces(
+                topic.partitions, partial(self._epoch_end, client.caller, topic.topic), yield_budget
             )
             topics.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=tuple(ends)))
         return OffsetForLeaderEpochResponse(topics=tuple(topics))
 
-    def _epoch_end(
-        self, caller: Caller, topic: str, wanted: OffsetForLeaderPartition
-    ) -> EpochEndOffset:
+    def _epoch_end(self, caller: Caller, topic: str, wanted: OffsetForLeaderPartition) -> EpochEndOffset:
         try:
             partition = self._partition(caller, Operation.DESCRIBE, topic, wanted.partition)
             partition.leader()
@@ -133,30 +107,24 @@ class KafkaOffsets:
         return EpochEndOffset(
             partition=wanted.partition,
             leader_epoch=found.epoch,
-            # Not cut at the high watermark: a new leader's lags behind what consumers have read already, and they would
-            # take it for a truncation and read again.
+            # The result is not limited to the high watermark: that of a new leader may be below what consumers have
+            # read already. They would interpret it as a truncation and read those records again.
             end_offset=found.end_offset,
         )
 
-    async def delete_records(
-        self, client: Client, request: DeleteRecordsRequest
-    ) -> DeleteRecordsResponse:
-        """Up to an offset (KIP-107)."""
+    async def delete_records(self, client: Client, request: DeleteRecordsRequest) -> DeleteRecordsResponse:
+        """Answer DeleteRecords (KIP-107)."""
         topics = []
-        breather = Breather()
+        yield_budget = YieldBudget()
         for topic in request.topics:
             results = []
             for each in topic.partitions:
-                await breather.pause()
-                outcome = await self._deletes.delete(
-                    client.caller, topic.name, each.partition_index, each.offset
-                )
+                await yield_budget.pause()
+                outcome = await self._deletes.delete(client.caller, topic.name, each.partition_index, each.offset)
                 code = ErrorCode.NONE if outcome.error is None else outcome.error.code
                 results.append(
                     DeleteRecordsPartitionResult(
-                        partition_index=each.partition_index,
-                        low_watermark=outcome.log_start_offset,
-                        error_code=code,
+                        partition_index=each.partition_index, low_watermark=outcome.log_start_offset, error_code=code
                     )
                 )
             topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=tuple(results)))

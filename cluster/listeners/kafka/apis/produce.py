@@ -1,20 +1,20 @@
-"""Produce over the Kafka protocol: begun at once, answered when the replicas have it."""
+"""Produce over the Kafka protocol: appends at once and answers when the replicas have the records."""
 
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.handlers.produce import (
+from ottla.cluster.listeners.kafka.addresses import node_endpoints
+from ottla.cluster.listeners.kafka.quotas import ClientQuotas, throttle_ms
+from ottla.cluster.listeners.kafka.request import Client, ResponseSlot
+from ottla.cluster.services.produce import (
     ACKS_NONE,
     PartitionBatches,
     Produced,
-    ProduceHandler,
-    in_their_places,
+    ProduceService,
+    merge_rejected,
     when_finished,
 )
-from ottla.cluster.listeners.kafka.addresses import node_endpoints
-from ottla.cluster.listeners.kafka.quotas import ClientQuotas, throttle_ms
-from ottla.cluster.listeners.kafka.request import Client, Slot
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import PRODUCER_BYTE_RATE
 from ottla.kraft.metadata_cache import Metadata
@@ -23,13 +23,7 @@ from ottla.records.batch import HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, batch_size
 from ottla.records.errors import CorruptBatchError, InvalidRecordError, UnsupportedCompressionError
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.headers import RequestHeader, response_header
-from ottla.wire.produce import (
-    FLEXIBLE,
-    PartitionProduced,
-    PartitionRecords,
-    decode_produce,
-    encode_produced,
-)
+from ottla.wire.produce import FLEXIBLE, PartitionProduced, PartitionRecords, decode_produce, encode_produced
 
 log = get_logger("kafka")
 
@@ -43,25 +37,19 @@ _ZSTD_FROM = 7
 
 
 class KafkaProduce:
-    """Answers Produce. `image`: this node's newest metadata, for the addresses of new leaders."""
+    """Answers Produce. `metadata` provides the addresses of new leaders."""
 
-    def __init__(self, handler: ProduceHandler, metadata: Metadata, quotas: ClientQuotas) -> None:
+    def __init__(self, handler: ProduceService, metadata: Metadata, quotas: ClientQuotas) -> None:
         self._quotas = quotas
         self._handler = handler
         self._metadata = metadata
 
     def begin(
-        self,
-        client: Client,
-        header: RequestHeader,
-        frame: memoryview,
-        slot: Slot,
-        close: Callable[[], None],
+        self, client: Client, header: RequestHeader, frame: memoryview, slot: ResponseSlot, close: Callable[[], None]
     ) -> Coroutine[Any, Any, None] | None:
-        """Append, and answer into `slot` later. With acks=0 nothing is answered, and an error closes the connection:
-        it is the only way to tell. The work that is returned has to end before the connection's next request begins.
-
-        Raises WireError.
+        """Append the records and answer through `slot` later. With acks=0 there is no response, so an error closes the
+        connection: the protocol has no other way to report it. The returned coroutine must finish before the
+        connection's next request begins. Raises WireError.
         """
         request = decode_produce(frame[header.body_at :], header.api_version)
         throttle_s = self._quotas.take(client.caller.client_id, PRODUCER_BYTE_RATE, len(frame))
@@ -73,9 +61,7 @@ class KafkaProduce:
                 failed = next((each.error for each in results if each.error is not None), None)
                 slot.answer(())
                 if failed is not None:
-                    log.info(
-                        "closing: acks=0 and an error", peer=client.caller.host, reason=str(failed)
-                    )
+                    log.info("connection closed: error with acks=0", peer=client.caller.host, reason=str(failed))
                     close()
                 return
 
@@ -88,27 +74,25 @@ class KafkaProduce:
 
         async def begin_in_turn() -> None:
             results = await self._handler.begin_in_turn(client.caller, taken, request.acks)
-            begun(in_their_places(results, refused))
+            begun(merge_rejected(results, refused))
 
         taken, refused = _single_batches(request.partitions, header.api_version)
         if self._handler.takes_long(client.caller, taken):
             return begin_in_turn()
-        begun(in_their_places(self._handler.begin(client.caller, taken, request.acks), refused))
+        begun(merge_rejected(self._handler.begin(client.caller, taken, request.acks), refused))
         return None
 
     def _answer(self, client: Client, results: Sequence[Produced], throttle_s: float) -> bytearray:
         produced = [_produced(each) for each in results]
         leaders = {each.leader_id for each in produced if each.leader_id >= 0}
-        endpoints = (
-            node_endpoints(self._metadata.image, leaders, client.caller.listener) if leaders else ()
-        )
+        endpoints = node_endpoints(self._metadata.image, leaders, client.caller.listener) if leaders else ()
         return encode_produced(produced, client.api_version, endpoints, throttle_ms(throttle_s))
 
 
 def _single_batches(
     partitions: Sequence[PartitionRecords], version: int
 ) -> tuple[list[PartitionBatches], dict[int, Produced]]:
-    """In the order of the request; what is no single batch of magic 2 does not get as far as a log."""
+    """Return the partitions with a single batch of magic 2, and the errors of all others by their index."""
     taken: list[PartitionBatches] = []
     refused: dict[int, Produced] = {}
     for index, (topic, partition, records) in enumerate(partitions):
@@ -120,7 +104,9 @@ def _single_batches(
 
 
 def _single_batch(records: memoryview | None, version: int) -> memoryview:
-    """Exactly one batch of magic 2. Raises InvalidRecordError, CorruptBatchError, UnsupportedCompressionError."""
+    """Check for exactly one batch of magic 2. Raises InvalidRecordError, CorruptBatchError,
+    UnsupportedCompressionError.
+    """
     if records is None or not len(records):
         raise InvalidRecordError("a produce request needs one record batch for each partition")
     if len(records) <= _MAGIC_AT:
@@ -130,22 +116,20 @@ def _single_batch(records: memoryview | None, version: int) -> memoryview:
         raise CorruptBatchError(f"a record batch of magic {magic}")
     if magic != MAGIC:
         raise InvalidRecordError(
-            f"record batches of magic {magic} are not taken: use a client that writes magic {MAGIC} (Kafka 0.11)"
+            f"record batches of magic {magic} are not supported: use a client with magic {MAGIC} (Kafka 0.11)"
         )
     size = batch_size(records) if len(records) >= HEADER_BYTES else HEADER_BYTES
     if size > len(records):
-        raise InvalidRecordError(f"a record batch is cut off after {len(records)} bytes")
+        raise InvalidRecordError(f"a record batch is truncated after {len(records)} bytes")
     if LENGTH_OVERHEAD < size < len(records):
-        raise InvalidRecordError(
-            "a produce request may have only one record batch for each partition"
-        )
+        raise InvalidRecordError("a produce request may have only one record batch for each partition")
     if records[:8] != _NO_OFFSET:
-        raise InvalidRecordError("offsets are given by the leader: a producer's batch begins at 0")
+        raise InvalidRecordError("the leader assigns offsets: a producer's batch must begin at 0")
     if records[_COUNT_AT : _COUNT_AT + 4] == _NO_RECORDS:
         raise InvalidRecordError("a record batch without records")
     if version < _ZSTD_FROM and records[_ATTRIBUTES_LOW_AT] & 0x07 == _ZSTD:
         raise UnsupportedCompressionError(
-            f"zstd came in Produce version {version}; it needs version {_ZSTD_FROM} (KIP-110)"
+            f"Produce version {version} does not support zstd; use version {_ZSTD_FROM} (KIP-110)"
         )
     return records
 
@@ -165,6 +149,4 @@ def _produced(result: Produced) -> PartitionProduced:
     if isinstance(error, NotLeaderOrFollowerError) and error.leader_id >= 0:
         leader = (error.leader_id, error.leader_epoch)
     bad = error.records if isinstance(error, InvalidRecordError) else ()
-    return PartitionProduced(
-        result.topic, result.partition, error.code, -1, -1, -1, str(error), *leader, bad
-    )
+    return PartitionProduced(result.topic, result.partition, error.code, -1, -1, -1, str(error), *leader, bad)

@@ -1,14 +1,14 @@
-"""Topics made, deleted and enlarged."""
+"""Creates and deletes topics, and adds partitions to them."""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
 from uuid import UUID
 
-from ottla.cluster.event_loop.breather import Breather, freed, in_pieces, listed
-from ottla.cluster.handlers.admin import AdminHandler
+from ottla.cluster.event_loop.yield_budget import YieldBudget, clear_in_pieces, collect_in_pieces, map_in_pieces
 from ottla.cluster.listeners.kafka.apis.config_entries import KAFKA_SOURCE
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError, shortened
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.records import NIL_ID, ConfigResource, ResourceType
@@ -38,19 +38,19 @@ DELETE_BY_ID = 6
 
 
 class KafkaTopics:
-    """Asks the active controller, whichever broker was asked."""
+    """Passes topic changes to the active controller, whichever broker received them."""
 
-    def __init__(self, admin: AdminHandler) -> None:
+    def __init__(self, admin: AdminService) -> None:
         self._admin = admin
 
     async def create(self, client: Client, request: CreateTopicsRequest) -> CreateTopicsResponse:
-        """A name that stands twice is refused, as Kafka does; the others are made."""
+        """Answer CreateTopics. As in Kafka, names that occur twice are refused; the other topics are created."""
         times = Counter(each.name for each in request.topics)
         wanted: list[CreatableTopic] = []
         refused: dict[str, CreatableTopicResult] = {}
-        breather = Breather()
+        yield_budget = YieldBudget()
         for each in request.topics:
-            await breather.pause()
+            await yield_budget.pause()
             found = _wrong(each)
             if times[each.name] > 1:
                 found = ErrorCode.INVALID_REQUEST, f"the request names topic {each.name} twice"
@@ -58,9 +58,7 @@ class KafkaTopics:
                 wanted.append(each)
                 continue
             code, message = found
-            refused[each.name] = CreatableTopicResult(
-                name=each.name, error_code=code, error_message=shortened(message)
-            )
+            refused[each.name] = CreatableTopicResult(name=each.name, error_code=code, error_message=shortened(message))
         results = list(refused.values())
         if wanted:
             results += await self._create(client.caller, wanted, request)
@@ -70,35 +68,28 @@ class KafkaTopics:
         self, caller: Caller, wanted: Sequence[CreatableTopic], request: CreateTopicsRequest
     ) -> list[CreatableTopicResult]:
         change = CreateTopics(
-            topics=tuple(await in_pieces(wanted, _new_topic)), validate_only=request.validate_only
+            topics=tuple(await map_in_pieces(wanted, _new_topic)), validate_only=request.validate_only
         )
         try:
             reply = await self._admin.change(caller, change, _seconds(request.timeout_ms))
         except OttlaError as error:
             return [
-                CreatableTopicResult(
-                    name=each.name, error_code=error.code, error_message=str(error)
-                )
-                for each in wanted
+                CreatableTopicResult(name=each.name, error_code=error.code, error_message=str(error)) for each in wanted
             ]
         assert isinstance(reply, TopicsCreated), reply
-        return await in_pieces(
-            reply.topics, lambda each: self._created(each, request.validate_only)
-        )
+        return await map_in_pieces(reply.topics, lambda each: self._created(each, request.validate_only))
 
     def _created(self, found: CreatedTopic, validate_only: bool) -> CreatableTopicResult:
         if found.refusal is not None:
             return CreatableTopicResult(
-                name=found.name,
-                error_code=found.refusal.code,
-                error_message=found.refusal.message,
+                name=found.name, error_code=found.refusal.code, error_message=found.refusal.message
             )
         return CreatableTopicResult(
             name=found.name,
             topic_id=None if found.topic_id == NIL_ID else found.topic_id,
             num_partitions=found.partitions,
             replication_factor=found.replication_factor,
-            # Never null: Java's client would stumble over it.
+            # This must not be null: Java's client fails on it.
             configs=() if validate_only else self._configs(found.name),
         )
 
@@ -106,36 +97,34 @@ class KafkaTopics:
         try:
             entries = self._admin.configs(ConfigResource(ResourceType.TOPIC, name))
         except OttlaError:
-            # Deleted meanwhile, or not yet in this node's picture: it has none to show.
+            # The topic has been deleted since, or this node does not know it yet.
             return ()
         return tuple(
-            CreatableTopicConfigs(
-                name=each.key, value=each.value, config_source=KAFKA_SOURCE[each.source]
-            )
+            CreatableTopicConfigs(name=each.key, value=each.value, config_source=KAFKA_SOURCE[each.source])
             for each in entries
         )
 
     async def delete(self, client: Client, request: DeleteTopicsRequest) -> DeleteTopicsResponse:
-        """By name, or by id."""
+        """Answer DeleteTopics, by name or by id."""
         states: Sequence[DeleteTopicState] = request.topics
         if client.api_version < DELETE_BY_ID:
             states = tuple(DeleteTopicState(name=name) for name in request.topic_names)
-        breather = Breather()
-        states, refused = await _ambiguous(states, breather)
-        names, results = await self._resolve(states, breather)
+        yield_budget = YieldBudget()
+        states, refused = await _ambiguous(states, yield_budget)
+        names, results = await self._resolve(states, yield_budget)
         results += refused
         if names:
             results += await self._delete(client.caller, names, _seconds(request.timeout_ms))
         return DeleteTopicsResponse(responses=tuple(results))
 
     async def _resolve(
-        self, states: Sequence[DeleteTopicState], breather: Breather
+        self, states: Sequence[DeleteTopicState], yield_budget: YieldBudget
     ) -> tuple[list[str], list[DeletableTopicResult]]:
         image = self._admin.image
         names: list[str] = []
         unknown: list[DeletableTopicResult] = []
         for each in states:
-            await breather.pause()
+            await yield_budget.pause()
             if each.name is not None:
                 names.append(each.name)
                 continue
@@ -152,39 +141,31 @@ class KafkaTopics:
                 )
         return list(dict.fromkeys(names)), unknown
 
-    async def _delete(
-        self, caller: Caller, names: Sequence[str], seconds: float
-    ) -> list[DeletableTopicResult]:
+    async def _delete(self, caller: Caller, names: Sequence[str], seconds: float) -> list[DeletableTopicResult]:
         ids = {name: found.topic_id for name, found in self._admin.image.topics_by_name.items()}
         try:
             reply = await self._admin.change(caller, DeleteTopics(names=tuple(names)), seconds)
         except OttlaError as error:
             code, message = error.code, str(error)
-            return await in_pieces(
-                names, lambda name: _not_deleted(name, code, message, ids.get(name))
-            )
+            return await map_in_pieces(names, lambda name: _not_deleted(name, code, message, ids.get(name)))
         assert isinstance(reply, TopicsDeleted), reply
         deleted = list(reply.topics)
         del reply
-        results = await listed(
+        results = await collect_in_pieces(
             DeletableTopicResult(name=each.name, topic_id=each.topic_id)
             if each.refusal is None
-            else _not_deleted(
-                each.name, each.refusal.code, each.refusal.message, ids.get(each.name)
-            )
+            else _not_deleted(each.name, each.refusal.code, each.refusal.message, ids.get(each.name))
             for each in deleted
         )
-        await freed(deleted)
+        await clear_in_pieces(deleted)
         return list(results)
 
-    async def create_partitions(
-        self, client: Client, request: CreatePartitionsRequest
-    ) -> CreatePartitionsResponse:
-        """One topic after the other; each stands for itself."""
+    async def create_partitions(self, client: Client, request: CreatePartitionsRequest) -> CreatePartitionsResponse:
+        """Answer CreatePartitions. Each topic succeeds or fails separately."""
         results = []
-        breather = Breather()
+        yield_budget = YieldBudget()
         for each in request.topics:
-            await breather.pause()
+            await yield_budget.pause()
             refusal = await self._enlarge(client.caller, each, request)
             results.append(
                 CreatePartitionsTopicResult(
@@ -204,13 +185,11 @@ class KafkaTopics:
             assignments=tuple(each.broker_ids for each in wanted.assignments or ()),
             validate_only=request.validate_only,
         )
-        return await refusal_of(
-            lambda: self._admin.change(caller, change, _seconds(request.timeout_ms))
-        )
+        return await refusal_of(lambda: self._admin.change(caller, change, _seconds(request.timeout_ms)))
 
 
 async def refusal_of(work: Callable[[], object]) -> Refusal | None:
-    """Why something was refused; None when it was not."""
+    """Run a request. Return the reason if it is refused, and None otherwise."""
     try:
         await work()  # type: ignore[misc]
     except OttlaError as error:
@@ -218,45 +197,39 @@ async def refusal_of(work: Callable[[], object]) -> Refusal | None:
     return None
 
 
-def _not_deleted(
-    name: str | None, code: int, message: str, topic_id: UUID | None
-) -> DeletableTopicResult:
-    return DeletableTopicResult(
-        name=name, topic_id=topic_id, error_code=code, error_message=message
-    )
+def _not_deleted(name: str | None, code: int, message: str, topic_id: UUID | None) -> DeletableTopicResult:
+    return DeletableTopicResult(name=name, topic_id=topic_id, error_code=code, error_message=message)
 
 
 def _wrong(topic: CreatableTopic) -> tuple[ErrorCode, str] | None:
-    """What this protocol forbids and the controller's own does not: there 0 stands for the default."""
+    """Check rules that only the Kafka protocol has. For the controller, 0 means the default."""
     name = topic.name
     if topic.num_partitions == 0:
         return ErrorCode.INVALID_PARTITIONS, f"topic {name} with 0 partitions; -1 is the default"
     if topic.replication_factor == 0:
-        return (
-            ErrorCode.INVALID_REPLICATION_FACTOR,
-            f"topic {name} with 0 replicas; -1 is the default",
-        )
+        return (ErrorCode.INVALID_REPLICATION_FACTOR, f"topic {name} with 0 replicas; -1 is the default")
     null = next((each.name for each in topic.configs if each.value is None), None)
     if null is not None:
         return ErrorCode.INVALID_CONFIG, f"{null} of topic {name} is null"
     numbers = sorted(each.partition_index for each in topic.assignments)
     if numbers != list(range(len(numbers))):
-        return ErrorCode.INVALID_REPLICA_ASSIGNMENT, f"partitions {numbers} of topic {name}: a gap"
+        return (
+            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+            f"the partitions {numbers} of topic {name} are not consecutive from 0",
+        )
     return None
 
 
 async def _ambiguous(
-    states: Sequence[DeleteTopicState], breather: Breather
+    states: Sequence[DeleteTopicState], yield_budget: YieldBudget
 ) -> tuple[list[DeleteTopicState], list[DeletableTopicResult]]:
-    """Topics that are named by name and by id, or twice, are refused; the others are left."""
+    """Split off the topics that are named twice, or by name and by id; they are refused."""
     names: Counter[str | None] = Counter(each.name for each in states if each.name is not None)
-    ids: Counter[UUID | None] = Counter(
-        each.topic_id for each in states if each.topic_id is not None
-    )
+    ids: Counter[UUID | None] = Counter(each.topic_id for each in states if each.topic_id is not None)
     left: list[DeleteTopicState] = []
     refused: dict[object, DeletableTopicResult] = {}
     for each in states:
-        await breather.pause()
+        await yield_budget.pause()
         both = each.name is not None and each.topic_id is not None
         if both or names[each.name] > 1 or ids[each.topic_id] > 1:
             message = f"topic {each.name or each.topic_id} is named twice, or by name and by id"

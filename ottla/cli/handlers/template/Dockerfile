@@ -1,4 +1,4 @@
-# The image of the nodes has Python and Ottla. It is made once, in Ottla's repository: docker build -t ottla .
+# The image of the nodes has Python and Ottla. Build it once in Ottla's repository: docker build -t ottla .
 FROM ottla
 USER root
 WORKDIR /service
@@ -6,6 +6,6 @@ COPY requirements.txt .
 RUN pip install --no-cache-dir --quiet -r requirements.txt
 COPY app.py .
 USER ottla
-# That of a node.
+# The base image has a health check for nodes.
 HEALTHCHECK NONE
 CMD ["run", "app:app"]

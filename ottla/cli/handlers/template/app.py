@@ -1,4 +1,4 @@
-"""Takes the money for orders: calls `charge` with each record of the topic "orders"."""
+"""Charges customers for orders: calls `charge` with each record of the topic "orders"."""
 
 import logging
 
@@ -11,22 +11,24 @@ app = ottla.App("SERVICE")
 
 
 class Order(msgspec.Struct):
-    """What a record says, in JSON. Its key is the customer."""
+    """The JSON value of a record. Its key is the customer."""
 
     customer: str
     amount: int
 
 
-# An order that fails is tried again, and only orders of the same customer wait for it. One that is given up, after ten
-# times or for a ValueError at once, is in `ottla dead-letters list SERVICE`.
-@app.listen("orders", retry=ottla.Retry(attempts=10, fatal=ValueError))
+# When charge() fails, the order is retried, and only orders of the same customer wait for it. After ten attempts, or at
+# once for a ValueError, it becomes a dead letter: see `ottla dead-letters list SERVICE`.
+@app.listen("orders", retry=ottla.Retry(attempts=10, non_retryable=ValueError))
 async def charge(order: Order) -> None:
-    """Plain Python: a test may call it, too."""
+    """Charge for an order. Tests can call this function directly."""
     if order.amount <= 0:
-        raise ValueError(f"{order.amount} is no amount")
+        raise ValueError(f"{order.amount} is not a valid amount")
     await take_money(order)
 
 
 async def take_money(order: Order) -> None:
-    """Put here what your service does. It may come twice: after a crash, what was not yet committed is done again."""
+    """Implement your service here. This may run twice for an order, because uncommitted work is repeated after
+    a crash.
+    """
     log.info("%s has paid %d", order.customer, order.amount)

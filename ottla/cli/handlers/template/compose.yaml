@@ -61,7 +61,7 @@ services:
     depends_on:
       topics: {condition: service_completed_successfully}
     restart: unless-stopped
-    # Handlers come to their end first.
+    # Running handlers finish first.
     stop_grace_period: 30s
 
 volumes:

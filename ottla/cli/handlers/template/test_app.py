@@ -1,4 +1,4 @@
-"""Tests in milliseconds, where retries take no time, and one with a real cluster that loses a node."""
+"""Fast tests with simulated retry delays, and a test with a real cluster that loses a node."""
 
 import asyncio
 
@@ -10,7 +10,7 @@ import app as service
 
 @pytest.fixture
 def paid(monkeypatch: pytest.MonkeyPatch) -> list[service.Order]:
-    """Orders that were paid; no money is taken."""
+    """Collect the paid orders instead of charging for them."""
     found: list[service.Order] = []
 
     async def take_money(order: service.Order) -> None:
@@ -21,7 +21,7 @@ def paid(monkeypatch: pytest.MonkeyPatch) -> list[service.Order]:
 
 
 def orders(customer: str, *amounts: int) -> list[tuple[str, dict[str, object]]]:
-    """Keys and values of records."""
+    """Return the keys and values of records."""
     return [(customer, {"customer": customer, "amount": amount}) for amount in amounts]
 
 

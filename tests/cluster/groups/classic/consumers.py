@@ -119,8 +119,8 @@ class Consumer:
         elif kind == "sync":
             self._ask("fetch", {"partitions": tuple(response.assignment)})
         elif kind == "fetch":
-            mine = self._committed_in_this_generation()
-            self.positions = {each: max(at, mine.get(each, 0)) for each, at in response.items()}
+            committed = self._committed_in_this_generation()
+            self.positions = {each: max(at, committed.get(each, 0)) for each, at in response.items()}
             self.reads = True
             if self.rng.random() < 0.2:
                 self._commit_again()
@@ -159,6 +159,5 @@ class Consumer:
             return {}
         members = sorted(each.member_id for each in response.members)
         return {
-            member: bytes(range(number, self.world.partitions, len(members)))
-            for number, member in enumerate(members)
+            member: bytes(range(number, self.world.partitions, len(members))) for number, member in enumerate(members)
         }

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from typing import Any
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError
-from ottla.cluster.groups.attendance import Absence
 from ottla.cluster.groups.classic.group import ClassicGroupState
+from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.records import (
     GroupRecord,
     OffsetCommitKey,
@@ -21,7 +21,7 @@ from ottla.cluster.groups.records import (
     encode_key,
     encode_value,
 )
-from ottla.cluster.groups.step import Step
+from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError
 from tests.cluster.groups.classic.consumers import SUBSCRIPTION, Consumer, Request
 from tests.cluster.groups.classic.watch import Watch
@@ -48,7 +48,7 @@ class Node(Lab):
         """What the next request will be known by."""
         return self._tickets + 1
 
-    def perform(self, step: Step) -> None:
+    def perform(self, step: GroupStep) -> None:
         if step.records:
             if self.simulation.log_refuses():
                 self.lose(step, CoordinatorNotAvailableError("too few replicas"))
@@ -56,13 +56,13 @@ class Node(Lab):
             self.simulation.appended(step)
         super().perform(step)
 
-    def _kept(self, step: Step) -> None:
+    def _kept(self, step: GroupStep) -> None:
         self.simulation.watch.kept(step.records)
         super()._kept(step)
 
-    def tell(self, ticket: int, response: Any) -> None:
-        super().tell(ticket, response)
-        self.simulation.told(ticket, response)
+    def tell(self, pending_reply: int, response: Any) -> None:
+        super().tell(pending_reply, response)
+        self.simulation.told(pending_reply, response)
 
     def keep(self, steps: int) -> None:
         """The high watermark moves over so many steps."""
@@ -184,9 +184,9 @@ class Simulation:
             self._open[node.next_ticket] = exchange
             exchange.put(node)
 
-    def told(self, ticket: int, response: Any) -> None:
+    def told(self, pending_reply: int, response: Any) -> None:
         """The coordinator answers a request."""
-        exchange = self._open.pop(ticket)
+        exchange = self._open.pop(pending_reply)
         request = exchange.request
         if isinstance(response, OttlaError):
             self.seen[response.code.name] += 1
@@ -200,7 +200,7 @@ class Simulation:
             self.watch.accepted(member, request["generation"], request["offsets"])
         self.reply(exchange, response)
 
-    def appended(self, step: Step) -> None:
+    def appended(self, step: GroupStep) -> None:
         """Records come into the log of the leader, and will be committed after a while."""
         assert self.node is not None
         before = [*self.node.log, *(record for each in self.node.held for record in each.records)]
@@ -243,8 +243,8 @@ class Simulation:
         for step in survivors:
             self.watch.kept(step.records)
         log = [*node.log, *(record for step in survivors for record in step.records)]
-        for ticket in sorted(self._open):
-            node.tell(ticket, NotCoordinatorError("another node leads"))
+        for pending_reply in sorted(self._open):
+            node.tell(pending_reply, NotCoordinatorError("another node leads"))
         self.after(down_ms, lambda: self._lead(node, log))
 
     def _lead(self, before: Node, log: list[GroupRecord]) -> None:
@@ -296,7 +296,7 @@ class Simulation:
         if dice is None or not self.faults:
             return
         self.after(dice.randrange(100, 3_000), self._break)
-        who = Absence(GROUP, dice.choice(self.consumers).member_id, dice.choice((None, 500)))
+        who = Disconnection(GROUP, dice.choice(self.consumers).member_id, dice.choice((None, 500)))
         if self.node is not None:
             self.seen["breaks"] += 1
             self.node.perform(self.node.coordinator.groups.absent(who, self.node.clock))
@@ -410,15 +410,8 @@ class Simulation:
 class Exchange:
     """One request and its answer."""
 
-    def __init__(
-        self, simulation: Simulation, consumer: Consumer, kind: str, request: Request
-    ) -> None:
-        self.simulation, self.consumer, self.kind, self.request = (
-            simulation,
-            consumer,
-            kind,
-            request,
-        )
+    def __init__(self, simulation: Simulation, consumer: Consumer, kind: str, request: Request) -> None:
+        self.simulation, self.consumer, self.kind, self.request = (simulation, consumer, kind, request)
         self._life = consumer.life
         self._waits = True
 

@@ -11,8 +11,8 @@ from ottla.wire.messages.leave_group import LeaveGroupResponse
 from tests.cluster.groups.lab import GROUP, REBALANCE_MS, SESSION_MS, Lab
 
 
-def refused(lab: Lab, ticket: int) -> ErrorCode:
-    error = lab.answers[ticket]
+def refused(lab: Lab, pending_reply: int) -> ErrorCode:
+    error = lab.answers[pending_reply]
     assert isinstance(error, OttlaError), error
     return error.code
 
@@ -222,8 +222,8 @@ def test_who_speaks_nothing_that_the_group_speaks_is_refused(
 ) -> None:
     lab = Lab()
     lab.settled("a")
-    ticket = lab.join(client="b", protocol_type=protocol_type, protocols=protocols)
-    assert refused(lab, ticket) == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+    pending_reply = lab.join(client="b", protocol_type=protocol_type, protocols=protocols)
+    assert refused(lab, pending_reply) == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
 
 def test_a_static_member_comes_back_under_a_new_id_and_nobody_rebalances() -> None:
@@ -244,9 +244,7 @@ def subscription(*topics: str, generation: int = -1) -> bytes:
     return write(ConsumerProtocolSubscription(topics=topics, generation_id=generation), 2)
 
 
-def test_a_new_process_that_has_nothing_yet_is_no_reason_to_rebalance_and_another_topic_is() -> (
-    None
-):
+def test_a_new_process_that_has_nothing_yet_is_no_reason_to_rebalance_and_another_topic_is() -> None:
     lab = Lab()
     before = (("range", subscription("t", generation=7)), ("sticky", subscription("t")))
     old = lab.answers[lab.join(instance="one", protocols=before)].member_id

@@ -9,13 +9,7 @@ from tests.soak import histories
 
 SEEDS = histories(200)
 CHUNK = 50
-LEAST = {
-    "commits": 1000,
-    "moves": 200,
-    "REBALANCE_IN_PROGRESS": 100,
-    "fenced": 10,
-    "ILLEGAL_GENERATION": 2,
-}
+LEAST = {"commits": 1000, "moves": 200, "REBALANCE_IN_PROGRESS": 100, "fenced": 10, "ILLEGAL_GENERATION": 2}
 
 
 def simulate(seed: int, *, breaks: bool = False) -> Counter[str]:

@@ -57,14 +57,12 @@ class Watch:
             assert value.offset >= before, f"{key.partition} moves from {before} to {value.offset}"
             self._kept[key.partition] = value.offset
 
-    def assigned(
-        self, member_id: str, process: str, generation: int, shares: Iterable[int]
-    ) -> None:
+    def assigned(self, member_id: str, process: str, generation: int, partitions: Iterable[int]) -> None:
         """A member is told what it reads. process: its instance id if it has one, else its member id."""
         self._newest_generation = max(self._newest_generation, generation)
         assert generation == self._newest_generation, "an older generation is assigned again"
         owners = self._owners.setdefault(generation, {})
-        for each in shares:
+        for each in partitions:
             owner = owners.setdefault(each, process)
             assert owner == process, f"{each} belongs to {owner} and {process} in {generation}"
             self._holder[each] = member_id

@@ -9,28 +9,22 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ottla.cluster.coordination.errors import CoordinatorError
-from ottla.cluster.coordination.step import Ticket
-from ottla.cluster.groups.attendance import Absence
+from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.groups.consumer.reconciliation import NOTHING, AssignedPartition, Assignment
-from ottla.cluster.groups.errors import (
-    FencedInstanceIdError,
-    FencedMemberEpochError,
-    UnknownMemberIdError,
-)
+from ottla.cluster.groups.errors import FencedInstanceIdError, FencedMemberEpochError, UnknownMemberIdError
+from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.settings import GroupSettings
 from ottla.errors import OttlaError
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatResponse
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
-from tests.cluster.groups.consumer.house import G, House, assigned, heartbeat
+from tests.cluster.groups.consumer.harness import G, Harness, assigned, heartbeat
 
 TICK_MS = 250
 SESSION_MS = 4_000
 INTERVAL_MS = 500
 REQUEST_TIMEOUT_MS = 1_000
 REBALANCE_MS = 6_000
-SETTINGS = GroupSettings(
-    consumer_session_timeout_ms=SESSION_MS, consumer_heartbeat_interval_ms=INTERVAL_MS
-)
+SETTINGS = GroupSettings(consumer_session_timeout_ms=SESSION_MS, consumer_heartbeat_interval_ms=INTERVAL_MS)
 
 
 @dataclass
@@ -49,7 +43,7 @@ class Client:
     next_beat_ms: int = 0
     revoke_at_ms: int | None = None
     paused_until_ms: int = 0
-    waiting_for: tuple[Ticket[Any], int] | None = None
+    waiting_for: tuple[PendingReply[Any], int] | None = None
     rng: random.Random = field(default_factory=random.Random)
 
     @property
@@ -88,13 +82,11 @@ class Simulation:
     too, of those who live as of those who do not. prefix: of the members' ids.
     """
 
-    def __init__(
-        self, seed: int, *, same_topics: bool, breaks: bool = False, prefix: str = ""
-    ) -> None:
+    def __init__(self, seed: int, *, same_topics: bool, breaks: bool = False, prefix: str = "") -> None:
         self.rng = random.Random(seed)
         self._breaks = random.Random(f"{seed} breaks") if breaks else None
         self.seed = seed
-        self.house = House({"t": 7, "u": 3, "v": 2}, SETTINGS)
+        self.harness = Harness({"t": 7, "u": 3, "v": 2}, SETTINGS)
         self.faults = True
         every = ("t", "u", "v")
         self.clients = [
@@ -112,17 +104,17 @@ class Simulation:
     @property
     def now_ms(self) -> int:
         """The time of everybody."""
-        return self.house.clock.now_ms
+        return self.harness.clock.now_ms
 
     def run(self, ms: int) -> None:
         """So much time, tick by tick; the invariant is checked after each."""
         end = self.now_ms + ms
         while self.now_ms < end:
-            self.house.later(TICK_MS)
+            self.harness.later(TICK_MS)
             if self.faults:
                 self._harm()
-            if self.house.held and (not self.faults or self.rng.random() < 0.5):
-                self.house.commit()
+            if self.harness.held and (not self.faults or self.rng.random() < 0.5):
+                self.harness.commit()
             for client in self.rng.sample(self.clients, len(self.clients)):
                 if client.paused_until_ms <= self.now_ms:
                     self._step(client)
@@ -130,23 +122,23 @@ class Simulation:
 
     def _break(self) -> None:
         if self._breaks is not None and self._breaks.random() < 0.05:
-            who = Absence(G, self._breaks.choice(self.clients).member_id, None)
-            self.house.perform(self.house.coordinator.groups.absent(who, self.house.clock))
+            who = Disconnection(G, self._breaks.choice(self.clients).member_id, None)
+            self.harness.perform(self.harness.coordinator.groups.absent(who, self.harness.clock))
 
     def _harm(self) -> None:
         self._break()
         dice = self.rng.random()
         client = self.rng.choice(self.clients)
-        self.house.hold = self.rng.random() < 0.3
+        self.harness.hold = self.rng.random() < 0.3
         if dice < 0.01:
-            self.house.reload()
+            self.harness.reload()
             self.moved += 1
         elif dice < 0.02:
             client.paused_until_ms = self.now_ms + self.rng.choice((1_000, SESSION_MS * 2))
         elif dice < 0.03:
             self._restart(client)
         elif dice < 0.035:
-            self.house.set_topics(t=7, u=self.rng.choice((3, 4, 5)), v=self.rng.choice((1, 2)))
+            self.harness.set_topics(t=7, u=self.rng.choice((3, 4, 5)), v=self.rng.choice((1, 2)))
         elif dice < 0.04:
             client.stopped = not client.stopped
             if client.stopped:
@@ -166,7 +158,7 @@ class Simulation:
         client.has = NOTHING
         if client.epoch > 0 and not self._lost():
             try:
-                self.house.send(heartbeat(client.member_id, epoch, instance_id=client.instance_id))
+                self.harness.send(heartbeat(client.member_id, epoch, instance_id=client.instance_id))
             except CoordinatorError:
                 return
 
@@ -181,21 +173,21 @@ class Simulation:
         if client.waiting_for is None and due and not client.stopped:
             self._beat(client)
 
-    def _listen(self, client: Client, ticket: Ticket[Any], until_ms: int) -> None:
-        answer = self.house.answers.pop(ticket, None)
+    def _listen(self, client: Client, pending_reply: PendingReply[Any], until_ms: int) -> None:
+        answer = self.harness.answers.pop(pending_reply, None)
         if answer is None:
             if until_ms <= self.now_ms:
-                self._unheard(client)
+                self._unreported(client)
             return
         client.waiting_for = None
         if self._lost():
-            self._unheard(client)
+            self._unreported(client)
         elif isinstance(answer, ConsumerGroupHeartbeatResponse):
             client.heard(answer, self.now_ms)
         else:
             self._refused(client, answer)
 
-    def _unheard(self, client: Client) -> None:
+    def _unreported(self, client: Client) -> None:
         client.waiting_for, client.in_full = None, True
         client.next_beat_ms = self.now_ms + TICK_MS
 
@@ -211,17 +203,17 @@ class Simulation:
             rebalance_timeout_ms=REBALANCE_MS if first or full else -1,
         )
         if self._lost():
-            self._unheard(client)
+            self._unreported(client)
             return
         try:
-            ticket = self.house.send(request)
+            pending_reply = self.harness.send(request)
             if self.faults and self.rng.random() < 0.1:
                 # The same bytes once more; the second answer is heard.
-                ticket = self.house.send(request)
+                pending_reply = self.harness.send(request)
         except CoordinatorError as error:
             self._refused(client, error)
             return
-        client.waiting_for = (ticket, self.now_ms + REQUEST_TIMEOUT_MS)
+        client.waiting_for = (pending_reply, self.now_ms + REQUEST_TIMEOUT_MS)
         self._listen(client, *client.waiting_for)
 
     def _refused(self, client: Client, error: OttlaError) -> None:
@@ -243,28 +235,26 @@ class Simulation:
                 continue
             for each in client.has:
                 other = owners.setdefault(each, client.member_id)
-                assert other == client.member_id, (
-                    f"seed {self.seed}: {other} and {client.member_id} both read {each}"
-                )
-        if G in self.house.coordinator.groups.consumer.groups:
+                assert other == client.member_id, f"seed {self.seed}: {other} and {client.member_id} both read {each}"
+        if G in self.harness.coordinator.groups.consumer.groups:
             self._check_group()
 
     def _may_commit(self, client: Client) -> bool:
         """Whether it would be accepted now or, were it told its newest epoch, then."""
-        group = self.house.coordinator.groups.consumer.groups.get(G)
+        group = self.harness.coordinator.groups.consumer.groups.get(G)
         if group is None or client.member_id not in group.current.members:
             request = OffsetCommitRequest(
                 group_id=G, member_id=client.member_id, generation_id_or_member_epoch=client.epoch
             )
             try:
-                self.house.coordinator.check_commit(request, self.house.clock)
+                self.harness.coordinator.check_commit(request, self.harness.clock)
             except CoordinatorError:
                 return False
             raise AssertionError(f"seed {self.seed}: {client.member_id} is no member and commits")
         return True
 
     def _check_group(self) -> None:
-        for state in (self.house.group.current, self.house.group.committed):
+        for state in (self.harness.group.current, self.harness.group.committed):
             given: dict[AssignedPartition, str] = {}
             for member in state.members.values():
                 assert not member.assigned & member.revoking
@@ -275,12 +265,8 @@ class Simulation:
     def settled(self) -> bool:
         """Whether every partition is read by exactly one who asked, as evenly as can be."""
         living = [each for each in self.clients if not each.stopped]
-        wanted = self.house.topics.partitions({name for each in living for name in each.topics})
-        everything = {
-            AssignedPartition(topic, number)
-            for topic, count in wanted.items()
-            for number in range(count)
-        }
+        wanted = self.harness.topics.partitions({name for each in living for name in each.topics})
+        everything = {AssignedPartition(topic, number) for topic, count in wanted.items() for number in range(count)}
         read = [each for client in living for each in client.has]
         if len(read) != len(set(read)) or set(read) != everything:
             return False

@@ -15,41 +15,31 @@ A, B, C = TOPICS[:3]
 
 partition_counts = st.dictionaries(st.sampled_from(TOPICS), st.integers(1, 7), min_size=1)
 subscriptions = st.dictionaries(
-    st.sampled_from([f"m{each}" for each in range(7)]),
-    st.frozensets(st.sampled_from(TOPICS), min_size=1),
-    min_size=1,
+    st.sampled_from([f"m{each}" for each in range(7)]), st.frozensets(st.sampled_from(TOPICS), min_size=1), min_size=1
 )
 
 
 def members(
     wanted: dict[str, frozenset[UUID]], had: dict[str, Assignment] | None = None
 ) -> dict[str, MemberSubscription]:
-    return {
-        each: MemberSubscription(topics, (had or {}).get(each, NOTHING))
-        for each, topics in wanted.items()
-    }
+    return {each: MemberSubscription(topics, (had or {}).get(each, NOTHING)) for each, topics in wanted.items()}
 
 
 def numbers(result: dict[str, Assignment], topic: UUID) -> dict[str, list[int]]:
     return {
-        each: sorted(number for found, number in partitions if found == topic)
-        for each, partitions in result.items()
+        each: sorted(number for found, number in partitions if found == topic) for each, partitions in result.items()
     }
 
 
 def check_complete(
-    result: dict[str, Assignment],
-    wanted: dict[str, frozenset[UUID]],
-    partitions: dict[UUID, int],
+    result: dict[str, Assignment], wanted: dict[str, frozenset[UUID]], partitions: dict[UUID, int]
 ) -> None:
     assert result.keys() == wanted.keys()
     given_out = [each for found in result.values() for each in found]
     asked = frozenset().union(*wanted.values())
     assert len(given_out) == len(set(given_out))
     assert set(given_out) == {
-        AssignedPartition(topic, number)
-        for topic in asked
-        for number in range(partitions.get(topic, 0))
+        AssignedPartition(topic, number) for topic in asked for number in range(partitions.get(topic, 0))
     }
     for member, found in result.items():
         assert {each.topic_id for each in found} <= wanted[member]
@@ -65,9 +55,7 @@ def test_everything_is_given_to_somebody_who_asked(
 
 @given(wanted=subscriptions, partitions=partition_counts, later=subscriptions)
 def test_uniform_is_as_balanced_as_the_subscriptions_allow(
-    wanted: dict[str, frozenset[UUID]],
-    partitions: dict[UUID, int],
-    later: dict[str, frozenset[UUID]],
+    wanted: dict[str, frozenset[UUID]], partitions: dict[UUID, int], later: dict[str, frozenset[UUID]]
 ) -> None:
     first = uniform(members(wanted), partitions)
     second = uniform(members(later, first), partitions)
@@ -79,16 +67,10 @@ def test_uniform_is_as_balanced_as_the_subscriptions_allow(
                 assert len(result[fuller]) <= len(result[emptier]) + 1
 
 
-def _reachable(
-    result: dict[str, Assignment], wanted: dict[str, frozenset[UUID]]
-) -> dict[str, set[str]]:
+def _reachable(result: dict[str, Assignment], wanted: dict[str, frozenset[UUID]]) -> dict[str, set[str]]:
     """To whom one partition more could come from each member, by way of others."""
     gives = {
-        giver: {
-            taker
-            for taker in result
-            if any(each.topic_id in wanted[taker] for each in result[giver])
-        }
+        giver: {taker for taker in result if any(each.topic_id in wanted[taker] for each in result[giver])}
         for giver in result
     }
     reach = {}
@@ -152,9 +134,7 @@ def test_what_does_not_exist_any_more_is_not_kept() -> None:
 
 def test_two_members_that_had_the_same_do_not_both_keep_it() -> None:
     both = frozenset({AssignedPartition(A, 0)})
-    result = uniform(
-        members({"m1": frozenset({A}), "m2": frozenset({A})}, {"m1": both, "m2": both}), {A: 2}
-    )
+    result = uniform(members({"m1": frozenset({A}), "m2": frozenset({A})}, {"m1": both, "m2": both}), {A: 2})
     check_complete(result, {"m1": frozenset({A}), "m2": frozenset({A})}, {A: 2})
 
 

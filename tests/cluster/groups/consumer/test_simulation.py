@@ -3,7 +3,7 @@
 import pytest
 
 from ottla.cluster.groups.consumer import hosted
-from ottla.cluster.groups.consumer.host import Host
+from ottla.cluster.groups.consumer.host import HostNode
 from tests.cluster.groups.consumer.simulation import (
     INTERVAL_MS,
     REBALANCE_MS,
@@ -22,7 +22,7 @@ def simulate(seed: int, *, breaks: bool = False, prefix: str = "") -> Simulation
     """Two minutes of faults, then quiet."""
     simulation = Simulation(seed, same_topics=seed % 2 == 0, breaks=breaks, prefix=prefix)
     simulation.run(120_000)
-    simulation.faults = simulation.house.hold = False
+    simulation.faults = simulation.harness.hold = False
     simulation.run(QUIET_MS)
     assert simulation.settled(), f"seed {seed}"
     return simulation
@@ -43,15 +43,13 @@ def test_connections_that_break_change_nothing_of_that(chunk: int) -> None:
 
 
 @pytest.mark.parametrize("chunk", range(histories(2)))
-def test_members_that_nodes_have_for_their_clients_read_all(
-    chunk: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_members_that_nodes_have_for_their_clients_read_all(chunk: int, monkeypatch: pytest.MonkeyPatch) -> None:
     # Nobody wakes them here, and nobody tells that their node is gone.
     for each in ("INTERVAL_MS", "STATIC_INTERVAL_MS"):
         monkeypatch.setattr(hosted, each, INTERVAL_MS)
     for seed in range(chunk * SEEDS_A_CHUNK, (chunk + 1) * SEEDS_A_CHUNK):
-        simulate(seed, prefix=Host(1, 7).member_id(""))
+        simulate(seed, prefix=HostNode(1, 7).member_id(""))
 
 
 def test_equal_seeds_make_equal_histories() -> None:
-    assert simulate(3).house.log == simulate(3).house.log
+    assert simulate(3).harness.log == simulate(3).harness.log

@@ -9,7 +9,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
-from ottla.cluster.coordination.step import Ticket
+from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.groups.consumer.reconciliation import NOTHING, AssignedPartition, Assignment
 from ottla.cluster.groups.errors import (
     FencedInstanceIdError,
@@ -18,10 +18,10 @@ from ottla.cluster.groups.errors import (
     UnknownMemberIdError,
 )
 from ottla.cluster.groups.mixed.partitions import known
-from ottla.cluster.groups.topics import Topics
+from ottla.cluster.groups.topics import TopicsSnapshot
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.consumer_protocol import ConsumerProtocolSubscription, read
-from tests.cluster.groups.mixed.house import REBALANCE_MS, BridgeHouse
+from tests.cluster.groups.mixed.harness import REBALANCE_MS, BridgeHarness
 
 TICK_MS = 250
 INTERVAL_MS = 500
@@ -49,8 +49,8 @@ class ClassicClient:
     next_ms: int = 0
     free_at_ms: int | None = None
     paused_until_ms: int = 0
-    asks: tuple[str, Ticket[Any], int] | None = None
-    shared_out: Topics | None = None
+    asks: tuple[str, PendingReply[Any], int] | None = None
+    shared_out: TopicsSnapshot | None = None
 
     @property
     def protocols(self) -> tuple[str, ...]:
@@ -71,26 +71,26 @@ class ClassicClient:
         self.has = self.given = NOTHING
         self.generation, self.joined, self.free_at_ms = -1, False, None
 
-    def step(self, house: BridgeHouse, now_ms: int, lost: bool) -> None:
+    def step(self, harness: BridgeHarness, now_ms: int, lost: bool) -> None:
         """One tick. lost: whether the network loses what it says or hears now."""
         if self.free_at_ms is not None:
-            self._let_go(now_ms)
+            self._stop_reading(now_ms)
             return
         if self.asks is not None:
-            self._listen(house, now_ms, lost)
-        if self.joined and self.shared_out not in (None, house.topics):
+            self._listen(harness, now_ms, lost)
+        if self.joined and self.shared_out not in (None, harness.topics):
             self.joined = False
         if self.asks is None and self.free_at_ms is None and self.next_ms <= now_ms:
             if self.joined:
-                ticket = house.ask_heartbeat(self.member_id, self.generation, self.instance)
-                self._wait("heartbeat", ticket, now_ms, lost)
+                pending_reply = harness.ask_heartbeat(self.member_id, self.generation, self.instance)
+                self._wait("heartbeat", pending_reply, now_ms, lost)
             else:
-                self._join(house, now_ms, lost)
+                self._join(harness, now_ms, lost)
 
-    def _wait(self, kind: str, ticket: Ticket[Any], now_ms: int, lost: bool) -> None:
-        self.asks = (kind, Ticket(-1) if lost else ticket, now_ms + TIMEOUT_MS[kind])
+    def _wait(self, kind: str, pending_reply: PendingReply[Any], now_ms: int, lost: bool) -> None:
+        self.asks = (kind, PendingReply(-1) if lost else pending_reply, now_ms + TIMEOUT_MS[kind])
 
-    def _let_go(self, now_ms: int) -> None:
+    def _stop_reading(self, now_ms: int) -> None:
         assert self.free_at_ms is not None
         if self.free_at_ms > now_ms:
             return
@@ -102,11 +102,11 @@ class ClassicClient:
             self.has = NOTHING
         self.next_ms = now_ms
 
-    def _join(self, house: BridgeHouse, now_ms: int, lost: bool) -> None:
+    def _join(self, harness: BridgeHarness, now_ms: int, lost: bool) -> None:
         if self.has and not self.cooperative:
             self.free_at_ms = now_ms + self.rng.choice((0, TICK_MS, 5 * TICK_MS))
             return
-        ticket = house.ask_join(
+        pending_reply = harness.ask_join(
             self.member_id,
             owned=self.has,
             topics=self.topics,
@@ -114,12 +114,12 @@ class ClassicClient:
             protocols=self.protocols,
             generation=self.generation if self.has else -1,
         )
-        self._wait("join", ticket, now_ms, lost)
+        self._wait("join", pending_reply, now_ms, lost)
 
-    def _listen(self, house: BridgeHouse, now_ms: int, lost: bool) -> None:
+    def _listen(self, harness: BridgeHarness, now_ms: int, lost: bool) -> None:
         assert self.asks is not None
-        kind, ticket, until_ms = self.asks
-        answer = house.answers.pop(ticket, None)
+        kind, pending_reply, until_ms = self.asks
+        answer = harness.answers.pop(pending_reply, None)
         if answer is None or lost:
             if until_ms <= now_ms or answer is not None:
                 self.asks, self.next_ms = None, now_ms + TICK_MS
@@ -129,9 +129,9 @@ class ClassicClient:
         if isinstance(answer, OttlaError):
             self._refused(answer, kind, now_ms)
         elif kind == "join":
-            self._has_joined(house, answer, now_ms, lost)
+            self._has_joined(harness, answer, now_ms, lost)
         elif kind == "sync":
-            self._was_given(house.given(answer), now_ms)
+            self._was_given(harness.given(answer), now_ms)
         else:
             self.next_ms = now_ms + INTERVAL_MS
 
@@ -149,20 +149,20 @@ class ClassicClient:
         elif kind != "heartbeat":
             self.joined = False
 
-    def _has_joined(self, house: BridgeHouse, answer: Any, now_ms: int, lost: bool) -> None:
+    def _has_joined(self, harness: BridgeHarness, answer: Any, now_ms: int, lost: bool) -> None:
         self.member_id = answer.member_id
         if answer.error_code == ErrorCode.MEMBER_ID_REQUIRED:
             self.next_ms = now_ms
             return
         assert answer.error_code == ErrorCode.NONE, answer
         self.generation = answer.generation_id
-        shares, self.shared_out = {}, None
+        assignments, self.shared_out = {}, None
         if answer.leader == self.member_id and not answer.skip_assignment:
-            shares, self.shared_out = self._assign(house, answer), house.topics
-        ticket = house.ask_sync(
-            self.member_id, self.generation, shares, self.instance, answer.protocol_name
+            assignments, self.shared_out = self._assign(harness, answer), harness.topics
+        pending_reply = harness.ask_sync(
+            self.member_id, self.generation, assignments, self.instance, answer.protocol_name
         )
-        self._wait("sync", ticket, now_ms, lost)
+        self._wait("sync", pending_reply, now_ms, lost)
 
     def _was_given(self, partitions: Assignment, now_ms: int) -> None:
         self.given, self.joined, self.next_ms = partitions, True, now_ms + INTERVAL_MS
@@ -172,27 +172,24 @@ class ClassicClient:
             self.has = partitions
 
     @staticmethod
-    def _assign(house: BridgeHouse, answer: Any) -> dict[str, Assignment]:
+    def _assign(harness: BridgeHarness, answer: Any) -> dict[str, Assignment]:
         """A leader's share-out: what somebody else may still read is given to nobody yet."""
-        wants = {
-            each.member_id: read(ConsumerProtocolSubscription, each.metadata)
-            for each in answer.members
-        }
+        wants = {each.member_id: read(ConsumerProtocolSubscription, each.metadata) for each in answer.members}
         owner: dict[AssignedPartition, str] = {}
         # What was said last counts, but who says something older may be reading still.
         for member, wanted in sorted(wants.items(), key=lambda each: each[1].generation_id):
-            owner |= dict.fromkeys(known(wanted.owned_partitions, house.topics), member)
-        shares: dict[str, set[AssignedPartition]] = {each: set() for each in wants}
+            owner |= dict.fromkeys(known(wanted.owned_partitions, harness.topics), member)
+        assignments: dict[str, set[AssignedPartition]] = {each: set() for each in wants}
         loads: Counter[str] = Counter()
-        for topic_id, count in house.topics.partitions(
+        for topic_id, count in harness.topics.partitions(
             sorted({name for each in wants.values() for name in each.topics})
         ).items():
-            name = house.topics.name(topic_id)
+            name = harness.topics.name(topic_id)
             who = sorted(each for each in wants if name in wants[each].topics)
             for number in range(count):
                 partition = AssignedPartition(topic_id, number)
                 least = min(who, key=lambda each: (loads[each], each))
                 loads[least] += 1
                 if owner.get(partition, least) == least:
-                    shares[least].add(partition)
-        return {each: frozenset(found) for each, found in shares.items()}
+                    assignments[least].add(partition)
+        return {each: frozenset(found) for each, found in assignments.items()}

@@ -8,31 +8,25 @@ from collections.abc import Callable
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.groups.consumer.reconciliation import AssignedPartition
 from ottla.cluster.groups.settings import GroupSettings, MigrationPolicy
-from ottla.cluster.groups.step import Step
-from tests.cluster.groups.consumer.house import G
-from tests.cluster.groups.consumer.simulation import (
-    INTERVAL_MS,
-    SESSION_MS,
-    TICK_MS,
-    Client,
-    Simulation,
-)
+from ottla.cluster.groups.step import GroupStep
+from tests.cluster.groups.consumer.harness import G
+from tests.cluster.groups.consumer.simulation import INTERVAL_MS, SESSION_MS, TICK_MS, Client, Simulation
 from tests.cluster.groups.mixed.classic_client import ClassicClient
-from tests.cluster.groups.mixed.house import BridgeHouse
+from tests.cluster.groups.mixed.harness import BridgeHarness
 
 
-class BridgeWorld(BridgeHouse):
+class BridgeWorld(BridgeHarness):
     """`refuses`: whether the log takes no more at the moment. seen_joins: what was asked, for it to come once more."""
 
     refuses: Callable[[], bool] = staticmethod(lambda: False)
 
-    def perform(self, step: Step) -> None:
+    def perform(self, step: GroupStep) -> None:
         if not step.records or not self.refuses():
             super().perform(step)
             return
         cause = CoordinatorNotAvailableError("too few replicas")
-        for ticket, _ in step.answers:
-            self.answers[ticket] = cause
+        for pending_reply, _ in step.answers:
+            self.answers[pending_reply] = cause
         if step.lost is not None:
             self.perform(step.lost(cause))
 
@@ -51,14 +45,13 @@ class BridgeSimulation(Simulation):
         )
         self.world = BridgeWorld({"t": 7, "u": 3, "v": 2}, settings)
         self.world.refuses = lambda: self.faults and self.rng.random() < 0.02
-        self.house = self.world
+        self.harness = self.world
         self.new_share = 0.0
         self.seen: Counter[str] = Counter()
         self._late: list[tuple[int, ClassicClient]] = []
         cooperative = seed % 3 != 0
         self.classics = [
-            ClassicClient(each.name, each.topics, each.instance_id, cooperative, self.rng)
-            for each in self.clients
+            ClassicClient(each.name, each.topics, each.instance_id, cooperative, self.rng) for each in self.clients
         ]
         for client, classic in zip(self.clients, self.classics, strict=True):
             client.stopped = True
@@ -107,10 +100,7 @@ class BridgeSimulation(Simulation):
             if classic.member_id:
                 self.seen["late joins"] += 1
                 self.world.ask_join(
-                    classic.member_id,
-                    topics=classic.topics,
-                    instance=classic.instance,
-                    protocols=classic.protocols,
+                    classic.member_id, topics=classic.topics, instance=classic.instance, protocols=classic.protocols
                 )
 
     def _harm(self) -> None:
@@ -163,9 +153,7 @@ class BridgeSimulation(Simulation):
                 continue
             for each in classic.has:
                 other = owners.setdefault(each, classic.member_id)
-                assert other == classic.member_id, (
-                    f"seed {self.seed}: {other} and {classic.member_id} both read {each}"
-                )
+                assert other == classic.member_id, f"seed {self.seed}: {other} and {classic.member_id} both read {each}"
 
     def settled(self) -> bool:
         """Whether every partition is read by exactly one who asked, as evenly as can be."""
@@ -175,12 +163,12 @@ class BridgeSimulation(Simulation):
             for topic, count in self.world.topics.partitions(names).items()
             for number in range(count)
         }
-        shares = [
+        assignments = [
             classic.has if classic.running else client.has
             for client, classic in zip(self.clients, self.classics, strict=True)
         ]
-        read = [each for share in shares for each in share]
+        read = [each for share in assignments for each in share]
         if len(read) != len(set(read)) or set(read) != everything:
             return False
-        loads = [len(each) for each in shares]
+        loads = [len(each) for each in assignments]
         return not self.same_topics or max(loads) - min(loads) <= 1

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from tests.cluster.groups.consumer.simulation import SESSION_MS
-from tests.cluster.groups.mixed.house import REBALANCE_MS
+from tests.cluster.groups.mixed.harness import REBALANCE_MS
 from tests.cluster.groups.mixed.simulation import BridgeSimulation
 from tests.soak import histories
 
@@ -20,7 +20,7 @@ def simulate(seed: int) -> BridgeSimulation:
     for share in (0.0, 0.5, 1.0, 0.5, 0.0, 0.5):
         simulation.new_share = share
         simulation.run(25_000)
-    simulation.faults = simulation.house.hold = False
+    simulation.faults = simulation.harness.hold = False
     simulation.run(QUIET_MS)
     assert simulation.settled(), f"seed {seed}"
     return simulation
@@ -36,4 +36,4 @@ def test_no_partition_has_two_readers_and_all_are_read_in_the_end(chunk: int) ->
 
 
 def test_equal_seeds_make_equal_histories() -> None:
-    assert simulate(3).house.log == simulate(3).house.log
+    assert simulate(3).harness.log == simulate(3).harness.log

@@ -62,18 +62,11 @@ class Program:
             **settings,
         )
 
-    async def send(
-        self, topic: str, what: list[Sent], partitions: int = 1, **settings: Any
-    ) -> None:
+    async def send(self, topic: str, what: list[Sent], partitions: int = 1, **settings: Any) -> None:
         async with self.producer(**settings) as producer:
             sent = [
                 await producer.send(
-                    topic,
-                    each.value,
-                    each.key,
-                    number % partitions,
-                    each.timestamp_ms,
-                    list(each.headers),
+                    topic, each.value, each.key, number % partitions, each.timestamp_ms, list(each.headers)
                 )
                 for number, each in enumerate(what)
             ]
@@ -112,11 +105,7 @@ class Program:
     async def group(self) -> None:
         topic = await self.topic("shared", PARTITIONS)
         await self.send(topic, records(), PARTITIONS)
-        settings: dict[str, Any] = {
-            "group": f"{topic}-group",
-            "session_timeout_ms": 6000,
-            "heartbeat_interval_ms": 300,
-        }
+        settings: dict[str, Any] = {"group": f"{topic}-group", "session_timeout_ms": 6000, "heartbeat_interval_ms": 300}
         first, second = self.consumer(topic, **settings), self.consumer(topic, **settings)
         values: set[bytes | None] = set()
         members = [first, second]
@@ -149,9 +138,7 @@ class Program:
                 await commit(consumer)
 
         async def automatic() -> None:
-            async with AIOKafkaConsumer(
-                topic, bootstrap_servers=self.bootstrap, group_id=group
-            ) as consumer:
+            async with AIOKafkaConsumer(topic, bootstrap_servers=self.bootstrap, group_id=group) as consumer:
                 found = [each.value for each in await self.read(consumer, 10)]
                 same(found, expected[10:20])
 

@@ -13,14 +13,7 @@ from confluent_kafka import (
     Producer,
     TopicPartition,
 )
-from confluent_kafka.admin import (  # type: ignore[attr-defined]
-    AdminClient,
-    AlterConfigOpType,
-    ConfigEntry,
-    ConfigResource,
-    OffsetSpec,
-    ResourceType,
-)
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec, ResourceType  # type: ignore[attr-defined]
 from confluent_kafka.cimpl import NewTopic
 
 from tests.compat.clients.python.checks import (
@@ -55,9 +48,7 @@ class Program:
         self.admin.create_topics([NewTopic(topic, partitions, 3)])[topic].result(LIMIT_S)
         return topic
 
-    def send(
-        self, topic: str, what: list[Sent], settings: Mapping[str, Any] = {}, partitions: int = 1
-    ) -> None:
+    def send(self, topic: str, what: list[Sent], settings: Mapping[str, Any] = {}, partitions: int = 1) -> None:
         producer = Producer({**self.base, **settings})
         failed: list[KafkaError] = []
 
@@ -80,9 +71,7 @@ class Program:
 
     def consumer(self, group: str, **settings: Any) -> Consumer:
         return Consumer(
-            self.base
-            | {"group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False}
-            | settings
+            self.base | {"group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False} | settings
         )
 
     def read(self, consumer: Consumer, count: int) -> list[Any]:
@@ -280,11 +269,7 @@ class Program:
         topic = self.topic("too-big")
         producer = Producer(self.base | {"message.max.bytes": 2 * TOO_BIG})
         told: list[Any] = []
-        producer.produce(
-            topic,
-            b"x" * TOO_BIG,
-            on_delivery=lambda error, _message: told.append(error and error.code()),
-        )
+        producer.produce(topic, b"x" * TOO_BIG, on_delivery=lambda error, _message: told.append(error and error.code()))
         producer.flush(LIMIT_S)
         same(told, [KafkaError.MSG_SIZE_TOO_LARGE])
 

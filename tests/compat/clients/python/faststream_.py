@@ -138,10 +138,7 @@ class Program:
             async with self.broker() as broker:
 
                 @broker.subscriber(
-                    topic,
-                    group_id=f"{topic}-group",
-                    auto_offset_reset="earliest",
-                    ack_policy=AckPolicy.MANUAL,
+                    topic, group_id=f"{topic}-group", auto_offset_reset="earliest", ack_policy=AckPolicy.MANUAL
                 )
                 async def keep(body: bytes, message: KafkaMessage) -> None:
                     if len(found) < count:

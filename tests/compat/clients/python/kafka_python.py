@@ -5,13 +5,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from kafka import (
-    KafkaAdminClient,
-    KafkaConsumer,
-    KafkaProducer,
-    OffsetAndMetadata,
-    TopicPartition,
-)
+from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.admin import ConfigResource, OffsetSpec
 from kafka.errors import MessageSizeTooLargeError
 
@@ -43,8 +37,7 @@ class Program:
     def topic(self, name: str, partitions: int = 1) -> str:
         topic = f"{self.run}-{name}"
         self.admin.create_topics(
-            {topic: {"num_partitions": partitions, "replication_factor": 3}},
-            wait_for_metadata=True,
+            {topic: {"num_partitions": partitions, "replication_factor": 3}}, wait_for_metadata=True
         )
         return topic
 
@@ -52,14 +45,7 @@ class Program:
         producer = KafkaProducer(bootstrap_servers=self.bootstrap, **settings)
         try:
             sent = [
-                producer.send(
-                    topic,
-                    each.value,
-                    each.key,
-                    list(each.headers),
-                    number % partitions,
-                    each.timestamp_ms,
-                )
+                producer.send(topic, each.value, each.key, list(each.headers), number % partitions, each.timestamp_ms)
                 for number, each in enumerate(what)
             ]
             producer.flush(LIMIT_S)
@@ -107,8 +93,7 @@ class Program:
         compression = None if codec == "none" else codec
         self.send(topic, records(), compression_type=compression, linger_ms=20)
         found = [
-            Sent(each.key, each.value, each.headers, each.timestamp)
-            for each in self.read_topic(topic, len(records()))
+            Sent(each.key, each.value, each.headers, each.timestamp) for each in self.read_topic(topic, len(records()))
         ]
         same(found, records(), codec)
 
@@ -144,9 +129,7 @@ class Program:
             consumer = self.consumer(group)
             try:
                 self.subscribe(consumer, topic)
-                same(
-                    [each.value for each in self.read(consumer, 10)], expected[offset : offset + 10]
-                )
+                same([each.value for each in self.read(consumer, 10)], expected[offset : offset + 10])
                 commit(consumer)
             finally:
                 consumer.close()

@@ -9,14 +9,7 @@ from confluent_kafka.admin import AdminClient
 from quixstreams import Application
 from quixstreams.models import TopicConfig
 
-from tests.compat.clients.python.checks import (
-    LIMIT_S,
-    PARTITIONS,
-    ask_to_kill_the_leader,
-    run,
-    same,
-    unique,
-)
+from tests.compat.clients.python.checks import LIMIT_S, PARTITIONS, ask_to_kill_the_leader, run, same, unique
 
 USERS = 10
 COUNT = 500
@@ -46,10 +39,7 @@ class Program:
         )
 
     def topic(self, app: Application, name: str) -> Any:
-        return app.topic(
-            f"{self.run}-{name}",
-            config=TopicConfig(num_partitions=PARTITIONS, replication_factor=3),
-        )
+        return app.topic(f"{self.run}-{name}", config=TopicConfig(num_partitions=PARTITIONS, replication_factor=3))
 
     def fill(self, app: Application, topic: Any, numbers: range) -> None:
         with app.get_producer() as producer:
@@ -97,9 +87,7 @@ class Program:
     def failover(self) -> None:
         with tempfile.TemporaryDirectory() as folder:
             app = self.application("failover", folder)
-            topic = app.topic(
-                f"{self.run}-failover", config=TopicConfig(num_partitions=1, replication_factor=3)
-            )
+            topic = app.topic(f"{self.run}-failover", config=TopicConfig(num_partitions=1, replication_factor=3))
             with app.get_producer() as producer:
                 for number in range(3000):
                     producer.produce(topic.name, f'{{"number": {number}}}'.encode(), b"key")

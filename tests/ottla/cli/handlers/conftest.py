@@ -14,7 +14,7 @@ from typer.testing import CliRunner
 from ottla.cli.main import app
 from ottla.lab.cluster import Cluster
 from tests.ottla.cli.conftest import Ottla, Ran
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 
 @pytest.fixture
@@ -43,10 +43,7 @@ class Service:
         """Begin to serve."""
         with (self.folder / "said").open("wb") as said:
             process = subprocess.Popen(
-                [sys.executable, "-m", "ottla", "run", *words],
-                cwd=self.folder,
-                env=self._environment,
-                stderr=said,
+                [sys.executable, "-m", "ottla", "run", *words], cwd=self.folder, env=self._environment, stderr=said
             )
         self._processes.append(process)
         return process

@@ -10,11 +10,11 @@ import msgspec
 import pytest
 
 from ottla.app.app import App
-from ottla.cli.handlers.letters_output import shown
+from ottla.cli.handlers.dead_letters_output import shown
 from ottla.lab.cluster import Cluster
-from ottla.parking.retry import Retry
+from ottla.retries.core.policy import Retry
 from tests.ottla.cli.conftest import Ottla
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 
 class Order(msgspec.Struct):
@@ -31,7 +31,7 @@ class Billing:
         self.topic, self.group = cluster.topic(), cluster.group()
         self.handled: list[int] = []
         self.app = App(self.group, bootstrap=cluster.grpc)
-        self.app.listen(self.topic, retry=Retry(fatal=LookupError))(self.charge)
+        self.app.listen(self.topic, retry=Retry(non_retryable=LookupError, outage_timeout="0s"))(self.charge)
 
     def charge(self, order: Order) -> None:
         """Raises LookupError."""
@@ -39,14 +39,14 @@ class Billing:
             raise LookupError(f"no amount [{order.amount}]")
         self.handled.append(order.amount)
 
-    def serve(self, orders: int, letters: int) -> None:
+    def serve(self, orders: int, dead_letters: int) -> None:
         """Until so many orders are handled, and so many letters are there in all."""
         topic = f"{self.group}.dead-letters"
 
         async def work() -> None:
             async with self.app:
                 await self._cluster.until(lambda: len(self.handled) >= orders, timeout=LIMIT_S)
-                await asyncio.to_thread(self._cluster.read, topic, letters, timeout=LIMIT_S)
+                await asyncio.to_thread(self._cluster.read, topic, dead_letters, timeout=LIMIT_S)
 
         asyncio.run(work())
 
@@ -91,19 +91,17 @@ def test_a_letter_is_shown_with_its_record_and_its_trace(ottla: Ottla, billing: 
     assert (facts["key"], facts["value"]) == ("ben", {"base64": "/wA="})
 
 
-def test_a_letter_is_mended_and_handled_again(
-    ottla: Ottla, billing: Billing, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_letter_is_mended_and_handled_again(ottla: Ottla, billing: Billing, monkeypatch: pytest.MonkeyPatch) -> None:
     group = billing.group
     monkeypatch.setenv("EDITOR", "sed -i s/-1/7/")
-    assert "is changed" in ottla(f"dead-letters edit {group} 1").out
-    assert "is as it was" in ottla(f"dead-letters edit {group} 1").out
+    assert "was changed" in ottla(f"dead-letters edit {group} 1").out
+    assert "was not changed" in ottla(f"dead-letters edit {group} 1").out
     assert ottla(f"dead-letters edit {group} 0 --value", '{"amount": 6}').code == 0
-    assert "is as it was" in ottla(f"dead-letters edit {group} 0").out
+    assert "was not changed" in ottla(f"dead-letters edit {group} 0").out
     refused = ottla(f"dead-letters redrive {group} --key ann")
     assert (refused.code, "2 dead letters" in refused.err) == (1, True)
     assert ottla(f"dead-letters redrive {group} --key ann --yes --json").facts == {"redriven": 2}
-    assert "is redriven already" in ottla(f"dead-letters redrive {group} 0").err
+    assert "was already redriven" in ottla(f"dead-letters redrive {group} 0").err
     billing.serve(3, 3)
     assert billing.handled == [5, 6, 7]
     assert numbers(ottla, group) == [2]
@@ -117,9 +115,7 @@ def test_a_letter_that_nobody_wants_is_discarded(ottla: Ottla, billing: Billing)
     assert states == ["waiting", "waiting", "discarded"]
 
 
-def test_letters_are_sent_again_until_the_program_is_stopped(
-    ottla_cluster: Cluster, billing: Billing
-) -> None:
+def test_letters_are_sent_again_until_the_program_is_stopped(ottla_cluster: Cluster, billing: Billing) -> None:
     redriving = subprocess.Popen(
         [sys.executable, "-m", "ottla", "dead-letters", "redrive", billing.group, "--every", "1s"],
         env={**os.environ, "OTTLA_BOOTSTRAP": ottla_cluster.grpc},
@@ -153,5 +149,5 @@ def test_values_are_shown_for_eyes() -> None:
     assert shown("grün\n".encode()) == "grün\n"
     assert shown(b"\x00Az") == f"00000000  00 41 7a{' ' * 39}  .Az"
     assert shown(b"\x1b[2J").startswith("00000000  1b 5b")
-    assert shown(bytes(5000)).endswith("... 904 bytes more; --json has all")
+    assert shown(bytes(5000)).endswith("... 904 more bytes; --json shows all")
     assert shown(None) == "(no value: a tombstone)"

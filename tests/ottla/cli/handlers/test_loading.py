@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from ottla.cli.handlers.loading import NoAppError, load
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 TWO = """
 import ottla
@@ -47,12 +47,12 @@ def test_an_app_is_found(folder: Path, target: str, group: str) -> None:
     [
         ("nowhere:app", "there is no module nowhere in "),
         ("no_app", "no_app has no ottla.App"),
-        ("two_apps", "several apps, name one of them: two_apps:first, two_apps:second"),
-        ("two_apps:third", "two_apps:third is not there; apps of this module: two_apps:first,"),
-        ("two_apps:number", "is no ottla.App but of type int"),
-        ("two_apps:", "is not like orders:app"),
-        ("two-apps:app", "is not like orders:app"),
-        ("", "is not like orders:app"),
+        ("two_apps", "several apps; name one of them: two_apps:first, two_apps:second"),
+        ("two_apps:third", "two_apps:third does not exist; apps of this module: two_apps:first,"),
+        ("two_apps:number", "is not an ottla.App but of type int"),
+        ("two_apps:", "is invalid; write orders:app"),
+        ("two-apps:app", "is invalid; write orders:app"),
+        ("", "is invalid; write orders:app"),
     ],
 )
 def test_what_is_no_app_is_told_in_a_sentence(folder: Path, target: str, said: str) -> None:
@@ -61,6 +61,7 @@ def test_what_is_no_app_is_told_in_a_sentence(folder: Path, target: str, said: s
     assert said in str(caught.value)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("source", "last"),
     [
@@ -69,9 +70,7 @@ def test_what_is_no_app_is_told_in_a_sentence(folder: Path, target: str, said: s
         ("import one_app\n1 / 0", "ZeroDivisionError: division by zero"),
     ],
 )
-def test_an_error_in_the_module_is_shown_from_its_own_line_on(
-    folder: Path, source: str, last: str
-) -> None:
+def test_an_error_in_the_module_is_shown_from_its_own_line_on(folder: Path, source: str, last: str) -> None:
     (folder / "broken.py").write_text(source)
     for workers in ("1", "3"):
         done = subprocess.run(

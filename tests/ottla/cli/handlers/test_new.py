@@ -10,7 +10,7 @@ import pytest
 from ottla.lab.cluster import Cluster
 from tests.ottla.cli.conftest import Ottla
 from tests.ottla.cli.handlers.conftest import Service
-from tests.patience import LIMIT_S
+from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.integration
 
@@ -39,6 +39,7 @@ def run(folder: Path, *words: str) -> str:
     return done.stdout
 
 
+@pytest.mark.extended
 def test_a_new_service_passes_its_own_tests_and_linters(written: Path) -> None:
     assert "4 passed" in run(written, "pytest", "-q", "-p", "no:asyncio")
     run(written, "ruff", "check", "--isolated", "--select", "E4,E7,E9,F,I", ".")
@@ -55,9 +56,7 @@ def test_a_new_service_runs(written: Path, service: Service, ottla_cluster: Clus
 
 def test_nothing_is_left_of_the_template(written: Path) -> None:
     assert "\n  billing:\n" in (written / "compose.yaml").read_text()
-    assert not [
-        each for each in written.iterdir() if each.is_file() and "SERVICE" in each.read_text()
-    ]
+    assert not [each for each in written.iterdir() if each.is_file() and "SERVICE" in each.read_text()]
 
 
 def test_a_folder_with_something_in_it_is_left_alone(ottla: Ottla, tmp_path: Path) -> None:

@@ -1,0 +1,68 @@
+"""Chooses a broker's time: its own clock while the other brokers agree with it, otherwise theirs. Pure."""
+
+from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
+
+ACCEPTED_MS = 3_600_000
+"""If a broker has no others to compare with and its clock is set, the broker trusts the new time after this long. Until
+then it uses the later time: a machine may start in 1970 and receive the correct time a minute later.
+"""
+
+
+class CorrectedTime:
+    """Computes the time to use. Times are in milliseconds: now_ms is monotonic, wall_ms is the displayed time since the
+    epoch.
+
+    The class stores only differences between the two, so the next read detects that a clock was set.
+    """
+
+    def __init__(self) -> None:
+        self.agrees = False
+        """Whether the clock is correct, as far as the broker can know. Only then may records be deleted because of
+        their age.
+        """
+        self._believed: int | None = None
+        self._median: int | None = None
+        self._lowest = self._highest = 0
+        self._alone = False
+        self._jumped_ms: int | None = None
+
+    def read(self, wall_ms: int, now_ms: int) -> int:
+        """Return the time to use, in ms since the epoch."""
+        shown = wall_ms - now_ms
+        if self._lowest < shown < self._highest:
+            # This is read for each batch of records, and almost always there is nothing to check.
+            self.agrees, self._believed = True, shown
+            return wall_ms
+        if self._median is not None:
+            self.agrees, self._believed = False, self._median
+        else:
+            self.agrees = self._is_steady(shown, now_ms) and self._alone
+            assert self._believed is not None
+            if self._alone:
+                # A timestamp that is too late keeps records too long; one that is too early would delete them too soon.
+                return now_ms + max(shown, self._believed)
+        assert self._believed is not None
+        return now_ms + self._believed
+
+    def compared(self, median_ms: int, wall_ms: int, now_ms: int, *, alone: bool) -> None:
+        """Process the median of all clocks, which the controller has sent. It is -1 if the clocks disagree, or if the
+        controller does not know it yet.
+        """
+        self._alone = alone
+        self._median, self._lowest, self._highest = None, 0, 0
+        if median_ms >= 0:
+            self._median = median = median_ms - now_ms
+            self._lowest, self._highest = median - DIFFERS_MS, median + DIFFERS_MS
+        self.read(wall_ms, now_ms)
+
+    def _is_steady(self, shown: int, now_ms: int) -> bool:
+        """Whether the clock has continued without a jump."""
+        if self._believed is None or abs(shown - self._believed) < DIFFERS_MS:
+            self._believed, self._jumped_ms = shown, None
+            return True
+        if self._jumped_ms is None:
+            self._jumped_ms = now_ms
+        if self._alone and now_ms - self._jumped_ms >= ACCEPTED_MS:
+            self._believed, self._jumped_ms = shown, None
+            return True
+        return False

@@ -1,0 +1,103 @@
+"""The interface of a state machine that is stored in a log, and of its requests. Pure.
+
+Model: Kafka's CoordinatorShard. The state consists of independent parts, such as groups or transactions. Each part
+has the key that clients send in FindCoordinator.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Protocol, TypeVar, runtime_checkable
+
+from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
+
+AnswerT = TypeVar("AnswerT")
+
+
+class StateRecord(Protocol):
+    """One record of a state machine."""
+
+    @property
+    def stands_alone(self) -> bool:
+        """Return whether the record is valid without the others of its step. Such records may be split over batches."""
+        ...
+
+    def encoded(self) -> tuple[bytes, bytes | None]:
+        """Return the key and value for the log. A value of None deletes the key."""
+        ...
+
+
+RecordT = TypeVar("RecordT", bound=StateRecord)
+
+
+class CoordinatorStateMachine(Protocol[RecordT]):
+    """Makes decisions based on its log. Loading calls `read` for each record, then `read_all`, then `loaded`."""
+
+    def read(self, key: bytes, value: bytes | None, now: Timestamps, /) -> None:
+        """Load one record written by an earlier coordinator, in log order."""
+        ...
+
+    def read_all(self) -> Iterator[None]:
+        """Finish loading after the last record: do the work that `read` has deferred, in steps of some milliseconds."""
+        ...
+
+    def loaded(self, now: Timestamps, /) -> CoordinatorStep[RecordT]:
+        """Start serving: everything in the log is loaded and committed, and requests follow."""
+        ...
+
+    def replay(self, records: Sequence[RecordT], /) -> None:
+        """Apply the committed records of a step."""
+        ...
+
+    def expire(self, key: str, now: Timestamps, /) -> CoordinatorStep[RecordT]:
+        """Process the timeouts of a part that are due."""
+        ...
+
+    def next_deadline_ms(self, key: str, /) -> int | None:
+        """Return when `expire` must be called for a part, or None if no timeout is pending."""
+        ...
+
+    def deadlines(self) -> Iterable[tuple[str, int]]:
+        """Return the next deadline of every part that has one."""
+        ...
+
+
+@runtime_checkable
+class TracksOffsets(Protocol):
+    """A machine that leaves its values in the log and reads them again by offset (`CoordinatorShard.kept_at`)."""
+
+    def next_at(self, offset: int, /) -> None:
+        """Set the offset of the record read or replayed next; other records of the same step follow it."""
+        ...
+
+
+MachineT = TypeVar("MachineT", bound=CoordinatorStateMachine[Any])
+MachineT_co = TypeVar("MachineT_co", bound=CoordinatorStateMachine[Any], covariant=True)
+MachineT_contra = TypeVar("MachineT_contra", bound=CoordinatorStateMachine[Any], contravariant=True)
+
+
+class CoordinatorRequest(Protocol[MachineT_contra, AnswerT]):
+    """A request that concerns one part and expects an answer."""
+
+    @property
+    def key(self) -> str:
+        """Return the key of the part."""
+        ...
+
+    def decide(
+        self, machine: MachineT_contra, pending_reply: PendingReply[AnswerT], now: Timestamps, /
+    ) -> CoordinatorStep[Any]:
+        """Decide on the request. Raises OttlaError without having changed anything."""
+        ...
+
+
+class CoordinatorEvent(Protocol[MachineT_contra]):
+    """An event that expects no answer."""
+
+    @property
+    def key(self) -> str | None:
+        """Return the key of the part whose deadlines may change."""
+        ...
+
+    def steps(self, machine: MachineT_contra, now: Timestamps, /) -> Iterable[CoordinatorStep[Any]]:
+        """Yield the resulting steps; each is performed before the next one is requested."""
+        ...

@@ -1,0 +1,98 @@
+"""Counters of a node. They are plain integers: `+=` on a slot costs a tenth of a metrics library's counter."""
+
+from collections.abc import Collection, Iterable
+
+from ottla.histogram import Durations
+
+
+class TopicCounters:
+    """Counts the requests for one topic on this node. Bytes are those of the compressed record batches."""
+
+    __slots__ = (
+        "bytes_in", "bytes_out", "failed_fetches", "failed_produces",
+        "fetches", "produces", "records_in", "records_out",
+    )  # fmt: skip
+
+    def __init__(self) -> None:
+        self.produces = self.failed_produces = self.records_in = self.bytes_in = 0
+        self.fetches = self.failed_fetches = self.records_out = self.bytes_out = 0
+
+    def add(self, other: "TopicCounters") -> None:
+        """Add the counts of another instance."""
+        for name in self.__slots__:
+            setattr(self, name, getattr(self, name) + getattr(other, name))
+
+
+class Traffic:
+    """Counts client requests for each topic of this node."""
+
+    def __init__(self) -> None:
+        self.topics: dict[str, TopicCounters] = {}
+        self.others = TopicCounters()
+        """Counts failures for topics that this node does not serve, and everything for deleted topics."""
+
+    def served(self, topic: str) -> TopicCounters:
+        """Return the counters of a topic that a replica on this node has just served."""
+        found = self.topics.get(topic)
+        if found is None:
+            found = self.topics[topic] = TopicCounters()
+        return found
+
+    def refused(self, topic: str) -> TopicCounters:
+        """Return the counters for a refused request. The client may have invented the topic name, so no new entry is
+        created.
+        """
+        return self.topics.get(topic, self.others)
+
+    def keep(self, topics: Iterable[str]) -> None:
+        """Drop all other topics. The dropped counts stay in the total."""
+        for topic in self.topics.keys() - set(topics):
+            self.others.add(self.topics.pop(topic))
+
+    def total(self) -> TopicCounters:
+        """Return the sum over all topics, including deleted ones. It never decreases."""
+        total = TopicCounters()
+        for each in (self.others, *self.topics.values()):
+            total.add(each)
+        return total
+
+
+class IsrChanges:
+    """Counts how often the leaders on this node removed a replica from the ISR or added one."""
+
+    __slots__ = ("expands", "shrinks")
+
+    def __init__(self) -> None:
+        self.shrinks = self.expands = 0
+
+    def note(self, before: frozenset[int], after: Collection[int]) -> None:
+        """Count one change of one partition's ISR."""
+        self.shrinks += not before.issubset(after)
+        self.expands += not before.issuperset(after)
+
+
+class RequestDurations:
+    """Records how long client requests took, by API name of the Kafka protocol."""
+
+    def __init__(self) -> None:
+        self.durations: dict[str, Durations] = {}
+
+    def took(self, name: str, duration_ns: int) -> None:
+        """Record one answered request. The name comes from a fixed list, never from a client."""
+        found = self.durations.get(name)
+        if found is None:
+            found = self.durations[name] = Durations()
+        found.add(duration_ns)
+
+
+class NodeCounters:
+    """Holds all counters of a node. It is created first and passed to all parts that count."""
+
+    def __init__(self) -> None:
+        self.requests = RequestDurations()
+        self.traffic = Traffic()
+        self.isr_changes = IsrChanges()
+        self.commits = Durations()
+        """Time until metadata records are committed and applied."""
+        self.loop_delays = Durations()
+        """Delay between the due time of a callback and its execution."""

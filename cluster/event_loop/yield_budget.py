@@ -1,0 +1,75 @@
+"""Processes requests with thousands of items in pieces, so that other requests run in between."""
+
+from collections.abc import Callable, Iterable, Iterator
+from heapq import merge
+from typing import Any, TypeVar
+
+from ottla.clock import real_time
+from ottla.storage.work_steps import yield_to_loop
+
+HELD_S = 0.005
+A_PIECE = 1000
+"""Number of items that are freed at once."""
+A_RUN = 10_000
+"""Number of names that are sorted at once."""
+
+T = TypeVar("T")
+U = TypeVar("U")
+
+
+class YieldBudget:
+    """Yields to the event loop while one answer is built, once the time budget is used up. Call `pause` after each
+    item.
+    """
+
+    def __init__(self, share: float = 1.0) -> None:
+        """share: fraction of the usual budget. Use less for work that no client waits for."""
+        self._share = share
+        self._since_s = real_time.perf_counter()
+
+    async def pause(self) -> None:
+        """Yield to the event loop if the budget is used up; otherwise this costs almost nothing."""
+        if real_time.perf_counter() - self._since_s > HELD_S * self._share:
+            await yield_to_loop()
+            self._since_s = real_time.perf_counter()
+
+
+async def collect_in_pieces(things: Iterable[T], yield_budget: YieldBudget | None = None) -> tuple[T, ...]:
+    """Collect the items of a generator in pieces. Its source must not change before this returns. yield_budget: as for
+    `map_in_pieces`.
+    """
+    yield_budget = yield_budget or YieldBudget()
+    made = []
+    for thing in things:
+        made.append(thing)
+        await yield_budget.pause()
+    return tuple(made)
+
+
+async def sort_in_pieces(things: Iterable[str]) -> Iterator[str]:
+    """Sort the items in pieces: sorted runs are merged lazily, since the caller may not need all items."""
+    unsorted = list(things)
+    yield_budget = YieldBudget()
+    runs = []
+    for first in range(0, len(unsorted), A_RUN):
+        runs.append(sorted(unsorted[first : first + A_RUN]))
+        await yield_budget.pause()
+    return merge(*runs)
+
+
+async def map_in_pieces(
+    things: Iterable[T], made_of: Callable[[T], U], yield_budget: YieldBudget | None = None
+) -> list[U]:
+    """Apply a function to each item, in pieces. The items must not change before this returns. yield_budget: that of
+    the whole answer, if the items are only a part of it.
+    """
+    return list(await collect_in_pieces(map(made_of, things), yield_budget))
+
+
+async def clear_in_pieces(*lists: list[Any]) -> None:
+    """Empty long lists that are no longer needed, in pieces: freeing 100,000 items takes a tenth of a second."""
+    yield_budget = YieldBudget()
+    for things in lists:
+        while things:
+            del things[-A_PIECE:]
+            await yield_budget.pause()

@@ -1,0 +1,73 @@
+"""Finds the active controller, which is the leader of the metadata quorum, or explains why there is none."""
+
+from collections.abc import Collection, Iterable
+
+from ottla.cluster.peers.raft_links import RaftLinks
+from ottla.kraft.driver import RaftDriver
+from ottla.kraft.metadata.errors import NotControllerError
+
+
+class ControllerLocator:
+    """The active controller as an `RpcTarget`. `ClusterJoiner` sets `waits_for`."""
+
+    def __init__(self, driver: RaftDriver, links: RaftLinks) -> None:
+        self._driver = driver
+        self._links = links
+        self.waits_for = ""
+        """Why this node is not in the quorum yet, as text; empty when it is."""
+        self.emptied: frozenset[int] = frozenset()
+        """Nodes that answered, while there was no leader, that their metadata log is empty."""
+
+    async def find(self, _: object = None) -> int:
+        """Return the id of the active controller. Raises NotControllerError if this node knows none."""
+        leader = self._driver.node.leader_id
+        if leader is None:
+            raise NotControllerError(self.why_missing)
+        return leader
+
+    def describe(self, _: object) -> str:
+        """Name the target in a message."""
+        return "the active controller"
+
+    @property
+    def why_missing(self) -> str:
+        """Return why this node knows no controller, and the solution."""
+        return self.waits_for or no_leader(
+            self._driver.node_id, self._driver.node.membership.voters, self._links.dead, self.emptied
+        )
+
+
+def no_leader(node_id: int, voters: Collection[int], gone: Collection[int], emptied: Collection[int] = ()) -> str:
+    """Describe the voters, how many must be up, which ones are unreachable, and the solution.
+
+    gone: the nodes that `node_id` cannot reach. emptied: the nodes that have returned without their metadata log.
+    """
+    if not voters:
+        return f"there is no controller: node {node_id} is new and has not joined a metadata quorum yet"
+    needed = len(voters) // 2 + 1
+    missing = sorted(set(voters) & set(gone))
+    found = f"there is no controller: node {node_id} knows no leader of the metadata quorum; "
+    found += f"its voters are nodes {in_words(sorted(voters))}, {needed} of them must be up"
+    lost = sorted(set(voters) & set(emptied))
+    if len(voters) - len(lost) < needed:
+        return (
+            f"{found} with their metadata logs, but {in_words(lost)} lost theirs; start voters that still have "
+            f"theirs, or, if there are none, stop node {node_id} and recover from its metadata: `ottla quorum recover`"
+        )
+    if len(voters) - len(missing) < needed:
+        return (
+            f"{found}, and nodes {in_words(missing)} do not answer; start voters, and the cluster recovers by itself"
+            if len(missing) > 1
+            else f"{found}, and node {missing[0]} does not answer; start it, and the cluster recovers by itself"
+        )
+    absent = f" (no answer from {in_words(missing)})" if missing else ""
+    return (
+        f"{found}{absent} and reach each other; if no leader is elected within seconds, check their "
+        f"logs, their network and `ottla quorum describe`"
+    )
+
+
+def in_words(nodes: Iterable[int]) -> str:
+    """Format node ids as text: "1", "1 and 2", "1, 2 and 3"."""
+    *first, last = map(str, nodes)
+    return f"{', '.join(first)} and {last}" if first else last

@@ -1,0 +1,106 @@
+"""Members that keep an `Attend` call open, over which the coordinator requests heartbeats.
+
+Without it, a member would learn only with its next heartbeat, seconds later, that it must release partitions, or that
+partitions for which it waits are free.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from ottla.cluster.groups.consumer.state import ConsumerGroupState
+from ottla.cluster.groups.coordinator import Coordinator
+
+CALM_S = 0.1
+"""The coordinator requests heartbeats after the group has not changed for this long. When many processes start
+together, each new one would otherwise make the earlier ones release partitions.
+"""
+CALM_MAX_WAIT_S = 1.0
+"""The maximum delay, for groups that change constantly."""
+
+
+class _AttendingMember:
+    """An attending member. called: whether a requested heartbeat has not arrived yet."""
+
+    def __init__(self) -> None:
+        self.has_news = asyncio.Event()
+        self.called = False
+
+    def call(self) -> None:
+        self.called = True
+        self.has_news.set()
+
+
+class _AttendingGroup:
+    """The attending members of a group.
+
+    called_epoch: the group epoch when heartbeats were last requested. looking_since_s: when a pending check was
+    scheduled, or None.
+    """
+
+    def __init__(self) -> None:
+        self.members: dict[str, _AttendingMember] = {}
+        self.called_epoch = -1
+        self.seen_epoch = -1
+        self.looking_since_s: float | None = None
+
+
+class AttendingMembers:
+    """Requests a heartbeat from each member whose heartbeat would change something."""
+
+    def __init__(self) -> None:
+        self._groups: dict[str, _AttendingGroup] = {}
+
+    @contextmanager
+    def attending(self, coordinator: Coordinator, group_id: str, member_id: str) -> Iterator[asyncio.Event]:
+        """Provide an event that is set when the member should send a heartbeat."""
+        group = self._groups.setdefault(group_id, _AttendingGroup())
+        member = group.members[member_id] = _AttendingMember()
+        # Something may have changed since the member's last heartbeat.
+        self.group_changed(coordinator, group_id)
+        try:
+            yield member.has_news
+        finally:
+            if group.members.get(member_id) is member:
+                del group.members[member_id]
+            if not group.members and self._groups.get(group_id) is group:
+                del self._groups[group_id]
+
+    def heard(self, coordinator: Coordinator, group_id: str, member_id: str) -> None:
+        """Allow another request after a member's heartbeat was answered: the group may have changed in the meantime."""
+        group = self._groups.get(group_id)
+        member = None if group is None else group.members.get(member_id)
+        if member is not None and member.called:
+            member.called = False
+            self.group_changed(coordinator, group_id)
+
+    def group_changed(self, coordinator: Coordinator, group_id: str) -> None:
+        """Request heartbeats from the members that a change affects, at once or when the membership has settled."""
+        group = self._groups.get(group_id)
+        if group is not None and group.looking_since_s is None:
+            loop = asyncio.get_running_loop()
+            group.looking_since_s = loop.time()
+            loop.call_soon(self._look, coordinator, group_id, group)
+
+    def _look(self, coordinator: Coordinator, group_id: str, group: _AttendingGroup) -> None:
+        assert group.looking_since_s is not None
+        found = coordinator.groups.consumer.groups.get(group_id)
+        if found is not None:
+            state, loop = found.committed, asyncio.get_running_loop()
+            is_calm = state.epoch in (group.seen_epoch, group.called_epoch)
+            group.seen_epoch = state.epoch
+            if not is_calm and loop.time() < group.looking_since_s + CALM_MAX_WAIT_S:
+                loop.call_later(CALM_S, self._look, coordinator, group_id, group)
+                return
+            group.called_epoch = state.epoch
+            _call(group.members, state)
+        group.looking_since_s = None
+
+
+def _call(members: dict[str, _AttendingMember], state: ConsumerGroupState) -> None:
+    for member_id, member in members.items():
+        if not member.called and state.has_news_for(member_id):
+            member.call()
+        if member.called and state.epoch > state.assignment_epoch:
+            # Its heartbeat computes a new target assignment, after which the others are checked again.
+            return

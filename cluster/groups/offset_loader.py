@@ -1,0 +1,83 @@
+"""Loads committed offsets from the log, where each may occur a thousand times and the last one counts. Pure."""
+
+import struct
+from collections.abc import Iterator
+
+from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition
+from ottla.cluster.groups.records import OFFSET_KINDS, OffsetCommitKey, OffsetCommitValue, decode_record
+
+POSITIONS_PER_STEP = 500
+"""Takes a millisecond or two."""
+
+_KIND = struct.Struct(">h")
+_LENGTH = struct.Struct(">h")
+_INDEX = struct.Struct(">i")
+# Version, offset, leader epoch, length of the metadata; the commit timestamp follows it.
+_VALUE = struct.Struct(">hqih")
+_TIME = struct.Struct(">q")
+_PREFIXES = tuple(_KIND.pack(kind) for kind in OFFSET_KINDS)
+
+
+def is_position(key: bytes) -> bool:
+    """Return whether a record's key is that of a committed offset."""
+    return key[:2] in _PREFIXES
+
+
+class OffsetLoader:
+    """Keeps the encoded last record of each offset key, and decodes only those."""
+
+    def __init__(self) -> None:
+        self._last: dict[bytes, bytes | None] = {}
+
+    def take(self, key: bytes, value: bytes | None) -> None:
+        """Add one record, in the order of the log."""
+        # An older key version may refer to the same partition, so the order of the last records matters.
+        self._last.pop(key, None)
+        self._last[key] = value
+
+    def replay(self, offsets: CommittedOffsets) -> Iterator[None]:
+        """Apply all offsets in steps. Raises DamagedGroupRecordError."""
+        for number, (key, value) in enumerate(self._last.items(), 1):
+            found = _decoded(key, value) if value is not None else None
+            if found is not None:
+                offsets.put(*found)
+            else:
+                _replay_any(offsets, key, value)
+            if number % POSITIONS_PER_STEP == 0:
+                yield
+        self._last.clear()
+
+
+def _replay_any(offsets: CommittedOffsets, key: bytes, value: bytes | None) -> None:
+    record = decode_record(key, value)
+    assert record is not None
+    assert isinstance(record.key, OffsetCommitKey)
+    assert record.value is None or isinstance(record.value, OffsetCommitValue)
+    offsets.replay(record.key, record.value)
+
+
+def _decoded(key: bytes, value: bytes) -> tuple[str, OffsetPartition, CommittedOffset] | None:
+    """Decode the most common format directly. Returns None for others, which need the general codec."""
+    if len(key) < 4 or len(value) < _VALUE.size + _TIME.size or value[:2] != b"\0\3":
+        return None
+    _, offset, leader_epoch, length = _VALUE.unpack_from(value)
+    if length < 0 or len(value) != _VALUE.size + length + _TIME.size:
+        return None
+    (group_length,) = _LENGTH.unpack_from(key, 2)
+    topic_at = 4 + group_length
+    if group_length < 0 or topic_at + 2 > len(key):
+        return None
+    (topic_length,) = _LENGTH.unpack_from(key, topic_at)
+    index_at = topic_at + 2 + topic_length
+    if topic_length < 0 or index_at + 4 != len(key):
+        return None
+    try:
+        group = key[4:topic_at].decode()
+        topic = key[topic_at + 2 : index_at].decode()
+        metadata = value[_VALUE.size : _VALUE.size + length].decode() if length else ""
+    except UnicodeDecodeError:
+        return None
+    (committed_ms,) = _TIME.unpack_from(value, _VALUE.size + length)
+    (index,) = _INDEX.unpack_from(key, index_at)
+    position = CommittedOffset(offset, leader_epoch, metadata, committed_ms)
+    return group, OffsetPartition(topic, index), position

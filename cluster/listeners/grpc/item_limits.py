@@ -1,0 +1,113 @@
+"""Limits the number of items in a request body before it is decoded: three bytes of JSON can become sixty bytes of
+memory, and two bytes of protobuf a hundred.
+"""
+
+from functools import cache
+from typing import cast
+
+from google.protobuf.descriptor import Descriptor
+from google.protobuf.message import Message
+
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.errors import InvalidRequestError
+
+ITEMS_MAX = 200_000
+"""Enough for 10,000 records with five headers each."""
+FIELDS_MAX = 100_000
+"""Maximum number of fields that are counted one by one, which takes some 50 ms."""
+VARINT_MAX = 10
+
+Body = bytes | bytearray
+
+
+class TooManyItemsError(OttlaError):
+    """The request has more items than allowed."""
+
+    code = ErrorCode.RECORD_LIST_TOO_LARGE
+
+
+VARINT, EIGHT_BYTES, WITH_LENGTH, GROUP, GROUP_END, FOUR_BYTES = range(6)
+
+
+def check_json(body: Body) -> None:
+    """Raise TooManyItemsError if a JSON body has too many items. Invalid JSON passes: the decoder refuses it later."""
+    plain = body.replace(rb"\\", b"").replace(rb"\"", b"")
+    quotes = plain.count(b'"')
+    if quotes <= 2 * ITEMS_MAX:
+        outside = b"".join(plain.split(b'"')[::2])
+        if sum(outside.count(mark) for mark in b"[{,") <= ITEMS_MAX:
+            return
+    raise _too_many(ITEMS_MAX)
+
+
+def check_proto(body: Body, kind: type[Message]) -> None:
+    """Raise TooManyItemsError if a protobuf body has too many items, and InvalidRequestError if it is malformed."""
+    descriptor = cast("Descriptor", kind.DESCRIPTOR)
+    if sum(map(body.count, _marks(descriptor))) <= FIELDS_MAX:
+        # Each item begins with one of these bytes. Counting every field would cost more than decoding the message.
+        return
+    try:
+        _count(body, 0, len(body), descriptor, FIELDS_MAX)
+    except IndexError:
+        raise InvalidRequestError(f"the body is not a valid {descriptor.full_name}") from None
+
+
+@cache
+def _marks(kind: Descriptor) -> frozenset[bytes]:
+    """Return the first bytes of all fields that are repeated or contain messages."""
+    found: set[bytes] = set()
+    kinds, seen = [kind], {kind}
+    while kinds:
+        for field in kinds.pop().fields:
+            inner = field.message_type
+            if inner is not None and inner not in seen:
+                seen.add(inner)
+                kinds.append(inner)
+            if field.is_repeated or inner is not None:
+                # Tags of fields up to number 15 have one byte; for longer tags, comparing the first byte is enough.
+                wires = (WITH_LENGTH, VARINT, EIGHT_BYTES, FOUR_BYTES)
+                tags = (field.number << 3 | wire for wire in wires[: 1 if inner else 4])
+                found.update(bytes((tag & 127 | (128 if tag > 127 else 0),)) for tag in tags)
+    return frozenset(found)
+
+
+def _count(body: Body, at: int, end: int, kind: Descriptor, left: int) -> int:
+    """Count the fields between two positions. Returns how many more are allowed. Raises IndexError if a field is
+    truncated.
+    """
+    while at < end:
+        if not left:
+            raise _too_many(FIELDS_MAX)
+        left -= 1
+        tag, at = _varint(body, at)
+        wire = tag & 7
+        if wire == VARINT:
+            _, at = _varint(body, at)
+        elif wire == WITH_LENGTH:
+            size, at = _varint(body, at)
+            if size > end - at:
+                raise IndexError
+            field = kind.fields_by_number.get(tag >> 3)
+            if field is not None and field.message_type is not None:
+                left = _count(body, at, at + size, field.message_type, left)
+            at += size
+        elif wire in (EIGHT_BYTES, FOUR_BYTES):
+            at += 8 if wire == EIGHT_BYTES else 4
+        elif wire not in (GROUP, GROUP_END):
+            raise IndexError
+    return left
+
+
+def _varint(body: Body, at: int) -> tuple[int, int]:
+    """Return a number and the position after it."""
+    found = 0
+    for shift in range(VARINT_MAX):
+        byte = body[at + shift]
+        found |= (byte & 127) << 7 * shift
+        if byte < 128:
+            return found, at + shift + 1
+    raise IndexError
+
+
+def _too_many(most: int) -> TooManyItemsError:
+    return TooManyItemsError(f"the request has more than {most} values: split it into several requests")

@@ -1,0 +1,165 @@
+"""One HTTP/1.1 connection: reads requests and writes responses, with limits for all that the client controls."""
+
+import asyncio
+from contextlib import suppress
+from email.utils import formatdate
+from http import HTTPStatus
+
+import h11
+
+from ottla.cluster.listeners.http.body_budget import BodyBudget
+from ottla.cluster.listeners.http.peer import READ_BYTES, HttpPeer, HttpPeerError
+from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, refusal
+from ottla.cluster.security.caller import ANONYMOUS, Caller
+from ottla.node_log import get_logger
+
+log = get_logger("http")
+
+HEAD_BYTES_MAX = 16 << 10
+FIRST_REQUEST_S = 10.0
+NEXT_REQUEST_S = 120.0
+"""By default, Prometheus scrapes once a minute and keeps its connection."""
+ANSWER_S = 30.0
+"""Maximum time for the client to read a response."""
+LAST_BYTES_S = 2.0
+
+
+class HttpConnection:
+    """Serves one client over h11 and passes its requests to the router."""
+
+    def __init__(
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        site: HttpRouter,
+        listener: str,
+        budget: BodyBudget,
+    ) -> None:
+        """listener: the listener's name. budget: limits the bodies of all connections."""
+        self._reader = reader
+        self._writer = writer
+        self._site = site
+        self._budget = budget
+        host = (writer.get_extra_info("peername") or ("",))[0]
+        self._caller = Caller(ANONYMOUS, host, "", listener)
+        self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
+        self._sender: HttpPeer | None = None
+        """The sender of the current request, until its response is sent."""
+        self.answers = 0
+        """The number of sent responses."""
+
+    @property
+    def asked(self) -> bool:
+        """Whether a complete request is being answered."""
+        return self._sender is not None and not self._sender.sending
+
+    async def run(self) -> None:
+        """Serve until either end closes the connection. Raises OSError (including TimeoutError) for errors of the
+        client.
+        """
+        max_wait_s = FIRST_REQUEST_S
+        while True:
+            try:
+                async with asyncio.timeout(max_wait_s):
+                    request = await self._receive()
+            except h11.RemoteProtocolError as error:
+                await self._refuse(error.error_status_hint, str(error))
+                return
+            if request is None:
+                return
+            sender = HttpPeer(self._http, self._reader, self._writer, self._caller, self._budget)
+            self._sender = sender
+            try:
+                answer = await self._answer(request, sender)
+                # If the handler did not read the whole body, the connection ends with the response.
+                last = not self._is_whole()
+                await self._send(answer, last=last, head_only=request.method == "HEAD")
+            except HttpPeerError as error:
+                await self._refuse(400, str(error))
+                return
+            finally:
+                sender.forget()
+                self._sender = None
+            self.answers += 1
+            if last:
+                await self._discard_body()
+            if last or self._http.our_state is not h11.DONE:
+                return
+            self._http.start_next_cycle()
+            max_wait_s = NEXT_REQUEST_S
+
+    async def _receive(self) -> HttpRequest | None:
+        while True:
+            event = self._http.next_event()
+            if event is h11.NEED_DATA:
+                self._http.receive_data(await self._reader.read(READ_BYTES))
+            elif isinstance(event, h11.Request):
+                path, _, query = event.target.decode("latin-1").partition("?")
+                headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in event.headers}
+                method = event.method.decode("latin-1")
+                return HttpRequest(method, path, query, headers, self._caller.listener)
+            else:
+                return None
+
+    def _is_whole(self) -> bool:
+        if self._http.their_state is h11.SEND_BODY:
+            with suppress(h11.RemoteProtocolError):
+                self._http.next_event()
+        return self._http.their_state in (h11.DONE, h11.MUST_CLOSE)
+
+    async def _answer(self, request: HttpRequest, sender: HttpPeer) -> HttpResponse:
+        try:
+            return await self._site.answer(request, sender)
+        except HttpPeerError:
+            raise
+        except Exception:
+            # A bug must only fail this one request.
+            log.exception("request failed", path=request.path)
+            return refusal(500, "internal error: this is a bug in Ottla; the node's log has the details")
+
+    async def _refuse(self, status: int, reason: str) -> None:
+        if self._http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
+            await self._send(refusal(status, reason), last=True)
+
+    async def _send(self, answer: HttpResponse, *, last: bool, head_only: bool = False) -> None:
+        headers = [
+            ("Date", formatdate(usegmt=True)),
+            ("Content-Type", answer.content_type),
+            ("Content-Length", str(sum(map(len, answer.body)))),
+            ("Cache-Control", "no-store"),
+            ("X-Content-Type-Options", "nosniff"),
+            *answer.headers,
+        ]
+        if last:
+            headers.append(("Connection", "close"))
+        phrase = HTTPStatus(answer.status).phrase.encode()
+        try:
+            if answer.undelivered is not None and self._reader.at_eof():
+                raise ConnectionResetError("the client has disconnected")
+            async with asyncio.timeout(ANSWER_S):
+                self._write(h11.Response(status_code=answer.status, headers=headers, reason=phrase))
+                for part in () if head_only else answer.body:
+                    self._write(h11.Data(data=part))
+                    await self._writer.drain()
+                    # `drain` only yields to the event loop if the client is slow.
+                    await asyncio.sleep(0)
+                self._write(h11.EndOfMessage())
+                await self._writer.drain()
+        except BaseException:
+            if answer.undelivered is not None:
+                answer.undelivered()
+            raise
+
+    def _write(self, event: h11.Event) -> None:
+        data = self._http.send(event)
+        if data:
+            self._writer.write(data)
+
+    async def _discard_body(self) -> None:
+        """Read the rest of the body: closing the connection earlier could lose the response (RFC 9112, 9.6)."""
+        if self._writer.can_write_eof():
+            self._writer.write_eof()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LAST_BYTES_S):
+                while await self._reader.read(READ_BYTES):
+                    pass

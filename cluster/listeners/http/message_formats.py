@@ -1,0 +1,90 @@
+"""The two formats of messages over HTTP: binary protobuf, and its JSON mapping for people and scripts.
+
+All methods may run in a thread. That does not always relieve the event loop, since a single C call holds the GIL. So
+the size and the number of items of a body are limited to what such a call processes in 50 ms.
+"""
+
+import zlib
+from typing import Protocol, TypeVar
+
+import msgspec
+from google.protobuf import json_format
+from google.protobuf.message import DecodeError, Message
+
+from ottla.cluster.listeners.grpc.item_limits import Body, TooManyItemsError, check_json, check_proto
+from ottla.cluster.listeners.grpc.server import MAX_MESSAGE_BYTES
+from ottla.cluster.listeners.http.json_messages import read_json
+from ottla.kraft.metadata.errors import InvalidRequestError
+
+JSON_BYTES_MAX = 8 << 20
+GZIP = 16 + zlib.MAX_WBITS
+
+M = TypeVar("M", bound=Message)
+
+
+class MessageFormat(Protocol):
+    """Encodes and decodes messages in one format."""
+
+    content_type: str
+    most_bytes: int
+
+    def read(self, kind: type[M], body: Body) -> M:
+        """Decode a message. Raises InvalidRequestError, TooManyItemsError."""
+        ...
+
+    def write(self, message: Message) -> bytes:
+        """Encode a message."""
+        ...
+
+
+class ProtobufFormat:
+    """Binary protobuf, as over gRPC."""
+
+    content_type = "application/proto"
+    most_bytes = MAX_MESSAGE_BYTES
+
+    def read(self, kind: type[M], body: Body) -> M:
+        """Decode a message."""
+        check_proto(body, kind)
+        try:
+            return kind.FromString(bytes(body))
+        except DecodeError:
+            raise InvalidRequestError(f"the body is not a valid {kind.DESCRIPTOR.full_name}") from None
+
+    def write(self, message: Message) -> bytes:
+        """Encode a message."""
+        return message.SerializeToString()
+
+
+class JsonFormat:
+    """Protobuf's JSON mapping, for curl and scripts."""
+
+    content_type = "application/json"
+    most_bytes = JSON_BYTES_MAX
+
+    def read(self, kind: type[M], body: Body) -> M:
+        """Decode a message."""
+        check_json(body)
+        return read_json(kind, body)
+
+    def write(self, message: Message) -> bytes:
+        """Encode a message, including zeros: a client that reads an offset should find it."""
+        found = json_format.MessageToDict(message, always_print_fields_with_no_presence=True)
+        return msgspec.json.encode(found) + b"\n"
+
+
+FORMS: dict[str, MessageFormat] = {each.content_type: each for each in (JsonFormat(), ProtobufFormat())}
+
+
+def unzipped(body: Body, most_bytes: int) -> bytes:
+    """Decompress a gzip body, but no more than `most_bytes`. Raises the errors of `MessageFormat.read`."""
+    unpacking = zlib.decompressobj(GZIP)
+    try:
+        found = unpacking.decompress(body, most_bytes + 1)
+    except zlib.error as error:
+        raise InvalidRequestError(f"the body is not compressed with gzip: {error}") from None
+    if len(found) > most_bytes:
+        raise TooManyItemsError(f"the decompressed body exceeds {most_bytes} bytes: split it into several requests")
+    if not unpacking.eof or unpacking.unused_data:
+        raise InvalidRequestError("the body is not a single complete gzip member")
+    return found

@@ -1,0 +1,114 @@
+"""The sender of an HTTP request: receives its body, and detects when it disconnects."""
+
+import asyncio
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+import h11
+
+from ottla.cluster.listeners.grpc.item_limits import TooManyItemsError
+from ottla.cluster.listeners.http.body_budget import BodyBudget
+from ottla.cluster.listeners.http.errors import BusyError
+from ottla.cluster.security.caller import Caller
+
+READ_BYTES = 16 << 10
+BODY_S = 60.0
+"""Time limit for a whole body. Half a megabyte per second is enough for the longest."""
+CONTINUE = h11.InformationalResponse(status_code=100, headers=[], reason=b"Continue")
+
+T = TypeVar("T")
+
+
+class HttpPeerError(Exception):
+    """The client has disconnected, is too slow, or does not speak HTTP."""
+
+
+class HttpPeer:
+    """The client of one request."""
+
+    def __init__(
+        self,
+        http: h11.Connection,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        caller: Caller,
+        budget: BodyBudget,
+    ) -> None:
+        self.caller = caller
+        self._http = http
+        self._reader = reader
+        self._writer = writer
+        self._budget = budget
+        self._held_bytes = 0
+        self.sending = False
+        """Whether a part of the body is still missing."""
+
+    async def body(self, most_bytes: int, declared: str) -> bytearray:
+        """Return the whole body. declared: its Content-Length, if present. Raises HttpPeerError, TooManyItemsError,
+        BusyError.
+        """
+        # h11 has already checked that this is a number.
+        if int(declared or 0) > most_bytes:
+            raise TooManyItemsError(_too_long(most_bytes))
+        if self._http.they_are_waiting_for_100_continue:
+            self._writer.write(self._http.send(CONTINUE) or b"")
+        self.sending = True
+        try:
+            async with asyncio.timeout(BODY_S):
+                return await self._received(most_bytes)
+        except h11.RemoteProtocolError as error:
+            raise HttpPeerError(str(error)) from None
+        except OSError as error:
+            raise HttpPeerError(f"the body did not arrive within {BODY_S:g} s") from error
+        finally:
+            self.sending = False
+
+    async def _received(self, most_bytes: int) -> bytearray:
+        found = bytearray()
+        while True:
+            event = self._http.next_event()
+            if event is h11.NEED_DATA:
+                self._http.receive_data(await self._reader.read(READ_BYTES))
+            elif isinstance(event, h11.Data):
+                found += event.data
+                if len(found) > most_bytes:
+                    raise TooManyItemsError(_too_long(most_bytes))
+                if not self._budget.take(self._held_bytes, len(found)):
+                    raise BusyError("this node is receiving too many long requests")
+                self._held_bytes = len(found)
+            else:
+                return found
+
+    async def unless_gone(self, work: Coroutine[Any, Any, T]) -> T:
+        """Return the result of `work`. If the client disconnects, cancel `work` and raise HttpPeerError."""
+        loop = asyncio.get_running_loop()
+        tasks = working, _ = loop.create_task(work), loop.create_task(self._leave())
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+        if working.cancelled():
+            raise HttpPeerError("the client has disconnected")
+        return working.result()
+
+    async def _leave(self) -> None:
+        """Wait until the client closes the connection. Data that it sends meanwhile belongs to its next request."""
+        try:
+            while data := await self._reader.read(READ_BYTES):
+                self._http.receive_data(data)
+                if len(self._http.trailing_data[0]) > READ_BYTES:
+                    # The client sends requests without waiting for answers, so it is still connected.
+                    await asyncio.get_running_loop().create_future()
+        except OSError:
+            return
+
+    def forget(self) -> None:
+        """Stop counting the body of an answered request."""
+        self._budget.take(self._held_bytes, 0)
+        self._held_bytes = 0
+
+
+def _too_long(most_bytes: int) -> str:
+    return f"the body exceeds the maximum of {most_bytes} bytes: split it into several requests"

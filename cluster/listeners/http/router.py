@@ -1,0 +1,110 @@
+"""Routes HTTP requests: to pages by their path, to the calls of ottla.v1, or to an error."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+
+import msgspec
+
+from ottla.cluster.listeners.http.hosts import AllowedHosts
+from ottla.cluster.listeners.http.origins import AllowedOrigins
+
+if TYPE_CHECKING:
+    from ottla.cluster.listeners.http.peer import HttpPeer
+
+CALLS = "/ottla."
+"""The path prefix of calls: the beginning of their package name."""
+JSON = "application/json; charset=utf-8"
+
+
+class HttpRequest(NamedTuple):
+    """A request. headers: by lower-case name; a repeated header has its last value. listener: the name of the listener
+    that received it.
+    """
+
+    method: str
+    path: str
+    query: str
+    headers: Mapping[str, str]
+    listener: str
+
+
+class HttpResponse(NamedTuple):
+    """A response. body: in pieces, so that a long one is not copied. headers: besides the standard ones. undelivered:
+    called if the client disconnects before all was sent.
+    """
+
+    status: int
+    content_type: str
+    body: Sequence[bytes]
+    headers: Sequence[tuple[str, str]] = ()
+    undelivered: Callable[[], None] | None = None
+
+
+class HttpPage(Protocol):
+    """The handler of one path."""
+
+    async def get(self, request: HttpRequest, /) -> HttpResponse:
+        """Answer a GET or a HEAD; the body is left out for HEAD."""
+        ...
+
+
+class MessageCalls(Protocol):
+    """Serves the calls of ottla.v1."""
+
+    async def answer(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse:
+        """Read the message from its sender and answer it. Raises HttpPeerError."""
+        ...
+
+
+class HttpRouter:
+    """Finds the handler of a request after checking its host."""
+
+    def __init__(
+        self,
+        hosts: AllowedHosts,
+        pages: Mapping[str, HttpPage],
+        calls: MessageCalls | None = None,
+        origins: AllowedOrigins | None = None,
+    ) -> None:
+        """origins: web pages that may send requests; None for no pages."""
+        self._hosts = hosts
+        self._origins = origins or AllowedOrigins([])
+        self._pages = pages
+        self._calls = calls
+
+    async def answer(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse:
+        """Answer a request, with the CORS headers for browsers. Raises HttpPeerError."""
+        answer = await self._find(request, sender)
+        more = self._origins.headers(request.headers)
+        return answer._replace(headers=(*answer.headers, *more)) if more else answer
+
+    async def _find(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse:
+        """Return 421 for a foreign Host (RFC 9110, 15.5.20), 405 for methods other than GET and HEAD, 404 for unknown
+        paths.
+        """
+        host = request.headers.get("host", "")
+        if not self._hosts.passes(host):
+            return refusal(
+                421, f"{host!r} is not a name of this node; add it to http.allowed.hosts if it should be one"
+            )
+        permission = self._origins.preflight_headers(request.method, request.headers)
+        if permission:
+            return HttpResponse(200, "text/plain", [], permission)
+        if self._calls is not None and request.path.startswith(CALLS):
+            return await self._calls.answer(request, sender)
+        page = self._pages.get(request.path)
+        if page is None:
+            return refusal(404, f"there is no such page; the pages are {', '.join(sorted(self._pages))}")
+        if request.method not in ("GET", "HEAD"):
+            return refusal(405, f"{request.method} is not allowed here: use GET or HEAD")
+        return await page.get(request)
+
+
+def json(status: int, value: Any) -> HttpResponse:
+    """Return a JSON response."""
+    return HttpResponse(status, JSON, [msgspec.json.encode(value) + b"\n"])
+
+
+def refusal(status: int, reason: str) -> HttpResponse:
+    """Return an error response with its reason."""
+    return json(status, {"error": reason})

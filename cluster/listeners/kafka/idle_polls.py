@@ -1,0 +1,213 @@
+"""Answers the polls of idle consumers cheaply: they repeat the same request and get the same response.
+
+Both are cached, so the broker neither decodes nor encodes them, and no task waits. With thousands of idle consumers,
+that would be most of a node's work. Any other poll is processed as a normal Fetch.
+"""
+
+import struct
+from collections.abc import Sequence
+from time import perf_counter_ns
+from typing import NamedTuple, Protocol
+
+from ottla.cluster.event_loop.coarse_timers import CoarseTimers
+from ottla.cluster.listeners.kafka.fetch_sessions import FetchSession, FetchSessions
+from ottla.cluster.listeners.kafka.quotas import ClientQuotas
+from ottla.cluster.replication.partition import FollowerState, Partition
+from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.fetch import Fetched, FetchPosition, FetchService
+from ottla.errors import OttlaError
+from ottla.records.buffer import Buffer
+from ottla.wire.fetch import FLEXIBLE
+from ottla.wire.messages.fetch import FetchRequest
+
+QUESTION_MAX_BYTES = 1024
+"""Longer requests are not cached, since every connection may have one."""
+PARTITIONS_MAX = 20
+MAX_WAIT_S = 60.0
+_INT32 = struct.Struct(">i")
+_LENGTH_AND_ID = struct.Struct(">ii")
+ID = slice(4, 8)
+"""The position of the correlation id: after API key and version in a request, after the length in a response."""
+NO_REPLICA_FROM = 15
+"""From this version on, a Fetch does not begin with a replica id."""
+NO_SESSION_EPOCH = -1
+
+
+class PollRequest(NamedTuple):
+    """An encoded Fetch request; its body begins at `body_at`."""
+
+    frame: memoryview
+    body_at: int
+
+
+class IdlePartition(NamedTuple):
+    """A partition without new records, and its state at that time."""
+
+    asked: FetchPosition
+    found: Fetched
+    partition: Partition
+    role: LeaderState | FollowerState
+
+
+class PollingClient(Protocol):
+    """The connection that polls. active_s: time of its last request, on the event loop's clock."""
+
+    active_s: float
+
+    def idle_poll_ended(self, wait: "IdlePollWait", answer: bytes | None) -> None:
+        """End the wait. Without an answer the request must be processed as a normal Fetch: there may be new records."""
+
+
+class IdlePoll:
+    """A poll without new records and its response, both encoded except for the correlation id."""
+
+    __slots__ = ("_answer", "_epoch_at", "_question", "caller", "places", "session", "wait_s")
+
+    def __init__(
+        self,
+        caller: Caller,
+        question: memoryview,
+        answer: bytes,
+        wait_s: float,
+        places: Sequence[IdlePartition],
+        session: FetchSession | None,
+        epoch_at: int,
+    ) -> None:
+        """answer: the response after its correlation id. epoch_at: position of the session's epoch in the request."""
+        self.caller = caller
+        self._question = bytearray(question)
+        self._epoch_at = epoch_at
+        self._answer = bytearray(_LENGTH_AND_ID.pack(_INT32.size + len(answer), 0) + answer)
+        self.wait_s = wait_s
+        self.places = places
+        self.session = session
+
+    def is_asked(self, frame: memoryview) -> bool:
+        """Whether a request repeats this poll. In a session it must be the next request and change nothing."""
+        question = self._question
+        if len(frame) != len(question):
+            return False
+        question[ID] = frame[ID]
+        if self.session is not None:
+            _INT32.pack_into(question, self._epoch_at, self.session.epoch)
+        return frame == question
+
+    def answer_to(self, frame: memoryview) -> bytes:
+        """Return the response to a request, including its length."""
+        self._answer[ID] = frame[ID]
+        return bytes(self._answer)
+
+
+class IdlePolls:
+    """Caches polls without new records and checks whether their responses are still valid."""
+
+    def __init__(self, handler: FetchService, sessions: FetchSessions, quotas: ClientQuotas) -> None:
+        self._handler = handler
+        self._sessions = sessions
+        self._quotas = quotas
+        self.timetable = CoarseTimers()
+
+    def remember(
+        self,
+        caller: Caller,
+        asked: PollRequest,
+        request: FetchRequest,
+        session: FetchSession | None,
+        read: Sequence[tuple[FetchPosition, Fetched]],
+        answer: Sequence[Buffer],
+    ) -> IdlePoll | None:
+        """Return the cached poll for an answered request; None if the next one needs normal processing."""
+        frame = asked.frame
+        # The first request of a session begins it. A request without a session has neither id nor epoch.
+        goes_on = session is not None and request.session_epoch > 0
+        alone = request.session_epoch == NO_SESSION_EPOCH and not request.session_id
+        if (
+            len(frame) > QUESTION_MAX_BYTES
+            or len(read) > PARTITIONS_MAX
+            or not (goes_on or alone)
+            or request.forgotten_topics_data
+            or request.max_wait_ms <= 0
+            or request.min_bytes != 1
+            or request.rack_id
+        ):
+            return None
+        places = []
+        for wanted, found in read:
+            if found.error is not None or found.high_watermark != wanted.offset:
+                return None
+            try:
+                partition = self._handler.partition(caller, wanted.topic, wanted.partition)
+            except OttlaError:
+                return None
+            places.append(IdlePartition(wanted, found, partition, partition.role))
+        version = int.from_bytes(frame[2:4])
+        return IdlePoll(
+            caller,
+            frame,
+            (b"\0" if version >= FLEXIBLE else b"") + b"".join(answer),
+            min(request.max_wait_ms / 1000, MAX_WAIT_S),
+            places,
+            session,
+            asked.body_at + (17 if version >= NO_REPLICA_FROM else 21),
+        )
+
+    def begin(self, poll: IdlePoll, frame: memoryview, asker: PollingClient) -> "IdlePollWait | None":
+        """Wait for new records as long as the consumer wants. Returns None if the request or response may differ."""
+        if not poll.is_asked(frame) or not self._quotas.none:
+            return None
+        if poll.session is not None and not self._sessions.has(poll.session):
+            return None
+        try:
+            for asked, found, partition, role in poll.places:
+                if (
+                    self._handler.partition(poll.caller, asked.topic, asked.partition) is not partition
+                    or partition.role is not role
+                    or role.high_watermark != found.high_watermark
+                    or partition.log.log_start_offset != found.log_start_offset
+                ):
+                    return None
+        except OttlaError:
+            return None
+        return IdlePollWait(self, poll, frame, asker)
+
+    def answer(self, poll: IdlePoll, frame: memoryview) -> bytes | None:
+        """Return the cached response as a frame; None if the session has ended."""
+        if poll.session is not None:
+            try:
+                self._sessions.continue_session(poll.session.session_id, poll.session.epoch, (), ())
+            except OttlaError:
+                return None
+        for asked, found, _, _ in poll.places:
+            self._handler.answered(asked, found, 0)
+        return poll.answer_to(frame)
+
+
+class IdlePollWait:
+    """One waiting poll: an entry in the timers, and a callback at each partition."""
+
+    __slots__ = ("_asker", "_due", "_poll", "_polls", "began_ns", "frame")
+
+    def __init__(self, polls: IdlePolls, poll: IdlePoll, frame: memoryview, asker: PollingClient) -> None:
+        self._polls = polls
+        self._poll = poll
+        self._asker = asker
+        self.frame = frame
+        self.began_ns = perf_counter_ns()
+        for place in poll.places:
+            place.partition.on_commit.add(self._news)
+        self._due = polls.timetable.add(self, asker.active_s, poll.wait_s)
+
+    def _news(self) -> None:
+        self._due.pop(self, None)
+        self._listen_no_more()
+        self._asker.idle_poll_ended(self, None)
+
+    def time_is_up(self) -> None:
+        """Send the cached response: there were no new records."""
+        self._listen_no_more()
+        self._asker.idle_poll_ended(self, self._polls.answer(self._poll, self.frame))
+
+    def _listen_no_more(self) -> None:
+        for place in self._poll.places:
+            place.partition.on_commit.discard(self._news)

@@ -1,0 +1,22 @@
+"""Limits the log lines about clients that send invalid requests: some retry thousands of times."""
+
+PAUSE_S = 60.0
+HOSTS_MAX = 1000
+
+
+class ProtocolErrorLog:
+    """Allows one line per minute and host, for at most HOSTS_MAX hosts. Pure."""
+
+    def __init__(self) -> None:
+        self._told: dict[str, tuple[float, int]] = {}
+
+    def due(self, host: str, now_s: float) -> int | None:
+        """Return how many lines were suppressed since the last one if the next is due, and None otherwise."""
+        told_s, kept_back = self._told.pop(host, (now_s - PAUSE_S, 0))
+        if now_s - told_s < PAUSE_S:
+            self._told[host] = told_s, kept_back + 1
+            return None
+        if len(self._told) >= HOSTS_MAX:
+            del self._told[next(iter(self._told))]
+        self._told[host] = now_s, 0
+        return kept_back

@@ -1,0 +1,257 @@
+"""Makes a node a member of its cluster's metadata quorum, also after it has lost its metadata.
+
+`join_decision` and `admission` contain the decisions.
+"""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from ottla.cluster.failover.controller_locator import ControllerLocator
+from ottla.cluster.membership.admission import JoinQuorum
+from ottla.cluster.membership.introductions import request_introduction
+from ottla.cluster.membership.join_decision import FormCluster, JoinCluster, KeepAsking, NodeIntroduction, next_step
+from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.peers.incarnation import Incarnation
+from ottla.cluster.peers.network import Peer, PeerNetwork
+from ottla.cluster.peers.raft_links import RaftLinks
+from ottla.errors import ErrorCode
+from ottla.kraft.driver import RaftDriver
+from ottla.kraft.metadata.errors import Refusal
+from ottla.kraft.raft.membership import Membership
+from ottla.node_log import get_logger
+
+log = get_logger("quorum")
+
+PAUSE_S = 0.05
+"""The pause between two attempts while a cluster is being created."""
+LONGEST_PAUSE_S = 1.0
+SETTLING_S = 1.5
+"""Nodes that start together find each other within this time, so nothing is logged before."""
+REPEAT_S = 30.0
+"""The interval at which the log repeats what the node waits for."""
+PERMANENT_REFUSALS = (ErrorCode.DUPLICATE_BROKER_REGISTRATION, ErrorCode.VOTER_NOT_FOUND, ErrorCode.INVALID_REQUEST)
+
+
+class Identity(NamedTuple):
+    """The identity of this node and its settings.
+
+    listed: controller.quorum.voters. votes: whether this node should be a voter.
+    """
+
+    node_id: int
+    directory_id: bytes
+    address: str
+    listed: Mapping[int, str]
+    votes: bool
+
+
+class ClusterJoiner:
+    """Creates a cluster, joins one, or waits and explains why, until this node is a member, with a vote if it should
+    have one.
+    """
+
+    def __init__(
+        self,
+        me: Identity,
+        driver: RaftDriver,
+        links: RaftLinks,
+        network: PeerNetwork,
+        quorum: QuorumService,
+        incarnation: Incarnation,
+        controller: ControllerLocator,
+        max_wait_ms: int,
+    ) -> None:
+        """max_wait_ms: how long a member waits for an election before it asks other nodes why there is none."""
+        self._me = me
+        self._driver = driver
+        self._links = links
+        self._network = network
+        self._quorum = quorum
+        self._incarnation = incarnation
+        self._controller = controller
+        self._max_wait_s = max_wait_ms / 1000
+        self._members = Membership(())
+        # Addresses at which nodes answered, where they differ from the quorum's log.
+        self._found_at: dict[int, str] = {}
+        # Addresses advertised by nodes that have opened a connection to this one.
+        self._dialled_from: dict[int, str] = {}
+        self._wake = asyncio.Event()
+        self._enrolled = False
+        self._told_s = -REPEAT_S
+        self._waits_since_s = 0.0
+        self.enrolled = asyncio.Event()
+        """Set once this node is a member, with a vote if it should have one."""
+        driver.on_membership.add(self._members_are)
+
+    def introduction(self) -> NodeIntroduction:
+        """Return this node's description of itself."""
+        node = self._driver.node
+        leader = node.leader_id
+        return NodeIntroduction(
+            node_id=self._me.node_id,
+            directory_id=self._me.directory_id,
+            cluster_id=self._incarnation.cluster_id,
+            is_new=not node.last_index and leader is None,
+            voters=tuple(sorted(self._me.listed)),
+            leader_id=-1 if leader is None else leader,
+            leader_address="" if leader is None else self._addresses().get(leader, ""),
+            recoveries=node.membership.recoveries,
+        )
+
+    def dialled_from(self, node_id: int, address: str) -> None:
+        """Record the advertised address of a node that has opened a connection to this one. It may have changed."""
+        self._dialled_from.pop(node_id, None)
+        if address and address != self._addresses().get(node_id):
+            self._dialled_from[node_id] = address
+            self._wake.set()
+
+    def _members_are(self, membership: Membership) -> None:
+        for member in membership.members:
+            known = self._members.find(member.node_id)
+            if known is None or known.address != member.address:
+                self._found_at.pop(member.node_id, None)
+        self._members = membership
+        self._connect()
+
+    def _connect(self) -> None:
+        self._links.connect(self._addresses())
+
+    def _addresses(self) -> dict[int, str]:
+        """Return the addresses of the other members, or those in the settings while no members are known."""
+        known = {each.node_id: each.address for each in self._members.members}
+        return (known or dict(self._me.listed)) | self._found_at | {self._me.node_id: self._me.address}
+
+    async def run(self) -> None:
+        """Make this node a member and keep it one, until cancelled."""
+        loop = asyncio.get_running_loop()
+        led_s = loop.time()
+        pause_s = PAUSE_S
+        while True:
+            await self._dial_back()
+            leader = self._driver.node.leader_id
+            if leader is not None:
+                led_s = loop.time()
+                self._controller.emptied = frozenset()
+                if self._enrolled and self._is_member():
+                    await self._pause(LONGEST_PAUSE_S)
+                    continue
+                quickly = await self._join({leader: self._addresses().get(leader, "")})
+            elif self._driver.node.last_index and loop.time() - led_s < self._max_wait_s:
+                quickly = True
+            else:
+                quickly = await self._survey()
+            pause_s = PAUSE_S if quickly else min(pause_s * 1.3, LONGEST_PAUSE_S)
+            await self._pause(pause_s)
+
+    async def _pause(self, seconds: float) -> None:
+        """Wait, but only until a node appears at another address."""
+        try:
+            async with asyncio.timeout(seconds):
+                await self._wake.wait()
+        except TimeoutError:
+            pass
+        self._wake.clear()
+
+    async def _dial_back(self) -> None:
+        """Find nodes that reach this one but have another address than the log and the settings say.
+
+        Otherwise a follower would receive its leader's messages but fail to answer them, and repeatedly consider it
+        dead.
+        """
+        for node_id in sorted(self._dialled_from.keys() & self._links.broken):
+            address = self._dialled_from[node_id]
+            found = await request_introduction(self._network, Peer(node_id, address))
+            if found is None:
+                # Retried after a pause: a call may be lost, or the address may be valid only on that node's own host.
+                continue
+            del self._dialled_from[node_id]
+            member = self._members.find(node_id)
+            if found.node_id == node_id and (member is None or member.directory_id == found.directory_id):
+                self._found_at[node_id] = address
+                self._connect()
+
+    def _is_member(self) -> bool:
+        return self._driver.node.membership.find(self._me.node_id) is not None
+
+    async def _survey(self) -> bool:
+        """Ask the known nodes for their state and act on it. Returns whether to retry quickly."""
+        heard = await self._ask_around(self._me.listed.items())
+        if self._driver.node.leader_id is not None:
+            return True
+        if self._driver.node.last_index:
+            self._controller.emptied = frozenset(node for node, each in heard.items() if each.is_new)
+            return await self._join({node: self._found_at.get(node, "") for node in heard})
+        match next_step(self.introduction(), heard):
+            case FormCluster():
+                log.info("founding a cluster", node=self._me.node_id, voters=sorted(self._me.listed))
+                self._driver.create_cluster(self._me.address)
+                self._controller.waits_for = ""
+                return True
+            case JoinCluster(through):
+                return await self._join({node: self._found_at.get(node, "") for node in through})
+            case KeepAsking(reason):
+                self._tell(reason)
+        return False
+
+    async def _ask_around(self, listed: Iterable[tuple[int, str]]) -> dict[int, NodeIntroduction]:
+        """Return the answers of the configured voters and the log's members, and record where they answered."""
+        known = {Peer(each.node_id, each.address) for each in self._members.members}
+        known |= {Peer(node_id, address) for node_id, address in listed}
+        heard: dict[int, NodeIntroduction] = {}
+
+        async def ask(peer: Peer) -> None:
+            found = await request_introduction(self._network, peer)
+            if found is not None and found.node_id == peer.node_id:
+                heard[peer.node_id] = found
+                self._found_at[peer.node_id] = peer.address
+
+        async with asyncio.TaskGroup() as tasks:
+            for peer in sorted(known, key=lambda each: (each.node_id, each.address)):
+                if peer.node_id != self._me.node_id:
+                    tasks.create_task(ask(peer))
+        for each in heard.values():
+            if each.leader_id not in (-1, self._me.node_id) and each.leader_address:
+                self._found_at.setdefault(each.leader_id, each.leader_address)
+        self._connect()
+        return heard
+
+    async def _join(self, through: Mapping[int, str]) -> bool:
+        """Ask the leader, through any reachable node, for the wanted membership. Returns whether to retry quickly."""
+        request = JoinQuorum(
+            self._me.node_id,
+            self._me.address,
+            directory_id=self._me.directory_id,
+            votes=self._me.votes,
+            is_new=not self._driver.node.last_index,
+            returns=self._enrolled,
+        )
+        refusal = await self._quorum.join(through, request)
+        if refusal is None:
+            self._enrolled = self._driver.node.leader_id is not None and self._is_member()
+            if self._enrolled:
+                self._controller.waits_for = ""
+                self.enrolled.set()
+            return True
+        return self._explained(refusal)
+
+    def _explained(self, refusal: Refusal) -> bool:
+        """Log a refusal that no retry can change. A node without a log also logs why there is no leader. Returns
+        whether to retry quickly.
+        """
+        unled = refusal.code == ErrorCode.NOT_CONTROLLER
+        if refusal.code in PERMANENT_REFUSALS or (unled and not self._driver.node.last_index):
+            self._tell(refusal.message)
+            return False
+        log.debug("not admitted yet", node=self._me.node_id, reason=refusal.message)
+        return not unled
+
+    def _tell(self, reason: str) -> None:
+        """Log the reason when it is new, and repeat it periodically."""
+        now_s = asyncio.get_running_loop().time()
+        if reason != self._controller.waits_for:
+            self._controller.waits_for, self._waits_since_s = reason, now_s
+            self._told_s = -REPEAT_S
+        if now_s - self._waits_since_s > SETTLING_S and now_s - self._told_s > REPEAT_S:
+            log.warning("waiting", node=self._me.node_id, reason=reason)
+            self._told_s = now_s

@@ -1,0 +1,112 @@
+"""Decides what a node without a quorum leader does next: create a cluster, join one, or wait. Pure.
+
+Exactly one node creates the cluster: the one with the lowest id among the configured voters, and only when all others
+have answered that they are new and have the same voters. Nodes with empty folders never vote (Raft thesis, 4.4), so a
+minority that has lost its folders cannot create a second cluster next to the first.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from ottla.cluster.failover.controller_locator import in_words
+
+
+class NodeIntroduction(Struct, frozen=True):
+    """A node's description of itself, which it sends to any node, even of another cluster.
+
+    is_new: its metadata log is empty and it knows no leader. voters: the ids in its settings. leader_id: -1 when none
+    is known. recoveries: how often its cluster was recovered without a majority.
+    """
+
+    node_id: int
+    directory_id: bytes
+    cluster_id: str
+    is_new: bool
+    voters: tuple[int, ...]
+    leader_id: int = -1
+    leader_address: str = ""
+    recoveries: int = 0
+
+
+class FormCluster(NamedTuple):
+    """Create a cluster."""
+
+
+class JoinCluster(NamedTuple):
+    """Ask these members of the cluster for admission."""
+
+    nodes: tuple[int, ...]
+
+
+class KeepAsking(NamedTuple):
+    """Keep asking. reason: what the node waits for, and what an operator can do."""
+
+    reason: str
+
+
+def next_step(own: NodeIntroduction, heard: Mapping[int, NodeIntroduction]) -> FormCluster | JoinCluster | KeepAsking:
+    """Return the next step. heard: the answers of this round, by the id that was asked."""
+    answers = {node: each for node, each in heard.items() if each.node_id == node != own.node_id}
+    members = {node: each for node, each in answers.items() if not each.is_new}
+    if own.cluster_id:
+        members = {node: each for node, each in members.items() if each.cluster_id in ("", own.cluster_id)}
+    clusters = {each.cluster_id for each in members.values() if each.cluster_id}
+    if len(clusters) > 1:
+        return KeepAsking(_several(members))
+    if members:
+        newest = max(each.recoveries for each in members.values())
+        return JoinCluster(tuple(sorted(node for node, each in members.items() if each.recoveries == newest)))
+    if own.cluster_id:
+        return KeepAsking(_none_of_ours(own, answers))
+    return _found_or_wait(own, answers)
+
+
+def _found_or_wait(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]) -> FormCluster | KeepAsking:
+    others = [node for node in sorted(own.voters) if node != own.node_id]
+    missing = [node for node in others if node not in answers]
+    if missing:
+        return KeepAsking(
+            f"node {own.node_id} is new and waits for {nodes(missing)}: a cluster is created when every voter of "
+            f"controller.quorum.voters has answered that it is new, and joined when one of them belongs to it. Start "
+            f"{nodes(missing)}, or correct the list"
+        )
+    for node in others:
+        if sorted(answers[node].voters) != sorted(own.voters):
+            return KeepAsking(
+                f"node {own.node_id} has the voters {_ids(own.voters)} in controller.quorum.voters, node {node} has "
+                f"{_ids(answers[node].voters)}: no cluster is created until both lists match"
+            )
+    if own.node_id not in own.voters:
+        return KeepAsking(f"{nodes(others)} will create the cluster that node {own.node_id} waits for")
+    if own.node_id != min(own.voters):
+        return KeepAsking(f"node {min(own.voters)} is about to create the cluster")
+    return FormCluster()
+
+
+def _several(members: Mapping[int, NodeIntroduction]) -> str:
+    found = ", ".join(f"node {node} to {each.cluster_id}" for node, each in members.items() if each.cluster_id)
+    return (
+        f"the voters of controller.quorum.voters belong to different clusters ({found}): keep only those of the "
+        f"cluster that this node is to join"
+    )
+
+
+def _none_of_ours(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]) -> str:
+    others = sorted({each.cluster_id for each in answers.values() if each.cluster_id})
+    there = f"; those that answer belong to {', '.join(others)}" if others else ""
+    return (
+        f"the data folder of node {own.node_id} belongs to cluster {own.cluster_id}, and no node of it answers{there}. "
+        f"Start one of its voters, correct controller.quorum.voters, or give this node an empty folder"
+    )
+
+
+def nodes(ids: Iterable[int]) -> str:
+    """Format node ids as text: "node 1", "nodes 1 and 2"."""
+    named = sorted(ids)
+    return f"{'nodes' if len(named) > 1 else 'node'} {in_words(named)}"
+
+
+def _ids(ids: Iterable[int]) -> str:
+    return ", ".join(map(str, sorted(ids)))

@@ -1,0 +1,156 @@
+"""The partitions that the group has assigned to one consumer of this node."""
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from uuid import UUID
+
+from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies, NodeDueClock
+from ottla.cluster.messaging.consumers.group_topics import GroupDeadLetterTopic
+from ottla.cluster.messaging.consumers.in_flight_records import InFlightRecords
+from ottla.cluster.messaging.consumers.member_protocol import MemberPartition
+from ottla.cluster.messaging.consumers.node_logs import NodeLogs
+from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
+from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.cluster.messaging.consumers.partition_owner import NodePartitionOwner
+from ottla.errors import OttlaError
+from ottla.node_log import get_logger
+from ottla.retries.dead_letter_topic import SourcePartition
+from ottla.retries.partition_worker import PartitionWorker
+
+log = get_logger("consumers")
+
+REVOKED_MAX_WAIT_S = 30.0
+"""How long a client may take to acknowledge its records of a partition that the group assigns to another consumer."""
+RETRY_S = 1.0
+
+
+class AssignedPartitions:
+    """Runs a worker for each partition that the group assigns to the consumer."""
+
+    def __init__(
+        self,
+        node: ConsumerDependencies,
+        options: ConsumerOptions,
+        member_id: str,
+        commits: OffsetCommitter,
+        records: OutstandingRecords,
+        news: asyncio.Event,
+    ) -> None:
+        self._node = node
+        self._options = options
+        self._member_id = member_id
+        self._commits = commits
+        self._records = records
+        self._news = news
+        self._settings = options.dispatch_settings()
+        self._clock = NodeDueClock(node.clock)
+        self._workers: dict[MemberPartition, tuple[PartitionWorker, asyncio.Task[None]]] = {}
+        self._stopping: set[MemberPartition] = set()
+        self._tasks: asyncio.TaskGroup
+        self._logs: NodeLogs
+        self._dead_letters: GroupDeadLetterTopic
+        self.changes = 0
+        """Counts the changes of the assignment."""
+
+    def open(self, tasks: asyncio.TaskGroup) -> None:
+        """Run the workers in these tasks."""
+        self._tasks = tasks
+        self._logs = NodeLogs(self._node, tasks)
+        self._dead_letters = GroupDeadLetterTopic(self._logs, self._options.subscription.group, self._node.side_topics)
+
+    def close(self) -> None:
+        """Cancel the workers."""
+        for _, task in self._workers.values():
+            task.cancel()
+        self._logs.close()
+
+    def __bool__(self) -> bool:
+        """Return whether the consumer has any partitions."""
+        return bool(self._workers)
+
+    @property
+    def names(self) -> Sequence[tuple[str, int]]:
+        """Return the topic and number of each partition."""
+        return sorted((worker.source.topic, worker.source.partition) for worker, _ in self._workers.values())
+
+    @property
+    def are_settled(self) -> bool:
+        """Return whether no record is being processed and all offsets are committed."""
+        return not any(worker.busy or worker.position() for worker, _ in self._workers.values())
+
+    def open_workers(self) -> list[tuple[PartitionWorker, InFlightRecords]]:
+        """Return the workers that have claimed their partitions, and the records of each."""
+        return [
+            (worker, records)
+            for worker, _ in self._workers.values()
+            if worker.is_ready and (records := self._records.of_partition(worker.source[1:])) is not None
+        ]
+
+    # Called by the group member.
+
+    def certain(self) -> None:
+        """Resume deliveries, because the coordinator has confirmed that the partitions were not reassigned."""
+        self._news.set()
+
+    def start_reading(self, partitions: Iterable[MemberPartition]) -> None:
+        """Start a worker for each newly assigned partition."""
+        for each in partitions:
+            source = SourcePartition(self._options.subscription.group, self._topic(each.topic_id), each.partition)
+            owner = NodePartitionOwner(
+                source,
+                self._member_id,
+                self._records,
+                self._commits,
+                self._logs,
+                self._node.admin,
+                self._node.join_limiter,
+                latest=self._options.latest,
+            )
+            worker = PartitionWorker(source, self._settings, owner, self._logs, self._dead_letters, self._clock)
+            self._workers[each] = worker, self._tasks.create_task(self._run(worker))
+        self._changed()
+
+    def _topic(self, topic_id: UUID) -> str:
+        found = self._node.admin.image.topics_by_id.get(topic_id)
+        return found.name if found is not None else ""
+
+    async def _run(self, worker: PartitionWorker) -> None:
+        """Run a worker. If its retry log cannot be created, try again, so that other partitions are not affected."""
+        while True:
+            try:
+                await self._node.side_topics.make_retry_log(worker.source.group, worker.source.topic)
+                break
+            except OttlaError as error:
+                log.warning("a partition cannot be read yet", partition=str(worker.source), reason=str(error))
+                await asyncio.sleep(RETRY_S)
+        await worker.run()
+
+    async def stop_reading(
+        self, partitions: Iterable[MemberPartition] | None = None, max_wait_s: float = REVOKED_MAX_WAIT_S
+    ) -> None:
+        """Release partitions, None for all. The client has `max_wait_s` to acknowledge the records that it has."""
+        wanted = tuple(self._workers) if partitions is None else partitions
+        stopping = [each for each in wanted if each in self._workers and each not in self._stopping]
+        self._stopping.update(stopping)
+        try:
+            await asyncio.gather(*(self._stop_reading(each, max_wait_s) for each in stopping))
+        finally:
+            self._stopping.difference_update(stopping)
+        self._changed()
+
+    async def lose(self, partitions: Iterable[MemberPartition]) -> None:
+        """Drop partitions that other consumers already own."""
+        await self.stop_reading(partitions, 0)
+
+    async def _stop_reading(self, which: MemberPartition, max_wait_s: float) -> None:
+        worker, task = self._workers[which]
+        committed = await worker.leave(max_wait_s)
+        task.cancel()
+        await asyncio.wait((task,))
+        del self._workers[which]
+        self._records.close_partition(worker.source[1:], committed=committed)
+
+    def _changed(self) -> None:
+        self.changes += 1
+        self._news.set()

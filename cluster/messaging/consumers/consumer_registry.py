@@ -1,0 +1,142 @@
+"""All consumers that this node runs for its clients."""
+
+import asyncio
+from collections.abc import Coroutine, Iterable
+from typing import Any
+
+from ottla.callbacks import Callbacks
+from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
+from ottla.cluster.messaging.consumers.in_flight_records import RecordMemory
+from ottla.cluster.security.caller import Caller
+from ottla.errors import ErrorCode, OttlaError
+from ottla.node_log import get_logger
+
+log = get_logger("deliveries")
+
+GRACE_S = 1.0
+USUAL_BYTES = 128 << 20
+"""The memory for records that wait for their consumers, if the process has no memory limit."""
+
+
+class NotServingError(OttlaError):
+    """This node has just started or is about to stop."""
+
+    code = ErrorCode.BROKER_NOT_AVAILABLE
+    retriable = True
+
+
+class ConsumerRegistry:
+    """Runs consumers until they have left their groups. Their clients need not wait for that."""
+
+    def __init__(self, dependencies: ConsumerDependencies, memory: int | None) -> None:
+        """memory: the process's memory limit in bytes, None for no limit."""
+        self._dependencies = dependencies
+        self.record_memory = RecordMemory(USUAL_BYTES if memory is None else memory // 8)
+        """The memory for the records of all consumers."""
+        self._consumers: dict[str, HostedConsumer] = {}
+        self._tasks: asyncio.TaskGroup | None = None
+        dependencies.service_epoch.on_begin.add(self._confirm_memberships)
+        self._left = asyncio.Event()
+        self.is_closing = False
+        """Whether this node is stopping and accepts no new consumers."""
+        self.on_close: Callbacks[()] = Callbacks()
+
+    async def run(self) -> None:
+        """Run consumers until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            self._tasks = tasks
+            try:
+                await self._dependencies.service_epoch.run()
+            finally:
+                self._tasks = None
+
+    def supervise(self, work: Coroutine[Any, Any, None], whose: str) -> None:
+        """Run a background task for consumers. Raises NotServingError.
+
+        An unexpected exception ends only this task. whose: a member or a group, for the log.
+        """
+        if self._tasks is None:
+            work.close()
+            raise NotServingError("this node is not ready for consumers: try another one")
+        self._tasks.create_task(self._alone(work, whose))
+
+    async def _alone(self, work: Coroutine[Any, Any, None], whose: str) -> None:
+        try:
+            await work
+        except Exception:
+            log.exception("a consumer failed", whose=whose)
+
+    def new_id(self) -> str:
+        """Return an id that is unique over all nodes and restarts."""
+        return f"{self._dependencies.rng.getrandbits(96):x}"
+
+    def open(self, caller: Caller, terms: ConsumerOptions) -> HostedConsumer:
+        """Start a consumer, which reads until its `leave`. Raises NotServingError."""
+        self.check_open()
+        if not self._dependencies.lease.in_service:
+            raise NotServingError("this node has no lease from its cluster: try another one")
+        consumer = HostedConsumer(self._dependencies, caller, terms, self.record_memory)
+        self.supervise(self._run(consumer), consumer.member_id)
+        return consumer
+
+    def check_open(self) -> None:
+        """Raise NotServingError when this node is about to stop."""
+        if self.is_closing:
+            raise NotServingError("this node is stopping: try another one")
+
+    async def _run(self, consumer: HostedConsumer) -> None:
+        self._consumers[consumer.member_id] = consumer
+        try:
+            await consumer.run()
+        finally:
+            consumer.ended()
+            del self._consumers[consumer.member_id]
+            if not self._consumers:
+                self._left.set()
+
+    def service_changed(self, serves: bool) -> None:
+        """Start or suspend deliveries when this node gains or loses its lease.
+
+        Without a lease, other consumers may own the partitions, so nothing is delivered. A node that was only busy
+        renews its lease soon, and then thousands of streams need not be reopened.
+        """
+        self._dependencies.service_epoch.service_changed(serves)
+        if not serves:
+            asyncio.get_running_loop().call_later(GRACE_S, self._give_up)
+
+    def _give_up(self) -> None:
+        if self._dependencies.lease.in_service:
+            return
+        for consumer in tuple(self._consumers.values()):
+            consumer.give_up(NotServingError("this node has lost its cluster: open the stream on another node"))
+
+    def _confirm_memberships(self) -> None:
+        for consumer in self._consumers.values():
+            consumer.confirm_membership()
+
+    def wake(self, member_ids: Iterable[str]) -> None:
+        """Wake members because their coordinator has news for them."""
+        for each in member_ids:
+            consumer = self._consumers.get(each)
+            if consumer is not None:
+                consumer.wake()
+
+    def has(self, member_id: str) -> bool:
+        """Return whether a consumer runs here and has not left its group."""
+        return member_id in self._consumers
+
+    async def close(self, max_wait_s: float) -> None:
+        """Make all consumers leave their groups; each has `max_wait_s` to acknowledge its outstanding records.
+
+        New consumers are refused meanwhile. Otherwise a client that keeps pulling would prevent this node from
+        stopping, and acknowledgements would reach the group's new consumer, which does not know the records.
+        """
+        self.is_closing = True
+        self.on_close.run()
+        for consumer in tuple(self._consumers.values()):
+            consumer.leave(max_wait_s)
+        while self._consumers:
+            self._left.clear()
+            await self._left.wait()

@@ -1,0 +1,54 @@
+"""The parts of a node that its consumers depend on."""
+
+import asyncio
+import random
+from contextlib import suppress
+from typing import NamedTuple
+
+from ottla.clock import Clock
+from ottla.cluster.event_loop.coarse_timers import CoarseTimers
+from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
+from ottla.cluster.messaging.consumers.group_topics import GroupTopics
+from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
+from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
+from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
+from ottla.cluster.messaging.publishing.publish_service import PublishService
+from ottla.cluster.peers.incarnation import Incarnation
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.fetch import FetchService
+from ottla.retries.core.key_scheduler import NEVER_MS
+
+
+class ConsumerDependencies(NamedTuple):
+    """Gives consumers access to topics, groups and the time."""
+
+    incarnation: Incarnation
+    lease: BrokerLease
+    admin: AdminService
+    side_topics: GroupTopics
+    groups: GroupCoordinatorClient
+    leaders: PartitionLeaderClient
+    fetch: FetchService
+    publish: PublishService
+    clock: Clock
+    rng: random.Random
+    join_limiter: JoinLimiter
+    service_epoch: ServiceEpoch
+    timetable: CoarseTimers
+    lines: RepeatedLines
+
+
+class NodeDueClock:
+    """Provides the cluster's time to dispatchers; implements `ottla.retries.ports.DueClock`."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.now_ms = clock.wall_ms
+
+    async def wait(self, event: asyncio.Event, until_ms: int) -> None:
+        """Wait for the event, but no longer than until `until_ms`."""
+        left_s = None if until_ms == NEVER_MS else max(0.0, (until_ms - self.now_ms()) / 1000)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(left_s):
+                await event.wait()

@@ -1,0 +1,181 @@
+"""Sends the requests of the group members that this node hosts to their coordinators."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.groups.offsets import OffsetPartition
+from ottla.cluster.groups.settings import MemberClient
+from ottla.cluster.peers.network import Traffic
+from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator
+from ottla.cluster.services.groups import GroupService
+from ottla.errors import ErrorCode
+from ottla.kraft.metadata_cache import MetadataCache
+from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
+from ottla.wire.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+
+MOVING = frozenset(
+    {
+        ErrorCode.NOT_COORDINATOR,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode.BROKER_NOT_AVAILABLE,
+    }
+)
+"""Errors that end when the group's new coordinator is ready."""
+
+
+class MemberRef(NamedTuple):
+    """Identifies a member to its coordinator."""
+
+    group: str
+    member_id: str
+    epoch: int
+
+
+class PartitionOffset(NamedTuple):
+    """A group's position in a partition. offset: -1 if the group has none."""
+
+    topic: str
+    partition: int
+    offset: int
+    metadata: str
+
+
+class _CoordinatorQuery(msgspec.Struct, frozen=True, array_like=True):
+    """One of three requests: `heartbeat`, `positions` or `commit`."""
+
+    caller: Caller
+    heartbeat: tuple[ConsumerGroupHeartbeatRequest, MemberClient] | None = None
+    positions: tuple[MemberRef, Sequence[tuple[str, int]]] | None = None
+    commit: tuple[MemberRef, Sequence[PartitionOffset]] | None = None
+    seen: int = -1
+
+    @property
+    def group(self) -> str:
+        """Return the id of the group."""
+        if self.heartbeat is not None:
+            return self.heartbeat[0].group_id
+        about = self.positions or self.commit
+        return about[0].group if about is not None else ""
+
+
+class _CoordinatorAnswer(msgspec.Struct, frozen=True, array_like=True):
+    heartbeat: ConsumerGroupHeartbeatResponse | None = None
+    positions: Sequence[PartitionOffset] = ()
+    codes: Sequence[int] = ()
+
+
+ASK_COORDINATOR: RpcMethod[_CoordinatorQuery, _CoordinatorAnswer] = RpcMethod(
+    "GroupCoordinator", _CoordinatorQuery, _CoordinatorAnswer, Traffic.CLIENTS
+)
+"""Sent to the coordinator of a group."""
+
+
+class GroupCoordinatorClient:
+    """Sends requests to coordinators, and answers requests for groups that this node coordinates."""
+
+    def __init__(
+        self, groups: GroupService, location: CoordinatorLocator, metadata: MetadataCache, peers: PeerRpc
+    ) -> None:
+        self._groups = groups
+        self._metadata = metadata
+        self._coordinators = peers.register(ASK_COORDINATOR, self, location)
+
+    async def heartbeat(
+        self,
+        caller: Caller,
+        request: ConsumerGroupHeartbeatRequest,
+        client: MemberClient,
+        max_wait_s: float,
+        *,
+        seen: int = -1,
+    ) -> ConsumerGroupHeartbeatResponse:
+        """Send a member's heartbeat to the coordinator and return the answer.
+
+        seen: the metadata offset that the coordinator must have applied before it answers. Raises the errors of
+        `RpcEndpoint.ask_target`.
+        """
+        asked = _CoordinatorQuery(caller, heartbeat=(request, client), seen=seen)
+        answer = await self._coordinators.ask_target(asked, max_wait_s)
+        assert answer.heartbeat is not None
+        return answer.heartbeat
+
+    async def positions(
+        self, caller: Caller, who: MemberRef, partitions: Sequence[tuple[str, int]], max_wait_s: float
+    ) -> Sequence[PartitionOffset]:
+        """Return the group's committed positions, in the order of `partitions`. Raises the errors of `heartbeat`."""
+        asked = _CoordinatorQuery(caller, positions=(who, partitions))
+        return (await self._coordinators.ask_target(asked, max_wait_s)).positions
+
+    async def commit(
+        self, caller: Caller, who: MemberRef, positions: Sequence[PartitionOffset], max_wait_s: float
+    ) -> Sequence[int]:
+        """Commit positions and return a Kafka error code for each. Raises the errors of `heartbeat`."""
+        asked = _CoordinatorQuery(caller, commit=(who, positions))
+        return (await self._coordinators.ask_target(asked, max_wait_s)).codes
+
+    async def handle_rpc(self, asked: _CoordinatorQuery) -> _CoordinatorAnswer:
+        """Answer another node's request for a group that this node coordinates."""
+        caller = asked.caller
+        if asked.heartbeat is not None:
+            request, client = asked.heartbeat
+            await self._metadata.applied(asked.seen)
+            return _CoordinatorAnswer(heartbeat=await self._groups.consumer_heartbeat(caller, request, client))
+        if asked.positions is not None:
+            who, partitions = asked.positions
+            return _CoordinatorAnswer(positions=self._positions(caller, who, partitions))
+        if asked.commit is not None:
+            return _CoordinatorAnswer(codes=await self._commit(caller, *asked.commit))
+        return _CoordinatorAnswer()
+
+    def _positions(
+        self, caller: Caller, who: MemberRef, partitions: Sequence[tuple[str, int]]
+    ) -> list[PartitionOffset]:
+        found = self._groups.positions(
+            caller,
+            who.group,
+            [OffsetPartition(*each) for each in partitions],
+            member_id=who.member_id,
+            member_epoch=who.epoch,
+        )
+        return [PartitionOffset(*where, each.offset, each.metadata) for where, each in found.items()]
+
+    async def _commit(self, caller: Caller, who: MemberRef, positions: Sequence[PartitionOffset]) -> Sequence[int]:
+        topics: dict[str, list[OffsetCommitRequestPartition]] = {}
+        yield_budget = YieldBudget()
+        for topic, partition, offset, metadata in positions:
+            await yield_budget.pause()
+            topics.setdefault(topic, []).append(
+                OffsetCommitRequestPartition(
+                    partition_index=partition, committed_offset=offset, committed_metadata=metadata
+                )
+            )
+        answer = await self._groups.commit(
+            caller,
+            OffsetCommitRequest(
+                group_id=who.group,
+                generation_id_or_member_epoch=who.epoch,
+                member_id=who.member_id,
+                topics=tuple(
+                    OffsetCommitRequestTopic(name=name, partitions=tuple(partitions))
+                    for name, partitions in topics.items()
+                ),
+            ),
+        )
+        codes = {
+            (topic.name, each.partition_index): each.error_code for topic in answer.topics for each in topic.partitions
+        }
+        if not MOVING.isdisjoint(codes.values()):
+            # The commit will soon succeed. Returned as an error code, this would look like the loss of the partition.
+            raise CoordinatorNotAvailableError(f"the coordinator of group {who.group} is changing: try again")
+        return [codes[topic, partition] for topic, partition, _, _ in positions]

@@ -1,0 +1,134 @@
+"""A consumer for a client without an SDK: this node is the group's member, and delivers the records one by one."""
+
+import asyncio
+from contextlib import suppress
+
+from ottla.cluster.groups.consumer.host import HostNode
+from ottla.cluster.messaging.consumers.assigned_partitions import AssignedPartitions
+from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
+from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit, RecordMemory
+from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
+from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.cluster.security.caller import Caller
+from ottla.errors import OttlaError
+
+LEAVE_MAX_WAIT_S = 1.0
+"""How long a consumer without partitions waits for a slot to leave its group."""
+
+
+class HostedConsumer:
+    """Reads for one client from `run` until `leave`.
+
+    `records` holds the client's records, `partitions` the group's assignment, and `commits` commits offsets. `news` is
+    set when there may be something to send to the client.
+    """
+
+    def __init__(
+        self, node: ConsumerDependencies, caller: Caller, options: ConsumerOptions, memory: RecordMemory
+    ) -> None:
+        self._node = node
+        self._options = options
+        self._max_wait_s = 0.0
+        self._refusal: OttlaError | None = None
+        self._leaving = asyncio.Event()
+        self.is_leaving = False
+        """Whether the consumer is leaving its group."""
+        self.has_ended = False
+        self.news = asyncio.Event()
+        name = f"{node.rng.getrandbits(48):x}"
+        node_id, broker_epoch = node.incarnation.node_id, node.incarnation.broker_epoch
+        self.member_id = HostNode(node_id, broker_epoch).member_id(name)
+        """The member's id in its group."""
+        self._member = HostedGroupMember(
+            node.groups, node.join_limiter, node.service_epoch, caller, self.member_id, options.subscription, node.rng
+        )
+        self.commits = OffsetCommitter(node.groups, caller, options.subscription.group, self._member, self.news)
+        limit = InFlightLimit(options.max_records, options.max_bytes)
+        self.records = OutstandingRecords(f"{node_id}-{name}", limit, memory, self.commits, self.news)
+        self.partitions = AssignedPartitions(node, options, self.member_id, self.commits, self.records, self.news)
+
+    @property
+    def refusal(self) -> OttlaError | None:
+        """Return the error that has ended the group membership."""
+        return self._refusal or self._member.refusal
+
+    async def run(self) -> None:
+        """Run until `leave`, or until the group refuses the consumer (`refusal`)."""
+        async with asyncio.TaskGroup() as tasks:
+            self.partitions.open(tasks)
+            working = tasks.create_task(self._member.run(self.partitions))
+            committing = tasks.create_task(self.commits.run(self.partitions))
+            leaving = tasks.create_task(self._leaving.wait())
+            try:
+                await asyncio.wait((working, leaving), return_when=asyncio.FIRST_COMPLETED)
+                await self._leave_group(working)
+            finally:
+                leaving.cancel()
+                committing.cancel()
+                self.partitions.close()
+
+    async def _leave_group(self, working: asyncio.Task[None]) -> None:
+        if not self.partitions:
+            await self._node.join_limiter.end()
+        was_member = not working.done()
+        working.cancel()
+        await asyncio.wait((working,))
+        # A member without partitions may skip the leave request: the next member sweep removes it.
+        must_leave = self.partitions or self._member.has_partitions
+        with suppress(TimeoutError):
+            async with self._node.join_limiter.turn(None if must_leave else LEAVE_MAX_WAIT_S):
+                await self.partitions.stop_reading(max_wait_s=self._max_wait_s)
+                if was_member:
+                    await self._member.leave()
+
+    def leave(self, max_wait_s: float) -> None:
+        """Deliver no more records. Leave the group when all are settled, or after `max_wait_s`."""
+        self.is_leaving = True
+        self.records.stop_delivering()
+        self._max_wait_s = max_wait_s
+        self._leaving.set()
+
+    def abandon(self) -> None:
+        """Leave the group because the client has disconnected.
+
+        If deliveries are limited, its records count as delivered, unless this node has ended the stream itself.
+        """
+        if self._options.max_deliveries and not self.is_leaving:
+            self.records.abandon()
+        self.leave(0)
+
+    def give_up(self, refusal: OttlaError) -> None:
+        """End the stream with an error, because this node can no longer serve the client."""
+        self._refusal = refusal
+        self.leave(0)
+
+    def ended(self) -> None:
+        """Release the records after `run`, and wake the client's stream."""
+        self.has_ended = True
+        self.news.set()
+        self.records.close()
+
+    def wake(self) -> None:
+        """Send a heartbeat soon, because the coordinator has a change for this member."""
+        self._member.wake()
+
+    def confirm_membership(self) -> None:
+        """Confirm the membership because the node has a lease again. Without partitions this is not urgent."""
+        if self.partitions:
+            self._member.wake()
+
+    def take(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
+        """Return the next records, or none while the partitions may have been reassigned."""
+        if not (self._node.lease.holds and self._member.is_certain):
+            return []
+        return self.records.take(max_bytes, max_records)
+
+    @property
+    def is_settled(self) -> bool:
+        """Return whether no record is outstanding and every acknowledgement is committed and reported."""
+        commits = self.commits
+        return not (self.records.has_held_record or commits.have_outcomes or commits.have_changed) and (
+            self.partitions.are_settled
+        )

@@ -1,0 +1,338 @@
+"""Delivers the records of one partition and tracks which are in flight."""
+
+import asyncio
+from collections import deque
+from typing import NamedTuple, Protocol
+
+from ottla.cluster.messaging.consumers.ack_ids import AckId
+from ottla.cluster.messaging.consumers.node_log_reader import READ_BYTES
+from ottla.node_log import get_logger
+from ottla.records.record import Record
+from ottla.retries.core.actions import HandlerCall
+from ottla.retries.core.dead_letter_records import FailureReason
+from ottla.retries.core.policy import Failure
+from ottla.retries.dead_letter_topic import SourcePartition
+from ottla.retries.dispatcher import Dispatcher
+from ottla.retries.ports import LogReader, RecordGoneError
+from ottla.retries.record_lookup import size_of
+
+log = get_logger("deliveries")
+
+PARTITION_BYTES = 8 << 20
+"""The memory for the records of one partition in one consumer."""
+REJECTED = FailureReason(message="rejected by its consumer", non_retryable=True)
+REFUSED = FailureReason(message="not acknowledged by its consumer")
+
+
+class DeliveredRecord(NamedTuple):
+    """A record on its way to a client.
+
+    size: its memory in bytes. alone: no other record may be in flight with it (`HandlerCall`).
+    """
+
+    source: SourcePartition
+    record: Record
+    attempt: int
+    ack_id: str
+    size: int
+    alone: bool = False
+
+
+class InFlightLimit:
+    """Limits the number and size of the records in flight to one client."""
+
+    def __init__(self, records: int, size: int) -> None:
+        self._records = records
+        self._bytes = size
+
+    @property
+    def is_spent(self) -> bool:
+        """Return whether the limit is reached. The last record may exceed it."""
+        return self._records <= 0 or self._bytes <= 0
+
+    def spend(self, size: int) -> None:
+        """Count a record that is now in flight."""
+        self._records -= 1
+        self._bytes -= size
+
+    def refund(self, size: int) -> None:
+        """Subtract a record that has been acknowledged or returned."""
+        self._records += 1
+        self._bytes += size
+
+
+class RecordMemory:
+    """The node's memory budget for records that wait for their consumers, over all partitions.
+
+    A partition may exceed its fair share while the budget lasts. It may always use its fair share, so consumers that
+    acknowledge nothing do not stop the others. Shares shrink with each new partition, so all partitions together may
+    exceed the budget by a factor that grows with the logarithm of their number.
+    """
+
+    def __init__(self, size: int) -> None:
+        """size: the budget in bytes."""
+        self._size = size
+        self._waiting: dict[asyncio.Event, None] = {}
+        self.partitions = 0
+        """The number of partitions being read."""
+        self.used = 0
+        """The bytes used by all records in memory."""
+
+    def admits(self, held: int) -> bool:
+        """Return whether a partition with `held` bytes in memory may read more."""
+        fair_share = self._size // max(1, self.partitions)
+        return held < PARTITION_BYTES and (held < fair_share or self.used < self._size)
+
+    def change(self, size: int) -> None:
+        """Add `size` bytes to the memory in use; a negative size releases memory."""
+        self.used += size
+        if size < 0:
+            left = self._size - self.used
+            while self._waiting and left > 0:
+                # Wake those that have waited longest first.
+                first = next(iter(self._waiting))
+                del self._waiting[first]
+                first.set()
+                left -= READ_BYTES
+
+    def wake_later(self, event: asyncio.Event) -> None:
+        """Set the event when other partitions have released memory."""
+        self._waiting[event] = None
+
+    def forget(self, event: asyncio.Event) -> None:
+        """Remove an event that no longer waits."""
+        self._waiting.pop(event, None)
+
+
+class ReadyPartitions(Protocol):
+    """Collects partitions that have records to deliver."""
+
+    def is_ready(self, in_flight: "InFlightRecords", /) -> None:
+        """Add a partition that may have records."""
+        ...
+
+
+class InFlightRecords:
+    """Delivers the records of a partition until the partition is claimed again or released; implements `Executor`."""
+
+    def __init__(
+        self,
+        name: str,
+        dispatcher: Dispatcher,
+        tail: LogReader,
+        credit: InFlightLimit,
+        room: RecordMemory,
+        queue: "ReadyPartitions",
+    ) -> None:
+        """name: unique in the cluster."""
+        self.name = name
+        self._dispatcher = dispatcher
+        self._tail = tail
+        self._credit = credit
+        self._room = room
+        self._counted = 0
+        room.partitions += 1
+        self._queue = queue
+        self._out: dict[int, DeliveredRecord] = {}
+        self._settled: list[str] = []
+        self._fetched: deque[tuple[HandlerCall, Record]] = deque()
+        self._fetching: dict[asyncio.Task[None], HandlerCall] = {}
+        self._moved, self._empty = asyncio.Event(), asyncio.Event()
+        self._closed = False
+        self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._feeding: asyncio.Task[None] | None = asyncio.get_running_loop().create_task(self._feed())
+        self._feeding.add_done_callback(self._ended)
+
+    @property
+    def busy(self) -> int:
+        """Return the number of records in flight."""
+        return len(self._out)
+
+    def wake(self) -> None:
+        """Check for records to deliver."""
+        self._count()
+        self._moved.set()
+        if not self._closed:
+            self._queue.is_ready(self)
+
+    def next(self) -> DeliveredRecord | None:
+        """Return the next record that may be delivered."""
+        while not self._closed:
+            if self._fetched:
+                run, record = self._fetched.popleft()
+                return self._delivery(run, record)
+            found = self._dispatcher.begin()
+            if found is None:
+                return None
+            here = self._dispatcher.here(found.offset)
+            if here is not None:
+                return self._delivery(found, here)
+            task = asyncio.get_running_loop().create_task(self._fetch(found))
+            self._fetching[task] = found
+            task.add_done_callback(self._ended)
+        return None
+
+    def _delivery(self, run: HandlerCall, record: Record) -> DeliveredRecord:
+        ack_id = str(AckId(self.name, run.offset, run.attempt))
+        found = DeliveredRecord(self._dispatcher.source, record, run.attempt, ack_id, size_of(record), run.alone)
+        self._out[run.offset] = found
+        self._credit.spend(found.size)
+        return found
+
+    async def _fetch(self, run: HandlerCall) -> None:
+        """Read a record that waits for its retry."""
+        try:
+            record = await self._dispatcher.fetch(run.offset)
+        except RecordGoneError as error:
+            log.error(
+                "a record waiting for a retry was lost",
+                partition=str(self._dispatcher.source),
+                offset=run.offset,
+                reason=str(error),
+            )
+            self._dispatcher.succeeded(run.offset)
+        else:
+            self._fetched.append((run, record))
+        self._queue.is_ready(self)
+
+    def is_in_flight(self, delivery: DeliveredRecord) -> bool:
+        """Return whether the record is still in flight to this client."""
+        return self._out.get(delivery.record.offset) is delivery
+
+    def acknowledge(self, ack_id: str, offset: int, attempt: int) -> bool:
+        """Acknowledge a record.
+
+        Returns False if this delivery no longer counts because the record was delivered again since.
+        """
+        found = self._out.get(offset)
+        if found is not None and found.attempt == attempt:
+            self._dispatcher.succeeded(offset)
+            self._over(found)
+        elif found is not None or not self._dispatcher.is_finished(offset):
+            return False
+        self._settled.append(ack_id)
+        return True
+
+    def acknowledge_before(self, offset: int) -> None:
+        """Acknowledge all records in flight before an offset."""
+        for each in [each for each in self._out if each < offset]:
+            delivery = self._out[each]
+            self.acknowledge(delivery.ack_id, each, delivery.attempt)
+
+    def refuse(self, offset: int, attempt: int, after_ms: int, *, reject: bool) -> bool:
+        """Deliver a record again after `after_ms`, or never with `reject`. Returns False if it is no longer in
+        flight.
+        """
+        found = self._out.get(offset)
+        if found is None or found.attempt != attempt:
+            return False
+        reason = REJECTED if reject else REFUSED
+        self._dispatcher.failed(offset, reason, Failure(reject, after_ms))
+        self._over(found)
+        return True
+
+    def return_unprocessed(self, offset: int, attempt: int) -> None:
+        """Return a record that the client never received. This does not count as a delivery."""
+        found = self._out.get(offset)
+        if found is None or found.attempt != attempt:
+            return
+        self._dispatcher.returned(offset)
+        self._over(found)
+
+    def refuse_too_large(self, delivery: DeliveredRecord, reason: str) -> None:
+        """Count a record that its client cannot receive as a failed delivery."""
+        failure = Failure(kept=True)
+        self._dispatcher.failed(delivery.record.offset, FailureReason(message=reason), failure)
+        self._over(delivery)
+
+    def abandon(self, unsent: DeliveredRecord | None, *, alone: bool) -> None:
+        """End deliveries to a client that has disconnected.
+
+        All its records count as delivered except `unsent`. alone: it had only one record.
+        """
+        for offset, delivery in tuple(self._out.items()):
+            if delivery is not unsent:
+                self._dispatcher.abandoned(offset, alone=alone)
+                self._over(delivery)
+
+    def _over(self, delivery: DeliveredRecord) -> None:
+        del self._out[delivery.record.offset]
+        self._credit.refund(delivery.size)
+        if not self._out:
+            self._empty.set()
+        self.wake()
+
+    def settled(self) -> list[str]:
+        """Return the ids acknowledged since the last call.
+
+        They are committed with the position that follows `until_written`.
+        """
+        found, self._settled = self._settled, []
+        return found
+
+    async def until_written(self) -> bool:
+        """Wait for pending writes to the retry log. Returns whether all have succeeded."""
+        return await self._dispatcher.settle()
+
+    async def drain(self, max_wait_s: float) -> None:
+        """Deliver nothing more and wait for acknowledgements. The remaining records go to other consumers."""
+        self._closed = True
+        for each in (self._feeding, *self._fetching):
+            if each is not None:
+                each.cancel()
+        if self._out and max_wait_s > 0:
+            self._empty.clear()
+            try:
+                async with asyncio.timeout(max_wait_s):
+                    await self._empty.wait()
+            except TimeoutError:
+                log.info(
+                    "unacknowledged records go to other consumers",
+                    partition=str(self._dispatcher.source),
+                    records=len(self._out),
+                )
+        runs = (*self._fetching.values(), *(run for run, _ in self._fetched))
+        out, self._out = self._out, {}
+        self._fetching.clear()
+        self._fetched.clear()
+        for delivery in out.values():
+            self._credit.refund(delivery.size)
+        # A record that was just fetched may be in both collections.
+        for offset in dict.fromkeys((*(run.offset for run in runs), *out)):
+            self._dispatcher.returned(offset)
+
+    def release(self) -> None:
+        """Release the memory of the records after `drain`, when nothing more is written for the partition."""
+        self._dispatcher.close()
+        if self._counted >= 0:
+            self._room.partitions -= 1
+            self._room.forget(self._moved)
+            self._room.change(-self._counted)
+            self._counted = -1
+
+    def _count(self) -> None:
+        """Update the node's memory budget."""
+        held = self._dispatcher.bytes_here
+        if self._counted not in (held, -1):
+            change, self._counted = held - self._counted, held
+            self._room.change(change)
+
+    async def _feed(self) -> None:
+        while True:
+            while not self._dispatcher.room or not self._room.admits(self._dispatcher.bytes_here):
+                self._moved.clear()
+                self._room.wake_later(self._moved)
+                await self._moved.wait()
+            self._room.forget(self._moved)
+            self._dispatcher.feed(await self._tail.read())
+            self._count()
+            # Yield, because a long log would delay other tasks.
+            await asyncio.sleep(0)
+
+    def _ended(self, task: "asyncio.Task[None]") -> None:
+        self._fetching.pop(task, None)
+        if task is self._feeding:
+            # A cancelled task refers to this object. Breaking the reference cycle frees the memory at once.
+            self._feeding = None
+        if not task.cancelled() and (error := task.exception()) and not self.failed.done():
+            self.failed.set_exception(error)

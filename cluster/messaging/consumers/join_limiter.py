@@ -1,0 +1,37 @@
+"""Limits how many consumers of a node join or leave groups at a time, so that thousands do not block other work."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager
+
+from ottla.cluster.event_loop.round_limiter import RoundLimiter
+
+AT_ONCE = 4
+"""The number of slots. When the cluster is busy, each join takes longer, so fewer complete per second."""
+LONGEST_S = 0.5
+"""A join whose coordinator does not answer releases its slot after this time."""
+
+
+class JoinLimiter:
+    """Provides slots for joining and leaving."""
+
+    def __init__(self) -> None:
+        self._places = asyncio.Semaphore(AT_ONCE)
+        self._ends = RoundLimiter()
+
+    @asynccontextmanager
+    async def turn(self, max_wait_s: float | None = None) -> AsyncIterator[None]:
+        """Hold a slot for a join or a leave. Raises TimeoutError when none is free in time."""
+        async with asyncio.timeout(max_wait_s):
+            await self._places.acquire()
+        with ExitStack() as place:
+            place.callback(self._places.release)
+            late = asyncio.get_running_loop().call_later(LONGEST_S, place.close)
+            try:
+                yield
+            finally:
+                late.cancel()
+
+    async def end(self) -> None:
+        """Wait for a slot to clean up a consumer without partitions."""
+        await self._ends.acquire()

@@ -1,0 +1,135 @@
+"""The member's side of the KIP-848 protocol. Pure.
+
+The coordinator sends the partitions that the member should own, and the member reports those that it owns. The member
+first stops reading revoked partitions and reports that with the next heartbeat. Only then does another member get
+them.
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+from uuid import UUID
+
+from ottla.wire.messages.consumer_group_heartbeat import (
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+    TopicPartitions,
+)
+
+JOINING, LEAVING, LEAVING_FOR_A_WHILE = 0, -1, -2
+
+
+class MemberPartition(NamedTuple):
+    """A partition, identified by its topic id."""
+
+    topic_id: UUID
+    partition: int
+
+
+class GroupSubscription(NamedTuple):
+    """A member's subscription. pattern: an RE2 expression that replaces `topics`, or empty."""
+
+    group: str
+    topics: tuple[str, ...]
+    pattern: str
+    instance_id: str | None
+    rebalance_timeout_ms: int
+
+
+class AssignmentChange(NamedTuple):
+    """Partitions to start and to stop reading."""
+
+    begin: frozenset[MemberPartition]
+    end: frozenset[MemberPartition]
+
+
+class MemberProtocol:
+    """Creates heartbeat requests and applies the coordinator's answers."""
+
+    def __init__(self, member_id: str, wanted: GroupSubscription) -> None:
+        self.member_id = member_id
+        self.wanted = wanted
+        self.epoch = JOINING
+        self._has: frozenset[MemberPartition] = frozenset()
+        self._ending: frozenset[MemberPartition] = frozenset()
+        self._told: frozenset[MemberPartition] | None = None
+
+    @property
+    def has_news(self) -> bool:
+        """Return whether a heartbeat should be sent before the next one is due."""
+        return self.epoch == JOINING or self._told != self._has
+
+    @property
+    def has_partitions(self) -> bool:
+        """Return whether other members must wait for this one to leave before they get its partitions."""
+        return bool(self._has) or self.wanted.instance_id is not None
+
+    def request(self) -> ConsumerGroupHeartbeatRequest:
+        """Return the next heartbeat.
+
+        It is always complete. The answer then is, too, so a lost answer does no harm.
+        """
+        wanted = self.wanted
+        return ConsumerGroupHeartbeatRequest(
+            group_id=wanted.group,
+            member_id=self.member_id,
+            member_epoch=self.epoch,
+            instance_id=wanted.instance_id,
+            rebalance_timeout_ms=wanted.rebalance_timeout_ms,
+            subscribed_topic_names=wanted.topics,
+            subscribed_topic_regex=wanted.pattern or None,
+            topic_partitions=_by_topic(self._has),
+        )
+
+    def leaving(self) -> ConsumerGroupHeartbeatRequest:
+        """Return the last heartbeat. A static member's partitions are kept for its return."""
+        return ConsumerGroupHeartbeatRequest(
+            group_id=self.wanted.group,
+            member_id=self.member_id,
+            member_epoch=LEAVING if self.wanted.instance_id is None else LEAVING_FOR_A_WHILE,
+            instance_id=self.wanted.instance_id,
+            topic_partitions=None,
+        )
+
+    def answered(
+        self, request: ConsumerGroupHeartbeatRequest, answer: ConsumerGroupHeartbeatResponse
+    ) -> AssignmentChange:
+        """Apply the coordinator's answer to a request."""
+        self.epoch = answer.member_epoch
+        if request.topic_partitions is not None:
+            self._told = frozenset(
+                MemberPartition(each.topic_id, number)
+                for each in request.topic_partitions
+                if each.topic_id is not None
+                for number in each.partitions
+            )
+        if answer.assignment is None:
+            return AssignmentChange(frozenset(), frozenset())
+        target = frozenset(
+            MemberPartition(each.topic_id, number)
+            for each in answer.assignment.topic_partitions
+            if each.topic_id is not None
+            for number in each.partitions
+        )
+        begin, end = target - self._has, self._has - target - self._ending
+        self._has |= begin
+        self._ending |= end
+        return AssignmentChange(begin, end)
+
+    def ended(self, partitions: Iterable[MemberPartition]) -> None:
+        """Record that these partitions are no longer read."""
+        gone = frozenset(partitions)
+        self._has -= gone
+        self._ending -= gone
+
+    def fenced(self) -> frozenset[MemberPartition]:
+        """Rejoin, because the group does not know this member any more. Returns the partitions that it owned."""
+        lost, self._has, self._ending = self._has, frozenset(), frozenset()
+        self.epoch, self._told = JOINING, None
+        return lost
+
+
+def _by_topic(partitions: Iterable[MemberPartition]) -> tuple[TopicPartitions, ...]:
+    topics: dict[UUID, list[int]] = {}
+    for topic_id, number in sorted(partitions):
+        topics.setdefault(topic_id, []).append(number)
+    return tuple(TopicPartitions(topic_id=topic_id, partitions=tuple(numbers)) for topic_id, numbers in topics.items())

@@ -1,0 +1,130 @@
+"""Reads one partition continuously: from this node's replica while it is in sync, otherwise from the leader."""
+
+import asyncio
+from collections.abc import Sequence
+
+from ottla.cluster.event_loop.coarse_timers import Due
+from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, ReadBatches
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.security.caller import THIS_BROKER
+from ottla.cluster.services.fetch import FetchClient, FetchPosition
+from ottla.errors import ErrorCode, OttlaError
+from ottla.node_log import get_logger
+from ottla.records.record import Record
+
+log = get_logger("deliveries")
+
+READ_BYTES = 256 << 10
+WAIT_S = 5.0
+"""After this time without new records, the reader checks which node to read from."""
+ANY_REPLICA = FetchClient(any_replica=True)
+
+
+class LogTruncatedError(OttlaError):
+    """A partition has lost records that were already read, so it must be claimed again."""
+
+    code = ErrorCode.OFFSET_OUT_OF_RANGE
+    retriable = True
+
+
+class NodeLogReader:
+    """Reads one partition from a start offset on; implements `LogReader`."""
+
+    def __init__(self, dependencies: ConsumerDependencies, topic: str, partition: int, start: int | None) -> None:
+        """start: None for the first record."""
+        self._node = dependencies
+        self._topic = topic
+        self._partition = partition
+        self._next = start
+        self._unpacking = BatchUnpacker(b"", 0, "", dependencies.lines)
+        self._moved = asyncio.Event()
+        self._due: Due = {}
+
+    async def read(self) -> Sequence[Record]:
+        """Return the next records, as soon as there are any. Raises OttlaError when the topic was deleted."""
+        while True:
+            if found := await self._unpacking.next():
+                return found
+            if self._next is None:
+                ask = GetOffsetRange(self._topic, self._partition)
+                self._next = (await self._node.leaders.ask(ask)).start
+            try:
+                batches, following = await self._some(self._next)
+            except OttlaError as error:
+                if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
+                    raise
+                # The next records were deleted, by retention or on request.
+                await self._skip_deleted(self._next)
+                continue
+            if len(batches):
+                where = f"{self._topic}-{self._partition}"
+                self._unpacking = BatchUnpacker(batches, self._next, where, self._node.lines)
+                self._next = following
+
+    def close(self) -> None:
+        """Do nothing: a reader holds no resources."""
+
+    async def _some(self, offset: int) -> tuple[memoryview | bytes, int]:
+        while (replica := self._own_replica()) is not None:
+            request = FetchPosition(self._topic, self._partition, offset, -1, READ_BYTES)
+            found = self._node.fetch.read(THIS_BROKER, request, READ_BYTES, reader=ANY_REPLICA)
+            if found.error is not None:
+                break
+            if len(found.batches):
+                return found.batches, found.next_offset
+            await self._news_of(replica)
+        asked = ReadBatches(self._topic, self._partition, offset, READ_BYTES, int(WAIT_S * 1000))
+        told = await self._node.leaders.ask(asked)
+        return told.batches, told.next_offset
+
+    def _own_replica(self) -> Partition | None:
+        """Return this node's replica if it is in sync."""
+        found = self._node.admin.image.partition(self._topic, self._partition)
+        if found is None or self._node.incarnation.node_id not in found.isr:
+            return None
+        try:
+            return self._node.fetch.partition(THIS_BROKER, self._topic, self._partition)
+        except OttlaError:
+            # The leader reports the reason.
+            return None
+
+    async def _news_of(self, replica: Partition) -> None:
+        """Wait until the replica has new records or another node must be asked."""
+        self._moved.clear()
+        replica.on_commit.add(self._moved.set)
+        self._look_later()
+        try:
+            await self._moved.wait()
+        finally:
+            replica.on_commit.discard(self._moved.set)
+            self._due.pop(self, None)
+
+    def _look_later(self) -> None:
+        now_s = asyncio.get_running_loop().time()
+        self._due = self._node.timetable.add(self, now_s, WAIT_S)
+
+    def time_is_up(self) -> None:
+        """Wake up only if something has changed: thousands of readers wait, and a wake-up costs more than a check."""
+        replica = self._own_replica()
+        if replica is not None and replica.high_watermark == self._next:
+            self._look_later()
+        else:
+            self._moved.set()
+
+    async def _skip_deleted(self, offset: int) -> None:
+        """Continue at the first available record. Raises LogTruncatedError if the log ends before `offset`."""
+        told = await self._node.leaders.ask(GetOffsetRange(self._topic, self._partition))
+        where = f"{self._topic}-{self._partition}"
+        if told.end < offset:
+            # Clients with records in flight would receive other records with the same offsets.
+            raise LogTruncatedError(f"{where} ends at {told.end}, and {offset} was next: it was truncated or recreated")
+        if offset < told.start:
+            log.warning(
+                "records were deleted before the group read them",
+                partition=where,
+                first_offset=offset,
+                next_offset=told.start,
+            )
+            self._next = told.start

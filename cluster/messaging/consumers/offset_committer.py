@@ -1,0 +1,154 @@
+"""Commits the offsets of a consumer's partitions, together with their acknowledgements."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Protocol
+
+from ottla.cluster.messaging.consumers.group_coordinator_client import (
+    GroupCoordinatorClient,
+    MemberRef,
+    PartitionOffset,
+)
+from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
+from ottla.cluster.messaging.consumers.in_flight_records import InFlightRecords
+from ottla.cluster.security.caller import Caller
+from ottla.errors import ErrorCode, OttlaError
+from ottla.node_log import get_logger
+from ottla.retries.partition_worker import PartitionWorker
+
+log = get_logger("deliveries")
+
+RESTS, REST_MAX_S = 3, 0.1
+"""The pause after a commit, as a multiple of its duration: a busy cluster gets fewer, larger commits."""
+MAX_WAIT_S = 10.0
+
+
+class OffsetCommitRefusedError(OttlaError):
+    """The coordinator refused to commit a position of the group."""
+
+    code = ErrorCode.STALE_MEMBER_EPOCH
+
+
+class CommittingConsumer(Protocol):
+    """The consumer, as used by its offset committer."""
+
+    def open_workers(self) -> Sequence[tuple[PartitionWorker, InFlightRecords]]:
+        """Return the partitions that are currently delivered."""
+        ...
+
+
+class OffsetCommitter:
+    """Commits positions to the group's coordinator during `run`, and reports the acknowledgements they cover."""
+
+    def __init__(
+        self, groups: GroupCoordinatorClient, caller: Caller, group: str, member: HostedGroupMember, news: asyncio.Event
+    ) -> None:
+        """news: set when there may be something to send to the client."""
+        self._groups = groups
+        self._caller = caller
+        self._group = group
+        self._member = member
+        self._news = news
+        self._changed = asyncio.Event()
+        # Only one commit at a time: if one overtook another, the group's position would go back.
+        self._committing = asyncio.Lock()
+        self._unkept: dict[InFlightRecords, list[str]] = {}
+        self._acked: list[str] = []
+        self._lost: list[str] = []
+
+    def change(self) -> None:
+        """Schedule a commit because positions may have changed, and wake the client's stream."""
+        self._changed.set()
+        self._news.set()
+
+    @property
+    def have_changed(self) -> bool:
+        """Return whether there are changes that `run` has not processed yet."""
+        return self._changed.is_set()
+
+    def lose(self, ack_id: str) -> None:
+        """Report an acknowledgement that came too late."""
+        self._lost.append(ack_id)
+
+    def close(self, in_flight: InFlightRecords, *, kept: bool) -> None:
+        """Settle the acknowledgements of a partition that is released or claimed again.
+
+        kept: whether the final position, which covers them all, was committed.
+        """
+        acks = [*self._unkept.pop(in_flight, ()), *in_flight.settled()]
+        (self._acked if kept else self._lost).extend(acks)
+
+    def take_outcomes(self) -> tuple[list[str], list[str]]:
+        """Return the acknowledgements that were committed or came too late since the last call."""
+        found = self._acked, self._lost
+        self._acked, self._lost = [], []
+        return found
+
+    @property
+    def have_outcomes(self) -> bool:
+        """Return whether `take_outcomes` would return anything."""
+        return bool(self._acked or self._lost)
+
+    async def committed(self, topic: str, partition: int) -> tuple[int, str] | None:
+        """Return the group's committed position and its metadata."""
+        who = MemberRef(self._group, "", -1)
+        (found,) = await self._groups.positions(self._caller, who, [(topic, partition)], MAX_WAIT_S)
+        return None if found.offset < 0 else (found.offset, found.metadata)
+
+    async def keep(self, topic: str, partition: int, position: tuple[int, str]) -> None:
+        """Commit one position at once. Raises OttlaError when another member owns the partition."""
+        async with self._committing:
+            (code,) = await self._commit([PartitionOffset(topic, partition, *position)])
+        if code:
+            raise OffsetCommitRefusedError(f"the coordinator refused the commit: {ErrorCode(code).name}")
+
+    async def run(self, consumer: CommittingConsumer) -> None:
+        """Commit changed positions until cancelled."""
+        loop = asyncio.get_running_loop()
+        while True:
+            await self._changed.wait()
+            self._changed.clear()
+            began_s = loop.time()
+            try:
+                await self._commit_changes(consumer)
+            except OttlaError as error:
+                log.info("positions are not committed yet", group=self._group, reason=str(error))
+                self._changed.set()
+            else:
+                self._news.set()
+            await asyncio.sleep(min(RESTS * (loop.time() - began_s), REST_MAX_S))
+
+    async def _commit_changes(self, consumer: CommittingConsumer) -> None:
+        """Commit all changed positions in one request."""
+        written: list[tuple[PartitionWorker, InFlightRecords]] = []
+        for worker, in_flight in consumer.open_workers():
+            acks = in_flight.settled()
+            if acks:
+                self._unkept.setdefault(in_flight, []).extend(acks)
+                if not await in_flight.until_written():
+                    continue
+            written.append((worker, in_flight))
+        async with self._committing:
+            still_open = set(consumer.open_workers())
+            changed: list[tuple[PartitionWorker, InFlightRecords, PartitionOffset]] = []
+            for worker, in_flight in written:
+                if (worker, in_flight) in still_open:
+                    position = worker.position()
+                    if position is None:
+                        self._are_kept(in_flight)
+                    else:
+                        changed.append((worker, in_flight, PartitionOffset(*worker.source[1:], *position)))
+            if not changed:
+                return
+            codes = await self._commit([offset for _, _, offset in changed])
+            for (worker, in_flight, offset), code in zip(changed, codes, strict=True):
+                if not code:
+                    worker.committed(offset[2:])
+                    self._are_kept(in_flight)
+
+    async def _commit(self, positions: Sequence[PartitionOffset]) -> Sequence[int]:
+        return await self._groups.commit(self._caller, self._member.ref, positions, MAX_WAIT_S)
+
+    def _are_kept(self, in_flight: InFlightRecords) -> None:
+        """Report the acknowledgements that a committed position covers."""
+        self._acked += self._unkept.pop(in_flight, ())

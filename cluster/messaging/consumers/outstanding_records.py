@@ -1,0 +1,183 @@
+"""The records that are delivered to one client, over all its partitions."""
+
+import asyncio
+from collections.abc import Iterable
+
+from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
+from ottla.cluster.messaging.consumers.in_flight_records import (
+    DeliveredRecord,
+    InFlightLimit,
+    InFlightRecords,
+    RecordMemory,
+)
+from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
+from ottla.retries.dispatcher import Dispatcher
+from ottla.retries.ports import LogReader
+
+
+class OutstandingRecords:
+    """Delivers the records of all partitions in turn, and passes acknowledgements on to the partitions."""
+
+    def __init__(
+        self, name: str, limit: InFlightLimit, memory: RecordMemory, commits: OffsetCommitter, news: asyncio.Event
+    ) -> None:
+        """name: unique in the cluster. news: set when there may be something to send to the client."""
+        self._name = name
+        self._limit = limit
+        self._memory = memory
+        self._commits = commits
+        self._news = news
+        self._partitions: dict[str, InFlightRecords] = {}
+        self._latest: dict[tuple[str, int], InFlightRecords] = {}
+        self._ready: dict[InFlightRecords, None] = {}
+        self._readings = 0
+        self._held: DeliveredRecord | None = None
+        self._last: DeliveredRecord | None = None
+        self.is_stopped = False
+        """Whether delivery has stopped."""
+
+    def stop_delivering(self) -> None:
+        """Deliver no more records. The client can still acknowledge those that it has."""
+        self.is_stopped = True
+        self._news.set()
+
+    # Partitions.
+
+    def open_partition(self, dispatcher: Dispatcher, tail: LogReader) -> InFlightRecords:
+        """Deliver records of a partition from now on."""
+        self._readings += 1
+        opened = InFlightRecords(f"{self._name}-{self._readings}", dispatcher, tail, self._limit, self._memory, self)
+        where = dispatcher.source[1:]
+        before = self._latest.get(where)
+        if before is not None:
+            # The partition was claimed again: records whose acknowledgement was not committed are delivered again.
+            self._forget(before, committed=False)
+        self._partitions[opened.name] = self._latest[where] = opened
+        return opened
+
+    def of_partition(self, where: tuple[str, int]) -> InFlightRecords | None:
+        """Return the records of a partition that is open."""
+        return self._latest.get(where)
+
+    def close_partition(self, where: tuple[str, int], *, committed: bool) -> None:
+        """Stop delivering a partition. committed: whether the offset after all acknowledged records was committed."""
+        closed = self._latest.pop(where, None)
+        if closed is not None:
+            self._forget(closed, committed=committed)
+
+    def close(self) -> None:
+        """Release the memory of all records."""
+        for each in tuple(self._partitions.values()):
+            self._forget(each, committed=False)
+        # They refer to this object. Breaking the reference cycle frees their memory at once.
+        self._latest.clear()
+
+    def _forget(self, closed: InFlightRecords, *, committed: bool) -> None:
+        self._commits.close(closed, kept=committed)
+        del self._partitions[closed.name]
+        self._ready.pop(closed, None)
+        closed.release()
+
+    def is_ready(self, partition: InFlightRecords) -> None:
+        """Add a partition that may have a record to deliver."""
+        self._ready[partition] = None
+        # Records that went to the retry log or the dead letters have moved the committed offset, too.
+        self._commits.change()
+
+    # Deliveries.
+
+    def take(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
+        """Return the next records. Only the first one may exceed `max_bytes`."""
+        found: list[DeliveredRecord] = []
+        size = 0
+        while len(found) < max_records and not self.is_stopped and not self._must_wait_for_last():
+            record, self._held = self._held_record() or self._next_record(), None
+            if record is None:
+                break
+            size += record.size
+            must_wait = record.alone and self.count > 1
+            if must_wait or (found and size > max_bytes):
+                self._held = record
+                break
+            found.append(record)
+            self._last = record
+        return found
+
+    def _must_wait_for_last(self) -> bool:
+        """Return whether the client has a record that may crash it. Such a record must be its only one."""
+        return self._last is not None and self._last.alone and self.is_in_flight(self._last)
+
+    def _held_record(self) -> DeliveredRecord | None:
+        """Return the record that did not fit into the last response, unless its partition was released."""
+        return self._held if self._held is not None and self.is_in_flight(self._held) else None
+
+    def _next_record(self) -> DeliveredRecord | None:
+        """Return the next record, from each partition in turn."""
+        while self._ready and not self._limit.is_spent:
+            partition = next(iter(self._ready))
+            del self._ready[partition]
+            record = partition.next()
+            if record is not None:
+                self._ready[partition] = None
+                return record
+        return None
+
+    @property
+    def count(self) -> int:
+        """Return the number of unsettled records, including the one that waits for the next response."""
+        return sum(partition.busy for partition in self._partitions.values())
+
+    @property
+    def has_held_record(self) -> bool:
+        """Return whether a record waits for the next response."""
+        return self._held is not None
+
+    def is_in_flight(self, record: DeliveredRecord) -> bool:
+        """Return whether a record is unsettled and still belongs to this consumer."""
+        partition = self._partitions.get(record.ack_id.partition(".")[0])
+        return partition is not None and partition.is_in_flight(record)
+
+    # Outcomes.
+
+    def acknowledge(self, ack_ids: Iterable[str], *, through: bool = False) -> None:
+        """Acknowledge records. `OffsetCommitter.take_outcomes` reports when that is committed.
+
+        through: acknowledge all earlier records of their partitions, too. Raises InvalidRequestError.
+        """
+        for text in ack_ids:
+            ack_id = parse_ack_id(text)
+            partition = self._partitions.get(ack_id.reading)
+            if partition is not None and through:
+                partition.acknowledge_before(ack_id.offset)
+            if partition is None or not partition.acknowledge(text, ack_id.offset, ack_id.attempt):
+                self._commits.lose(text)
+        self._commits.change()
+
+    def refuse(self, text: str, after_ms: int, *, reject: bool) -> None:
+        """Deliver a record again after a delay, or make it a dead letter. Raises InvalidRequestError."""
+        ack_id = parse_ack_id(text)
+        partition = self._partitions.get(ack_id.reading)
+        if partition is None or not partition.refuse(ack_id.offset, ack_id.attempt, after_ms, reject=reject):
+            self._commits.lose(text)
+        self._commits.change()
+
+    def refuse_too_large(self, record: DeliveredRecord, reason: str) -> None:
+        """Count a record that exceeds the client's maximum size as a failed delivery."""
+        self._partitions[record.ack_id.partition(".")[0]].refuse_too_large(record, reason)
+        self._commits.change()
+
+    def return_unprocessed(self, text: str) -> None:
+        """Return a record that the client never received. This does not count as a delivery."""
+        ack_id = parse_ack_id(text)
+        partition = self._partitions.get(ack_id.reading)
+        if partition is not None:
+            partition.return_unprocessed(ack_id.offset, ack_id.attempt)
+            self._commits.change()
+
+    def abandon(self) -> None:
+        """Count all records of a disconnected client as delivered, because it did not acknowledge or refuse them."""
+        held = self._held_record()
+        alone = self.count - (held is not None) == 1
+        self.stop_delivering()
+        for partition in tuple(self._partitions.values()):
+            partition.abandon(held, alone=alone)

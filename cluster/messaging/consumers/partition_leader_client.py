@@ -1,0 +1,130 @@
+"""Sends a node's requests to the leader of a partition, which may be the node itself."""
+
+import msgspec
+
+from ottla.cluster.peers.network import Traffic
+from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
+from ottla.cluster.security.caller import THIS_BROKER
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.delete_records import DeleteRecordsService
+from ottla.cluster.services.fetch import FetchPosition, FetchService
+from ottla.cluster.services.offsets import OffsetQuery, OffsetService
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.errors import UnknownTopicError
+
+MAX_WAIT_S = 30.0
+
+
+class ReadBatches(msgspec.Struct, frozen=True, tag=True):
+    """Reads committed batches from an offset on. The leader waits up to `wait_ms` for the first one."""
+
+    topic: str
+    partition: int
+    offset: int
+    max_bytes: int
+    wait_ms: int = 0
+
+
+class GetOffsetRange(msgspec.Struct, frozen=True, tag=True):
+    """Reads the start and end offsets of the partition."""
+
+    topic: str
+    partition: int
+
+
+class DeleteRecordsBefore(msgspec.Struct, frozen=True, tag=True):
+    """Deletes the records before an offset."""
+
+    topic: str
+    partition: int
+    offset: int
+
+
+class LeaderAnswer(msgspec.Struct, frozen=True):
+    """The leader's answer.
+
+    batches, next_offset: for `ReadBatches`, and where to continue. start, end: for `GetOffsetRange`.
+    """
+
+    batches: bytes = b""
+    next_offset: int = -1
+    start: int = -1
+    end: int = -1
+
+
+LeaderQuery = ReadBatches | GetOffsetRange | DeleteRecordsBefore
+ASK_LEADER: RpcMethod[LeaderQuery, LeaderAnswer] = RpcMethod(
+    "PartitionLeader", LeaderQuery, LeaderAnswer, Traffic.CLIENTS
+)
+"""Sent to the leader of a partition."""
+
+
+class PartitionLeaderClient:
+    """Sends requests to leaders, and answers requests for partitions that this node leads."""
+
+    def __init__(
+        self,
+        admin: AdminService,
+        fetch: FetchService,
+        offsets: OffsetService,
+        delete_records: DeleteRecordsService,
+        peers: PeerRpc,
+    ) -> None:
+        self._admin = admin
+        self._fetch = fetch
+        self._offsets = offsets
+        self._delete_records = delete_records
+        self._leaders = peers.register(ASK_LEADER, self, self)
+
+    async def ask(self, question: LeaderQuery) -> LeaderAnswer:
+        """Return the leader's answer. Raises the errors of `RpcEndpoint.ask_target`."""
+        wait_s = question.wait_ms / 1000 if isinstance(question, ReadBatches) else 0
+        return await self._leaders.ask_target(question, MAX_WAIT_S, wait_s + ATTEMPT_S)
+
+    async def find(self, question: LeaderQuery) -> int:
+        """Return the leader of the partition, -1 for none. Raises UnknownTopicError."""
+        found = self._admin.image.partition(question.topic, question.partition)
+        if found is None:
+            raise UnknownTopicError(f"{question.topic}-{question.partition} no longer exists")
+        return found.leader
+
+    def describe(self, question: LeaderQuery) -> str:
+        """Name the target in a message."""
+        return f"the leader of {question.topic}-{question.partition}"
+
+    async def handle_rpc(self, question: LeaderQuery) -> LeaderAnswer:
+        """Answer another node's request for a partition that this node leads. Raises the partition's error."""
+        match question:
+            case ReadBatches():
+                return await self._read(question)
+            case GetOffsetRange():
+                return await self._ends(question)
+            case DeleteRecordsBefore(topic, partition, offset):
+                done = await self._delete_records.delete(THIS_BROKER, topic, partition, offset)
+                _check(done.error)
+                return LeaderAnswer()
+
+    async def _read(self, asked: ReadBatches) -> LeaderAnswer:
+        request = FetchPosition(asked.topic, asked.partition, asked.offset, -1, asked.max_bytes)
+        (found,) = await self._fetch.fetch(
+            THIS_BROKER,
+            (request,),
+            max_wait_s=asked.wait_ms / 1000,
+            min_bytes=1,
+            max_bytes=asked.max_bytes,
+            counted=False,
+        )
+        _check(found.error)
+        return LeaderAnswer(bytes(found.batches), found.next_offset)
+
+    async def _ends(self, asked: GetOffsetRange) -> LeaderAnswer:
+        where = asked.topic, asked.partition
+        start = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.EARLIEST, -1)
+        end = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.LATEST, -1)
+        _check(start.error or end.error)
+        return LeaderAnswer(start=start.offset, end=end.offset)
+
+
+def _check(error: OttlaError | None) -> None:
+    if error is not None:
+        raise error

@@ -1,0 +1,69 @@
+"""A consumer's ownership of one partition."""
+
+from contextlib import AbstractAsyncContextManager
+
+from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
+from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
+from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.cluster.services.admin import AdminService
+from ottla.retries.dead_letter_topic import SourcePartition
+from ottla.retries.dispatcher import Dispatcher
+from ottla.retries.partition_worker import Executor
+from ottla.retries.ports import Logs
+
+
+class NodePartitionOwner:
+    """Lets a partition worker read and commit through this node; implements `PartitionOwner`."""
+
+    def __init__(
+        self,
+        source: SourcePartition,
+        member_id: str,
+        records: OutstandingRecords,
+        commits: OffsetCommitter,
+        logs: Logs,
+        admin: AdminService,
+        join_limiter: JoinLimiter,
+        *,
+        latest: bool,
+    ) -> None:
+        """latest: where a group without a position starts: at the end, or else at the first record."""
+        self._source = source
+        self.member_id = member_id
+        self._records = records
+        self._commits = commits
+        self._logs = logs
+        self._admin = admin
+        self._join_limiter = join_limiter
+        self._latest = latest
+
+    def turn(self) -> AbstractAsyncContextManager[None]:
+        """Hold a slot for claiming the partition, because a consumer may have many."""
+        return self._join_limiter.turn()
+
+    async def start_position(self) -> tuple[tuple[int, str], bool]:
+        """Return the position to start from, and whether the group has committed it."""
+        _, topic, partition = self._source
+        found = await self._commits.committed(topic, partition)
+        end = await self._logs.end(topic, partition)
+        if found is not None and found[0] <= end:
+            return found, True
+        # The group is new, or the topic was recreated with the same name.
+        return (end if self._latest else await self._logs.start(topic, partition), ""), False
+
+    async def topic_id(self) -> str:
+        """Return the id of the topic, which changes when the topic is recreated."""
+        found = self._admin.image.topics_by_name.get(self._source.topic)
+        return str(found.topic_id) if found is not None else ""
+
+    async def commit(self, position: tuple[int, str]) -> None:
+        """Commit a position of the group. Raises OttlaError when another member owns the partition."""
+        await self._commits.keep(self._source.topic, self._source.partition, position)
+
+    def open(self, dispatcher: Dispatcher, offset: int) -> Executor:
+        """Start reading from an offset on and delivering the records."""
+        tail = self._logs.follow(self._source.topic, self._source.partition, offset)
+        return self._records.open_partition(dispatcher, tail)
+
+    def close(self) -> None:
+        """Do nothing: `InFlightRecords.drain` has already stopped the reading."""

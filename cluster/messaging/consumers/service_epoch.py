@@ -1,0 +1,62 @@
+"""Tracks the periods in which this node may run group members for its clients.
+
+A node without a lease, or a fenced one, counts as dead: its members are removed, and other members get their
+partitions. The node does not learn of that, and when it counts as alive again, a coordinator with old metadata may
+still be about to remove them. So no member continues before its coordinator has confirmed it, and only the answer of
+a coordinator with sufficiently new metadata counts.
+"""
+
+import asyncio
+import math
+
+from ottla.callbacks import Callbacks
+from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.services.admin import AdminService
+
+
+class ServiceEpoch:
+    """Starts a new epoch each time this node counts as alive again, once it has caught up with the metadata."""
+
+    def __init__(self, admin: AdminService) -> None:
+        self.on_begin: Callbacks[()] = Callbacks()
+        self.offset = -1
+        """The metadata offset that a coordinator must have applied to confirm a member."""
+        self._admin = admin
+        self._number = 0
+        self._services = 0
+        self._serves = False
+        self._revived, self._begun = asyncio.Event(), asyncio.Event()
+
+    def service_changed(self, serves: bool) -> None:
+        """Record whether this node currently serves."""
+        self._serves = serves
+        if serves:
+            self._services += 1
+            self._revived.set()
+        else:
+            self._begun.clear()
+
+    def is_in(self, number: int) -> bool:
+        """Return whether `number` is the current epoch."""
+        return number == self._number and self._begun.is_set()
+
+    async def begun(self) -> int:
+        """Wait for an epoch and return its number."""
+        await self._begun.wait()
+        return self._number
+
+    async def run(self) -> None:
+        """Start epochs whenever possible, until cancelled."""
+        while True:
+            await self._revived.wait()
+            self._revived.clear()
+            service = self._services
+            async for attempt in Backoff(math.inf):
+                if await self._admin.catch_up():
+                    break
+                attempt.fail("there is no controller")
+            if self._serves and service == self._services:
+                self._number += 1
+                self.offset = self._admin.image.offset
+                self._begun.set()
+                self.on_begin.run()

@@ -1,0 +1,137 @@
+"""Stores delayed records, as the leader of their partition of `__delayed_records`."""
+
+import asyncio
+from collections.abc import Sequence
+from uuid import UUID
+
+import msgspec
+
+from ottla.clock import Clock
+from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
+from ottla.cluster.coordination.runtime import CoordinatorRuntime
+from ottla.cluster.coordination.shard import CoordinatorShard
+from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue, decode
+from ottla.cluster.messaging.delays.requests import RepartitionDelay, StoreDelay
+from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
+from ottla.cluster.messaging.publishing.publish_service import CommittedBatches, retriable_refusal
+from ottla.cluster.messaging.publishing.repeated_requests import check_same
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.errors import Refusal
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
+from ottla.records.batch import parse_header
+from ottla.storage.work_steps import yield_to_loop
+
+WAITING_MAX = 250_000
+"""Batches that a node stores until they are due, each with some 300 bytes of memory.
+
+A node that takes over from others may load more, and then accepts no new ones.
+"""
+ASKED_AT_ONCE = 50
+"""Requests per iteration of the event loop: some ten milliseconds."""
+
+
+class TooManyDelaysError(OttlaError):
+    """A node has reached its limit of delayed requests. It is not retriable, because the records may wait for long."""
+
+    code = ErrorCode.RECORD_LIST_TOO_LARGE
+
+
+class DelayedBatch(msgspec.Struct, frozen=True, array_like=True):
+    """One request's records for a partition. The fields match those of `DelayValue` and `DueTime`."""
+
+    batch: bytes
+    partitions: int
+    due_ms: int
+    delay_ms: int | None = None
+
+
+class DelayedBatches(msgspec.Struct, frozen=True, array_like=True):
+    """The batches of several requests for one partition, in order of arrival."""
+
+    topic: str
+    topic_id: UUID
+    partition: int
+    timeout_ms: int
+    delays: Sequence[DelayedBatch]
+
+
+class DelayLeader:
+    """Runs the delay coordinators on this broker."""
+
+    def __init__(self, replicas: Replicas, served: ServablePartitions, clock: Clock) -> None:
+        self.alarm = asyncio.Event()
+        """Set when a record may be due earlier than previously known."""
+        self.runtime = CoordinatorRuntime[DelayStateMachine](DELAYS_TOPIC, self, replicas, served, clock)
+
+    def new_machine(self) -> DelayStateMachine:
+        """Return an empty state machine for one partition."""
+        return DelayStateMachine(self.alarm)
+
+    async def handle_rpc(self, sent: DelayedBatches) -> CommittedBatches:
+        """Store the batches. Offsets are -1, because stored records do not have one in their topic yet."""
+        where = DelayTarget(sent.topic, sent.partition)
+        try:
+            shard = self.runtime.shard(str(where))
+            self._require_room()
+            keeps = [_keep(where, sent, each) for each in sent.delays]
+        except OttlaError as error:
+            return CommittedBatches([], Refusal.of(error))
+        try:
+            async with asyncio.timeout(sent.timeout_ms / 1000):
+                refusals = await ask_all(shard, keeps)
+        except TimeoutError:
+            return retriable_refusal(f"the replicas of {shard.partition.name} have not confirmed in time")
+        kept: list[int] = []
+        for refusal in refusals:
+            if refusal is not None:
+                return CommittedBatches(kept, Refusal.of(refusal))
+            kept.append(-1)
+        return CommittedBatches(kept)
+
+    def _require_room(self) -> None:
+        waiting = sum(len(shard.machine.waiting) for shard in self.runtime.shards())
+        if waiting >= WAITING_MAX:
+            raise TooManyDelaysError(
+                f"{waiting} delayed requests wait on this node, which may keep {WAITING_MAX}: put more records into "
+                f"each request, or send it later"
+            )
+
+
+def _keep(where: DelayTarget, sent: DelayedBatches, delay: DelayedBatch) -> StoreDelay:
+    name = DelayKey(where, parse_header(delay.batch).producer_id)
+    kept = DelayValue(delay.due_ms, sent.topic_id, delay.partitions, delay.batch)
+    return StoreDelay(name, kept, delay.delay_ms)
+
+
+async def _check_repeat(shard: CoordinatorShard[DelayStateMachine], keep: StoreDelay) -> None:
+    """Raise InvalidRecordError when different records wait under the same request id."""
+    known = shard.machine.waiting.get(str(keep.name))
+    value = None if known is None else shard.kept_at(known.offset)
+    if value is not None:
+        await check_same(decode(value).batch, keep.kept.batch, str(keep.name.where))
+
+
+async def ask_all(
+    shard: CoordinatorShard[DelayStateMachine], requests: Sequence[StoreDelay | RepartitionDelay]
+) -> list[OttlaError | None]:
+    """Return the refusal of each request, or None.
+
+    Each request is a separate batch in the log, so that it can be read by itself.
+    """
+    asked = []
+    async with asyncio.TaskGroup() as tasks:
+        for number, each in enumerate(requests, 1):
+            asked.append(tasks.create_task(_ask(shard, each)))
+            if number % ASKED_AT_ONCE == 0:
+                await yield_to_loop()
+    return [each.result() for each in asked]
+
+
+async def _ask(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay | RepartitionDelay) -> OttlaError | None:
+    try:
+        if isinstance(request, StoreDelay):
+            await _check_repeat(shard, request)
+        await shard.ask(request)
+    except OttlaError as error:
+        return error
+    return None

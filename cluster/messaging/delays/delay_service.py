@@ -1,0 +1,157 @@
+"""Accepts delayed records on any node and sends them to the leader that stores them until they are due."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import NamedTuple
+from uuid import UUID
+
+from ottla.clock import Clock
+from ottla.cluster.coordination.placement import partition_for
+from ottla.cluster.failover.log_settings import TopicSettings
+from ottla.cluster.messaging.delays.delay_leader import DelayedBatch, DelayedBatches, DelayLeader
+from ottla.cluster.messaging.delays.due_record_sender import DueRecordSender
+from ottla.cluster.messaging.delays.due_time import DueTime
+from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
+from ottla.cluster.messaging.delays.records import DelayTarget
+from ottla.cluster.messaging.publishing.publish_service import (
+    OF_TIME_LEFT,
+    CommittedBatches,
+    Published,
+    PublishService,
+    retriable_refusal,
+    retry_until_committed,
+)
+from ottla.cluster.peers.network import PeerGoneError, Traffic
+from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.internal_topic import InternalTopic
+from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.cpu_threads import run_in_cpu_thread
+from ottla.kraft.metadata.errors import UnknownTopicError
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
+from ottla.storage.errors import BatchTooLargeError
+from ottla.storage.log_config import MAX_MESSAGE_BYTES
+from ottla.storage.validated_batches import may_take_long, validate_batches
+
+PARTITIONS = 12
+"""The fixed number of partitions of `__delayed_records`, enough to share the work among the nodes."""
+LARGEST_BYTES = 4 << 20
+"""The largest batch. Copying it into another one blocks the event loop for five milliseconds per megabyte."""
+AGAIN_S = 1.0
+
+
+STORE_DELAYED: RpcMethod[DelayedBatches, CommittedBatches] = RpcMethod(
+    "StoreDelayed", DelayedBatches, CommittedBatches, Traffic.CLIENTS
+)
+"""Sent to the leader of a partition of `__delayed_records`."""
+
+
+class DelayedRequest(NamedTuple):
+    """One request's records for a partition.
+
+    partitions: the topic's number of partitions, or 0 if the client chose this one.
+    """
+
+    batch: bytes
+    partitions: int
+    due: DueTime
+
+
+class DelayService:
+    """Accepts records that are due later, and runs this node's part in storing and delivering them."""
+
+    def __init__(
+        self,
+        leader: DelayLeader,
+        publish: PublishService,
+        admin: AdminService,
+        peers: PeerRpc,
+        clock: Clock,
+        settings: TopicSettings,
+        partitions: ServedPartitions,
+    ) -> None:
+        """leader: handles the partitions that this node leads."""
+        self._leader = leader
+        self._leaders = peers.register(STORE_DELAYED, leader)
+        earlier = EarlierAppends(partitions, admin, peers)
+        self._deliverer = DueRecordSender(leader, publish, earlier, admin, clock)
+        self._admin = admin
+        self._settings = settings
+        configs = {"max.message.bytes": str(MAX_MESSAGE_BYTES)}
+        self._own_topic = InternalTopic(admin, DELAYS_TOPIC, PARTITIONS, configs)
+        self._wanted = asyncio.Event()
+
+    async def run(self) -> None:
+        """Store and deliver until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._leader.runtime.run())
+            tasks.create_task(self._deliverer.run())
+            tasks.create_task(self._make_topic())
+
+    async def _make_topic(self) -> None:
+        """Create the internal topic in the background, so that requests with short timeouts do not interrupt it."""
+        while True:
+            await self._wanted.wait()
+            if DELAYS_TOPIC not in self._admin.image.topics_by_name:
+                await self._own_topic.create()
+            if DELAYS_TOPIC not in self._admin.image.topics_by_name:
+                await asyncio.sleep(AGAIN_S)
+            self._wanted.clear()
+
+    async def check(self, topic: str, batch: bytes, due: DueTime) -> None:
+        """Raise the error with which the topic's leader would refuse the batch: when it is due, it is too late to
+        report it.
+        """
+        if len(batch) > LARGEST_BYTES:
+            raise BatchTooLargeError(
+                f"a batch of {len(batch)} bytes cannot be delayed; the largest that can has {LARGEST_BYTES}"
+            )
+        config = self._settings.of(topic, self._admin.image).log
+        if not may_take_long(batch):
+            validate_batches(batch, config, due.wall_ms)
+            return
+        await run_in_cpu_thread(validate_batches, batch, config, due.wall_ms)
+
+    async def keep(self, topic: str, partition: int, delayed: Sequence[DelayedRequest], max_wait_s: float) -> Published:
+        """Store records and wait for the commit, as in `PublishService.publish`. Offsets are -1."""
+        found = self._admin.image.topics_by_name.get(topic)
+        if found is None:
+            return Published([], UnknownTopicError(f"there is no topic {topic!r} any more"))
+        sending = _DelayedSend(self, found.topic_id, DelayTarget(topic, partition), delayed)
+        return await retry_until_committed(sending, f"{DELAYS_TOPIC} for {topic}-{partition}", max_wait_s)
+
+    async def send(
+        self, topic_id: UUID, where: DelayTarget, delayed: Sequence[DelayedRequest], timeout_s: float
+    ) -> CommittedBatches:
+        """Send the requests once, to the leader known here."""
+        image = self._admin.image
+        own = image.topics_by_name.get(DELAYS_TOPIC)
+        if own is None:
+            self._wanted.set()
+            return retriable_refusal(f"{DELAYS_TOPIC} is being created")
+        sent = DelayedBatches(
+            where.topic,
+            topic_id,
+            where.partition,
+            int(OF_TIME_LEFT * timeout_s * 1000),
+            [DelayedBatch(batch, partitions, due.wall_ms, due.delay_ms) for batch, partitions, due in delayed],
+        )
+        leader = own.partitions[partition_for(str(where), len(own.partitions))].leader
+        try:
+            return await self._leaders.ask(leader, sent, timeout_s)
+        except PeerGoneError as error:
+            return retriable_refusal(str(error))
+
+
+class _DelayedSend(NamedTuple):
+    """Delayed requests for one partition."""
+
+    handler: DelayService
+    topic_id: UUID
+    where: DelayTarget
+    delayed: Sequence[DelayedRequest]
+
+    async def attempt(self, done: int, timeout_s: float) -> CommittedBatches:
+        """Send the requests that are not stored yet."""
+        left = self.delayed[done:]
+        return await self.handler.send(self.topic_id, self.where, left, timeout_s)

@@ -1,0 +1,86 @@
+"""Appends delayed records to their topics when they are due.
+
+After a failure, the next coordinator publishes again whatever the log does not mark as delivered. The batches carry
+their request ids, so the topic's leader recognizes duplicates.
+"""
+
+import asyncio
+from contextlib import suppress
+
+from ottla.clock import Clock
+from ottla.cluster.coordination.errors import CoordinatorError
+from ottla.cluster.coordination.shard import CoordinatorShard
+from ottla.cluster.messaging.delays.delay_leader import DelayLeader
+from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
+from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext, PartitionDelivery
+from ottla.cluster.messaging.delays.records import DelayKey
+from ottla.cluster.messaging.delays.state_machine import DelayStateMachine, PendingDelivery
+from ottla.cluster.messaging.publishing.publish_service import PublishService
+from ottla.cluster.services.admin import AdminService
+from ottla.storage.work_steps import yield_to_loop
+
+DUE_PER_STEP = 1000
+"""Due batches per iteration of the event loop: two or three milliseconds."""
+LOOK_AGAIN_S = 1.0
+"""The longest time between two checks, because the clock may be set in between."""
+
+
+class DueRecordSender:
+    """Passes due records to the deliveries of their partitions."""
+
+    def __init__(
+        self, leader: DelayLeader, publish: PublishService, earlier: EarlierAppends, admin: AdminService, clock: Clock
+    ) -> None:
+        self._leader = leader
+        self._clock = clock
+        self._way = DeliveryContext(publish, earlier, admin, clock)
+        self._lanes: dict[tuple[CoordinatorShard[DelayStateMachine], str], PartitionDelivery] = {}
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        alarm = self._leader.alarm
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                alarm.clear()
+                wait_s = await self._look(tasks)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(wait_s):
+                        await alarm.wait()
+
+    async def _look(self, tasks: asyncio.TaskGroup) -> float | None:
+        """Start deliveries. Returns the seconds until the next check, or None to wait for the alarm."""
+        first_ms = None
+        for shard in self._leader.runtime.shards():
+            try:
+                machine = shard.require_loaded()
+            except CoordinatorError:
+                # The alarm is set when it is loaded.
+                continue
+            while (next_ms := machine.first_due_ms) is not None:
+                now_ms = self._clock.wall_ms()
+                if next_ms > now_ms:
+                    first_ms = next_ms if first_ms is None else min(first_ms, next_ms)
+                    break
+                for each in machine.due(now_ms, DUE_PER_STEP):
+                    self._give(tasks, shard, each)
+                await yield_to_loop()
+        if first_ms is None:
+            return None
+        return min(max(first_ms - self._clock.wall_ms(), 0) / 1000, LOOK_AGAIN_S)
+
+    def _give(self, tasks: asyncio.TaskGroup, shard: CoordinatorShard[DelayStateMachine], due: PendingDelivery) -> None:
+        where = DelayKey.parse(due.name).where
+        key = shard, str(where)
+        lane = self._lanes.get(key)
+        if lane is None:
+            lane = self._lanes[key] = PartitionDelivery(shard, where, self._way)
+            lane.waiting.append(due)
+            tasks.create_task(self._run(key, lane))
+        else:
+            lane.waiting.append(due)
+
+    async def _run(self, key: tuple[CoordinatorShard[DelayStateMachine], str], lane: PartitionDelivery) -> None:
+        try:
+            await lane.run()
+        finally:
+            del self._lanes[key]

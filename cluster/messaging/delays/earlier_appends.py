@@ -1,0 +1,92 @@
+"""Finds delayed records that are already in their topic, when they were sent longer ago than request ids are kept.
+
+The topic's log remembers request ids for some minutes. If the cluster is down for longer between an append and its
+confirmation, the log itself is searched.
+"""
+
+from array import array
+from collections.abc import Collection
+
+import msgspec
+
+from ottla.cluster.errors import NotCaughtUpError, ReplicasTimedOutError
+from ottla.cluster.messaging.delays.records import DelayTarget
+from ottla.cluster.peers.network import PeerGoneError, Traffic
+from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.records.batch import iter_headers
+from ottla.storage.work_steps import yield_to_loop
+
+CALL_S = 60.0
+"""Up to a gigabyte may have to be searched."""
+READ_BYTES = 1 << 20
+
+
+class FindAppends(msgspec.Struct, frozen=True, array_like=True):
+    """Asks which of these producer ids a partition has received since `since_ms`. requests: 8 bytes for each id."""
+
+    topic: str
+    partition: int
+    since_ms: int
+    requests: bytes
+
+
+class FoundAppends(msgspec.Struct, frozen=True, array_like=True):
+    """The requests that were found."""
+
+    requests: bytes
+
+
+FIND_APPENDS: RpcMethod[FindAppends, FoundAppends] = RpcMethod(
+    "FindAppends", FindAppends, FoundAppends, Traffic.CLIENTS
+)
+"""Sent to the leader of a partition."""
+
+
+class EarlierAppends:
+    """Queries the leader of a partition, and answers such queries."""
+
+    def __init__(self, partitions: ServedPartitions, admin: AdminService, peers: PeerRpc) -> None:
+        self._partitions = partitions
+        self._admin = admin
+        self._leaders = peers.register(FIND_APPENDS, self)
+
+    async def find(self, where: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
+        """Return the requests that are committed. Raises OttlaError when that is currently unknown."""
+        registration = self._admin.image.partition(*where)
+        leader = -1 if registration is None else registration.leader
+        question = FindAppends(*where, since_ms, array("Q", requests).tobytes())
+        try:
+            found = await self._leaders.ask(leader, question, CALL_S)
+        except PeerGoneError as error:
+            raise NotCaughtUpError(f"node {leader} does not report what {where} contains: {error}") from error
+        return set(array("Q", found.requests))
+
+    async def handle_rpc(self, asked: FindAppends) -> FoundAppends:
+        """Answer a query. Raises InvalidRequestError for malformed data, OttlaError when the answer is unknown."""
+        try:
+            requests = array("Q", asked.requests)
+        except ValueError as error:
+            raise InvalidRequestError(f"these are not producer ids: {error}") from error
+        found = await self._look(DelayTarget(asked.topic, asked.partition), asked.since_ms, requests)
+        return FoundAppends(array("Q", found).tobytes())
+
+    async def _look(self, where: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
+        partition = self._partitions.serve(*where)
+        epoch = partition.leader().leader_epoch
+        wanted, found, last = set(requests), set[int](), -1
+        offset, end = partition.log.appended_since(since_ms), partition.log.log_end_offset
+        while offset < end:
+            read = partition.read(offset, READ_BYTES, end_offset=end)
+            for _, header in iter_headers(read.batches):
+                if header.producer_id in wanted:
+                    found.add(header.producer_id)
+                    last = header.base_offset
+            offset = read.next_offset
+            await yield_to_loop()
+            partition.leader_in(epoch)
+        if last >= partition.high_watermark:
+            raise ReplicasTimedOutError(f"{partition.name} contains them but has not committed them yet")
+        return found

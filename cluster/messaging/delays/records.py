@@ -1,0 +1,93 @@
+"""Records of `__delayed_records`: a request's records for one partition, until they are appended there. Pure."""
+
+from typing import NamedTuple, Self
+from uuid import UUID
+
+import msgspec
+
+from ottla.errors import ErrorCode, OttlaError
+
+
+class DelayTarget(NamedTuple):
+    """The partition to which records will be appended. One coordinator stores all records for it."""
+
+    topic: str
+    partition: int
+
+    def __str__(self) -> str:
+        """Return the key that identifies the coordinator of its delays."""
+        return f"{self.topic}/{self.partition}"
+
+
+class DelayKey(NamedTuple):
+    """Identifies a stored batch. request: the producer id in the batch (storage/producers/request_ids)."""
+
+    where: DelayTarget
+    request: int
+
+    def __str__(self) -> str:
+        """Return the key in the log."""
+        return f"{self.where}/{self.request:016x}"
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Parse the result of `str`."""
+        topic, partition, request = text.rsplit("/", 2)
+        return cls(DelayTarget(topic, int(partition)), int(request, 16))
+
+
+class DelayValue(msgspec.Struct, frozen=True, array_like=True):
+    """The value in the log.
+
+    partitions: the topic's number of partitions when keys were assigned to them, or 0 if the client chose this one.
+    """
+
+    due_ms: int
+    topic_id: UUID
+    partitions: int
+    batch: bytes
+
+
+class _DelayHeader(msgspec.Struct, frozen=True, array_like=True):
+    """The first field of a `DelayValue`, decoded without its batch."""
+
+    due_ms: int
+
+
+class DelayRecord(NamedTuple):
+    """One record of the log. kept: None once it was appended to its topic, or never will be."""
+
+    name: str
+    kept: DelayValue | None
+    stands_alone: bool = True
+
+    def encoded(self) -> tuple[bytes, bytes | None]:
+        """Return the key and value for the log."""
+        value = None if self.kept is None else msgspec.msgpack.encode(self.kept)
+        return self.name.encode(), value
+
+
+class UnreadableDelayError(OttlaError):
+    """A record of `__delayed_records` in an unknown format."""
+
+    code = ErrorCode.CORRUPT_MESSAGE
+
+
+def due_ms_of(value: bytes) -> int:
+    """Return the due time. Raises UnreadableDelayError."""
+    try:
+        return _due_decoder.decode(value).due_ms
+    except msgspec.MsgspecError as error:
+        raise UnreadableDelayError(f"a record of __delayed_records is malformed: {error}") from error
+
+
+def decode(value: bytes) -> DelayValue:
+    """Decode a value. Raises UnreadableDelayError."""
+    try:
+        return _decoder.decode(value)
+    except msgspec.MsgspecError as error:
+        raise UnreadableDelayError(f"a record of __delayed_records is malformed: {error}") from error
+
+
+_due_decoder = msgspec.msgpack.Decoder(_DelayHeader)
+_decoder = msgspec.msgpack.Decoder(DelayValue)

@@ -1,0 +1,67 @@
+"""Requests and events of the delay coordinator. Pure."""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayValue
+from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
+
+
+class StoreDelay(NamedTuple):
+    """Store a request's records until they are due. A repeated request has no effect.
+
+    delay_ms: replaces `kept.due_ms` (see `DueTime`).
+    """
+
+    name: DelayKey
+    kept: DelayValue
+    delay_ms: int | None
+
+    @property
+    def key(self) -> str:
+        """Return the key of the partition's delays."""
+        return str(self.name.where)
+
+    def decide(
+        self, machine: DelayStateMachine, pending_reply: PendingReply[None], now: Timestamps
+    ) -> CoordinatorStep[DelayRecord]:
+        """Store the records, unless the same request already waits."""
+        name, kept = str(self.name), self.kept
+        if name in machine.waiting:
+            return CoordinatorStep[DelayRecord]().answer(pending_reply, None)
+        if self.delay_ms is not None:
+            kept = DelayValue(now.wall_ms + self.delay_ms, kept.topic_id, kept.partitions, kept.batch)
+        return CoordinatorStep(records=[DelayRecord(name, kept)]).answer(pending_reply, None)
+
+
+class RepartitionDelay(NamedTuple):
+    """Replace one batch by several, atomically, because the topic has more partitions now."""
+
+    name: DelayKey
+    parts: Sequence[tuple[DelayKey, DelayValue]]
+
+    @property
+    def key(self) -> str:
+        """Return the key of the partition's delays."""
+        return str(self.name.where)
+
+    def decide(
+        self, _machine: DelayStateMachine, pending_reply: PendingReply[None], _now: Timestamps
+    ) -> CoordinatorStep[DelayRecord]:
+        """Delete the old batch and store the new ones in one step."""
+        records = [DelayRecord(str(self.name), None, stands_alone=False)]
+        records += (DelayRecord(str(name), kept, stands_alone=False) for name, kept in self.parts)
+        return CoordinatorStep(records=records).answer(pending_reply, None)
+
+
+class FinishDelay(NamedTuple):
+    """Mark batches as delivered, or as never to be delivered."""
+
+    key: str
+    names: Sequence[str]
+
+    def steps(self, machine: DelayStateMachine, now: Timestamps) -> Iterator[CoordinatorStep[DelayRecord]]:
+        """Yield the step that deletes them."""
+        yield machine.delivered(self.key, self.names, now)

@@ -1,0 +1,153 @@
+"""The waiting batches in one partition of `__delayed_records`, and which of them are due. Pure.
+
+The batches stay in the log; this machine keeps only their offsets. It does not prevent duplicates in the target
+topic: each batch carries its request id, which the topic's own log recognizes (decision 0023).
+"""
+
+import heapq
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from typing import Protocol
+
+import msgspec
+
+from ottla.cluster.coordination.step import CoordinatorStep
+from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.messaging.delays.records import DelayRecord, due_ms_of
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
+from ottla.storage.producers.request_ids import KEPT_MS
+
+READ_PER_STEP = 2000
+FORGET_AGAIN_MS = 1000
+KNOWN_MS = KEPT_MS - DIFFERS_MS
+"""How long after a send the topic's log still recognizes its requests, by any node's clock."""
+
+
+class DeliveryTimer(Protocol):
+    """Wakes the task that delivers due records."""
+
+    def set(self) -> None:
+        """Wake it, because a record may be due earlier than previously known."""
+        ...
+
+
+class PendingDelivery(msgspec.Struct, gc=False):
+    """A batch that is not delivered yet.
+
+    offset: its offset in the log. known_until_ms: 0 if it was not sent yet. Otherwise it may already be in its
+    partition and must not go to another one; until this time the partition's log recognizes its request id.
+    """
+
+    name: str
+    due_ms: int
+    offset: int
+    known_until_ms: int = 0
+
+
+class DelayStateMachine:
+    """The state machine of one partition."""
+
+    def __init__(self, alarm: DeliveryTimer) -> None:
+        self.waiting: dict[str, PendingDelivery] = {}
+        self._alarm = alarm
+        self._by_time: list[tuple[int, int, PendingDelivery]] = []
+        self._next_offset = -1
+        # An earlier coordinator may have sent batches up to this offset that are due by this time. The time allows for
+        # a difference between their clocks.
+        self._left_until = -1
+        self._begun_until_ms = 0
+        # Delivered batches that could not be marked in the log. By partition: when to retry, and their names.
+        self._unsaid: dict[str, tuple[int, list[str]]] = {}
+
+    # For the task that delivers due records.
+
+    @property
+    def first_due_ms(self) -> int | None:
+        """Return when the next batch is due, since the Unix epoch, or None if nothing waits."""
+        return self._by_time[0][0] if self._by_time else None
+
+    def due(self, wall_ms: int, most: int) -> list[PendingDelivery]:
+        """Return the due batches that were not returned before, ordered by time, then by arrival."""
+        found: list[PendingDelivery] = []
+        looked_at = 0
+        while self._by_time and self._by_time[0][0] <= wall_ms and looked_at < most:
+            looked_at += 1
+            _, _, each = heapq.heappop(self._by_time)
+            # A batch that was stored twice is in the heap twice.
+            if self.waiting.get(each.name) is each:
+                if each.offset <= self._left_until and each.due_ms <= self._begun_until_ms:
+                    each.known_until_ms = each.due_ms + KNOWN_MS
+                found.append(each)
+        return found
+
+    def delivered(self, where: str, names: Sequence[str], now: Timestamps) -> CoordinatorStep[DelayRecord]:
+        """Mark batches as finished in the log, and retry until that succeeds."""
+        return CoordinatorStep(
+            records=[DelayRecord(each, None) for each in names],
+            lost=partial(self._marking_failed, where, names, now.now_ms + FORGET_AGAIN_MS),
+        )
+
+    def _marking_failed(
+        self, where: str, names: Sequence[str], again_ms: int, _cause: OttlaError
+    ) -> CoordinatorStep[DelayRecord]:
+        _, others = self._unsaid.get(where, (0, []))
+        self._unsaid[where] = again_ms, [*others, *names]
+        return CoordinatorStep()
+
+    # CoordinatorStateMachine and TracksOffsets.
+
+    def next_at(self, offset: int) -> None:
+        """Set the offset of the next record."""
+        self._next_offset = offset
+
+    def read(self, key: bytes, value: bytes | None, _now: Timestamps) -> None:
+        """Load one record of the log."""
+        name = key.decode()
+        if value is None:
+            self.waiting.pop(name, None)
+        else:
+            self.waiting[name] = PendingDelivery(name, due_ms_of(value), self._next_offset)
+
+    def read_all(self) -> Iterator[None]:
+        """Sort the loaded batches by time."""
+        for number, each in enumerate(self.waiting.values(), 1):
+            heapq.heappush(self._by_time, (each.due_ms, each.offset, each))
+            if number % READ_PER_STEP == 0:
+                yield
+
+    def loaded(self, now: Timestamps) -> CoordinatorStep[DelayRecord]:
+        """Start delivering. Earlier batches may have been sent by the previous coordinator."""
+        self._left_until = self._next_offset
+        self._begun_until_ms = now.wall_ms + DIFFERS_MS
+        self._alarm.set()
+        return CoordinatorStep()
+
+    def replay(self, records: Sequence[DelayRecord]) -> None:
+        """Apply committed records."""
+        for offset, record in enumerate(records, self._next_offset):
+            if record.kept is None:
+                self.waiting.pop(record.name, None)
+                continue
+            each = PendingDelivery(record.name, record.kept.due_ms, offset)
+            self.waiting[each.name] = each
+            heapq.heappush(self._by_time, (each.due_ms, offset, each))
+            if self._by_time[0][2] is each:
+                self._alarm.set()
+
+    def expire(self, key: str, now: Timestamps) -> CoordinatorStep[DelayRecord]:
+        """Retry to mark delivered batches."""
+        again_ms, names = self._unsaid.get(key, (0, []))
+        if not names or again_ms > now.now_ms:
+            return CoordinatorStep()
+        del self._unsaid[key]
+        return self.delivered(key, names, now)
+
+    def next_deadline_ms(self, key: str) -> int | None:
+        """Return when marking must be retried."""
+        found = self._unsaid.get(key)
+        return None if found is None else found[0]
+
+    def deadlines(self) -> Iterable[tuple[str, int]]:
+        """Return nothing: no deadlines exist after loading."""
+        return ()

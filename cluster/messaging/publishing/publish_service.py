@@ -1,0 +1,249 @@
+"""Publish: any node accepts records and makes the leader of their partition append them exactly once.
+
+Each batch carries its request id (storage/producers/request_ids). So after a lost answer it can be sent again: to the
+same leader, to the next one, and by the client to another node.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol
+
+import msgspec
+
+from ottla.cluster.errors import NotCaughtUpError
+from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.failover.log_settings import TopicSettings
+from ottla.cluster.messaging.publishing.grouped_appends import GroupedAppends
+from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
+from ottla.cluster.peers.network import PeerGoneError, PeerRequestTooLargeError, Traffic
+from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.cluster.security.authorizer import Authorizer, Operation, Resource, ResourceKind
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced, ProduceService
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
+from ottla.storage.errors import BatchTooLargeError
+from ottla.storage.log_config import MAX_MESSAGE_BYTES
+
+ATTEMPT_S = 1.0
+"""The timeout of one attempt: a leader that does not answer may have been replaced."""
+SLOWEST_BYTES_S = 4 << 20
+"""The slowest network between nodes, in bytes per second, for which the timeout of large batches suffices."""
+RETRY_S = 0.02
+OF_TIME_LEFT = 0.9
+"""The leader's share of an attempt's timeout, so that it can still report what it waits for."""
+
+
+class PublishNotConfirmedError(OttlaError):
+    """No leader has confirmed the records in time. They may still be stored; repeat the same request to find out."""
+
+    code = ErrorCode.LEADER_NOT_AVAILABLE
+    retriable = True
+
+
+class PublishBatches(msgspec.Struct, frozen=True, array_like=True):
+    """The batches of several requests for one partition, in the order in which they are appended."""
+
+    caller: Caller
+    topic: str
+    partition: int
+    timeout_ms: int
+    batches: Sequence[bytes]
+
+
+class CommittedBatches(msgspec.Struct, frozen=True, array_like=True):
+    """The offsets of the first batches, and the refusal of the next one, or None if all were committed."""
+
+    offsets: list[int]
+    refusal: Refusal | None = None
+
+
+PUBLISH: RpcMethod[PublishBatches, CommittedBatches] = RpcMethod(
+    "Publish", PublishBatches, CommittedBatches, Traffic.CLIENTS
+)
+"""Sent to the leader of a partition."""
+
+
+class Published(NamedTuple):
+    """The result of a publish request, as in `CommittedBatches`.
+
+    If the error is retriable, the same request may be sent again, to any node.
+    """
+
+    offsets: list[int]
+    error: OttlaError | None = None
+
+
+class RepeatableSend(Protocol):
+    """A request to a leader, which may be a different node on each attempt."""
+
+    async def attempt(self, done: int, timeout_s: float) -> CommittedBatches:
+        """Send all but the first `done` batches once."""
+        ...
+
+
+async def retry_until_committed(
+    sending: RepeatableSend, name: str, max_wait_s: float, attempt_s: float = ATTEMPT_S
+) -> Published:
+    """Retry until everything is committed, something is refused permanently, or the time is over.
+
+    name: the destination, for messages. attempt_s: the timeout of each attempt.
+    """
+    offsets: list[int] = []
+    backoff = Backoff(max_wait_s, attempt_s, max_pause_s=RETRY_S)
+    async for attempt in backoff:
+        found = await sending.attempt(len(offsets), attempt.timeout_s)
+        offsets += found.offsets
+        if found.refusal is None:
+            return Published(offsets)
+        if not found.refusal.retriable:
+            return Published(offsets, found.refusal.to_error())
+        attempt.fail(found.refusal.message)
+    error = PublishNotConfirmedError(f"{name} has not confirmed {backoff}; send the same again, to any node")
+    return Published(offsets, error)
+
+
+class PublishLeader:
+    """Appends published records on the leader of their partition."""
+
+    def __init__(self, produce: ProduceService) -> None:
+        self._produce = produce
+        self._rounds = GroupedAppends()
+
+    async def handle_rpc(self, sent: PublishBatches) -> CommittedBatches:
+        """Append the batches, together with those of other requests, and wait for the commit."""
+        async with self._rounds.joined():
+            return await self._append(sent)
+
+    async def _append(self, sent: PublishBatches) -> CommittedBatches:
+        """Append the batches one by one and stop at the first refusal: that batch is retried and must come first."""
+        results: list[Produced] = []
+        yield_budget = YieldBudget()
+        for batch in sent.batches:
+            part = (PartitionBatches(sent.topic, sent.partition, batch),)
+            if self._produce.takes_long(sent.caller, part):
+                results += await self._produce.begin_in_turn(sent.caller, part, ACKS_ALL)
+            else:
+                results += self._produce.begin(sent.caller, part, ACKS_ALL)
+            latest = results[-1]
+            if latest.duplicate:
+                latest.error = await self._difference(sent.caller, part[0], latest.base_offset)
+            if latest.error is not None:
+                break
+            await yield_budget.pause()
+        await self._produce.finish(results, sent.timeout_ms / 1000)
+        offsets: list[int] = []
+        for result in results:
+            if result.error is not None:
+                return CommittedBatches(offsets, Refusal.of(result.error))
+            offsets.append(result.base_offset)
+        return CommittedBatches(offsets)
+
+    async def _difference(self, caller: Caller, sent: PartitionBatches, offset: int) -> OttlaError | None:
+        try:
+            await check_repeat(self._produce.partition(caller, sent), offset, bytes(sent.batches))
+        except OttlaError as error:
+            return error
+        return None
+
+
+class PublishService:
+    """Sends records to the leader of their partition, and sends them again if that leader is replaced."""
+
+    def __init__(
+        self,
+        node_id: int,
+        leader: PublishLeader,
+        admin: AdminService,
+        peers: PeerRpc,
+        authorizer: Authorizer,
+        settings: TopicSettings,
+    ) -> None:
+        """leader: handles the partitions that this node leads."""
+        self._node_id = node_id
+        self._settings = settings
+        self._leaders = peers.register(PUBLISH, leader)
+        self._admin = admin
+        self._authorizer = authorizer
+
+    async def partitions(self, caller: Caller, topic: str) -> int:
+        """Return the number of partitions of a topic that a client may publish to.
+
+        Raises InternalTopicError, AuthorizationError, UnknownTopicError, NotCaughtUpError.
+        """
+        check_not_internal(topic)
+        self._authorizer.authorize(caller, Operation.WRITE, Resource(ResourceKind.TOPIC, topic))
+        certain = await self._admin.look_for((topic,))
+        found = self._admin.image.topics_by_name.get(topic)
+        if found is not None:
+            return len(found.partitions)
+        if certain:
+            raise UnknownTopicError(f"there is no topic {topic!r}: create it first")
+        raise NotCaughtUpError(
+            f"node {self._node_id} does not know topic {topic!r} and cannot reach a controller: try another node"
+        )
+
+    async def check_size(self, topic: str, batch: bytes) -> None:
+        """Raise BatchTooLargeError for a batch that exceeds the topic's limit, before it is sent to the leader."""
+        if len(batch) <= self._max_message_bytes(topic):
+            return
+        # The limit may have just been raised.
+        await self._admin.catch_up()
+        if len(batch) > (limit := self._max_message_bytes(topic)):
+            wanted = len(batch)
+            way_out = "send fewer at a time"
+            if wanted <= MAX_MESSAGE_BYTES:
+                command = f"ottla topics alter {topic} --config max.message.bytes={wanted}"
+                way_out += f", or raise it with `{command}`"
+            raise BatchTooLargeError(
+                f"the records for one partition of {topic} take {wanted} bytes, and its max.message.bytes is {limit}: "
+                f"{way_out}"
+            )
+
+    def _max_message_bytes(self, topic: str) -> int:
+        return self._settings.of(topic, self._admin.image).log.max_message_bytes
+
+    async def publish(
+        self, caller: Caller, topic: str, partition: int, batches: Sequence[bytes], max_wait_s: float
+    ) -> Published:
+        """Return when all batches are committed, when one is refused permanently, or when the time is over."""
+        sending = _BatchesSend(self, caller, topic, partition, batches)
+        attempt_s = ATTEMPT_S + sum(map(len, batches)) / SLOWEST_BYTES_S
+        return await retry_until_committed(sending, f"{topic}-{partition}", max_wait_s, attempt_s)
+
+    async def send(self, sent: PublishBatches, timeout_s: float) -> CommittedBatches:
+        """Send the batches once, to the leader known here."""
+        found = self._admin.image.partition(sent.topic, sent.partition)
+        if found is None:
+            gone = UnknownTopicError(f"there is no partition {sent.topic}-{sent.partition} any more")
+            return CommittedBatches([], Refusal.of(gone))
+        try:
+            return await self._leaders.ask(found.leader, sent, timeout_s)
+        except PeerGoneError as error:
+            return retriable_refusal(str(error))
+        except PeerRequestTooLargeError as error:
+            return CommittedBatches([], Refusal.of(error))
+
+
+class _BatchesSend(NamedTuple):
+    """Batches for one partition."""
+
+    handler: PublishService
+    caller: Caller
+    topic: str
+    partition: int
+    batches: Sequence[bytes]
+
+    async def attempt(self, done: int, timeout_s: float) -> CommittedBatches:
+        """Send the batches that are not committed yet."""
+        timeout_ms = int(OF_TIME_LEFT * timeout_s * 1000)
+        left = self.batches[done:]
+        sent = PublishBatches(self.caller, self.topic, self.partition, timeout_ms, left)
+        return await self.handler.send(sent, timeout_s)
+
+
+def retriable_refusal(reason: str) -> CommittedBatches:
+    """Return a refusal after which the same request may be sent again, whether or not it was stored."""
+    return CommittedBatches([], Refusal.of(PublishNotConfirmedError(reason)))

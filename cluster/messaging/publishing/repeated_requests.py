@@ -1,0 +1,51 @@
+"""Distinguishes a repeated request from a different one with the same id."""
+
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.replication.partition import Partition
+from ottla.cpu_threads import run_in_cpu_thread
+from ottla.records.batch import HEADER_BYTES, parse_header
+from ottla.records.buffer import Buffer
+from ottla.records.compression import Compression
+from ottla.records.errors import InvalidRecordError
+from ottla.records.record import decode_batch
+from ottla.storage.errors import OffsetOutOfRangeError
+
+
+async def check_repeat(partition: Partition, offset: int, sent: bytes) -> None:
+    """Raise InvalidRecordError when the log has other records at `offset` than those in `sent`.
+
+    Records that were deleted or compacted since count as equal.
+    """
+    log = partition.log
+    try:
+        kept = log.read(offset, len(sent), end_offset=log.log_end_offset)
+    except OffsetOutOfRangeError:
+        return
+    if parse_header(kept).base_offset == offset:
+        await check_same(kept, sent, partition.name)
+
+
+async def check_same(kept: Buffer, sent: Buffer, where: str) -> None:
+    """Raise InvalidRecordError when two batches differ in more than their timestamps.
+
+    `sent` is not compressed. Timestamps may differ because the node sets missing ones. Batches with different numbers
+    of records are not compared.
+    """
+    known, given = parse_header(kept), parse_header(sent)
+    if known.records_count != given.records_count:
+        return
+    if known.compression == Compression.NONE:
+        ours = memoryview(kept)[HEADER_BYTES : known.size]
+        if ours == memoryview(sent)[HEADER_BYTES : given.size]:
+            return
+        records = decode_batch(kept)
+    else:
+        records = await run_in_cpu_thread(decode_batch, kept)
+    yield_budget = YieldBudget()
+    for one, other in zip(records, decode_batch(sent), strict=True):
+        if (one.key, one.value, one.headers) != (other.key, other.value, other.headers):
+            raise InvalidRecordError(
+                f"an earlier request with this id contained other records for {where}, and these were not stored: give "
+                f"each request its own id"
+            )
+        await yield_budget.pause()

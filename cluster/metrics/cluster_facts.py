@@ -1,0 +1,178 @@
+"""Facts about the whole cluster, from any node.
+
+Metadata comes from the node's own image, offsets and groups from the nodes that lead and coordinate them.
+"""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from ottla.clock import Clock
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.reports import (
+    AGES_MAX,
+    ASK_REPORTER,
+    CommittedPosition,
+    GetNodeReport,
+    GetRecordTimestamps,
+    GetScrapeAge,
+    NodeReport,
+    Reporter,
+    ReporterQuery,
+    ReporterReply,
+)
+from ottla.cluster.metrics.scrape_times import is_first
+from ottla.cluster.peers.rpc import PeerRpc
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata_cache import Metadata
+
+TIMEOUT_S = 2.0
+FRESH_S = 1.0
+"""Several clients, usually two Prometheus servers, share one result."""
+
+
+class PartitionOffsets(NamedTuple):
+    """The readable offsets of a partition: [log_start, high_watermark)."""
+
+    log_start: int
+    high_watermark: int
+
+
+class GroupLag(NamedTuple):
+    """A group's position in one partition.
+
+    lag: records. lag_s: the age of the next record to read. -1 means unknown.
+    """
+
+    topic: str
+    partition: int
+    offset: int
+    lag: int
+    lag_s: float
+
+
+class CoordinatedGroup(NamedTuple):
+    """One group. coordinator: the node that coordinates it. retries, is_outage: as in `GroupReport`."""
+
+    group_id: str
+    coordinator: int
+    members: int
+    lags: tuple[GroupLag, ...]
+    retries: int = 0
+    is_outage: bool = False
+
+
+class ClusterFacts(NamedTuple):
+    """The topics, partitions and groups of the cluster, as all nodes report them.
+
+    offsets: by topic and partition, without the partitions of nodes that did not answer.
+    """
+
+    image: MetadataImage
+    offsets: Mapping[tuple[str, int], PartitionOffsets]
+    groups: Sequence[CoordinatedGroup]
+
+
+class ClusterSurvey:
+    """Queries all nodes, at most once a second."""
+
+    def __init__(self, reporter: Reporter, peers: PeerRpc, metadata: Metadata, clock: Clock) -> None:
+        self._reporter = reporter
+        self._reporters = peers.register(ASK_REPORTER, reporter)
+        self._metadata = metadata
+        self._now_wall_ms = clock.wall_ms
+        self._asking = asyncio.Lock()
+        self._facts: ClusterFacts | None = None
+        self._asked_s = 0.0
+        self._written_ms: dict[CommittedPosition, int] = {}
+
+    async def facts(self) -> ClusterFacts:
+        """Return facts that are at most a second old."""
+        async with self._asking:
+            now_s = asyncio.get_running_loop().time()
+            if self._facts is None or now_s - self._asked_s >= FRESH_S:
+                self._facts = await self._survey()
+                self._asked_s = now_s
+            return self._facts
+
+    async def is_scraped_first(self) -> bool:
+        """Record a scrape of this node and return whether it reports the cluster's metrics.
+
+        Of the live nodes that are scraped, the one with the lowest id does.
+        """
+        me = self._reporter.node_id
+        window_s = self._reporter.scrapes.add(asyncio.get_running_loop().time())
+        brokers = self._metadata.image.brokers.values()
+        lower = [each.node_id for each in brokers if each.node_id < me and not each.fenced]
+        replies = await asyncio.gather(*(self._ask(node_id, GetScrapeAge()) for node_id in lower))
+        return is_first(window_s, [each.scrape_age_s for each in replies])
+
+    async def _survey(self) -> ClusterFacts:
+        image = self._metadata.image
+        others = [each.node_id for each in image.brokers.values() if not each.fenced]
+        reports = [await self._reporter.report()]
+        asked = (self._ask(node_id, GetNodeReport()) for node_id in others if node_id != reports[0].node_id)
+        reports += [each.report for each in await asyncio.gather(*asked) if each.report is not None]
+        offsets = await _offsets(image, reports)
+        all_groups = [(report.node_id, group) for report in reports for group in report.groups]
+        positions = (each for _, group in all_groups for each in group.positions)
+        behind = [each async for each in in_slices(positions) if _lag(each, offsets) > 0]
+        await self._look_up(image, behind)
+        groups = []
+        for node_id, group in all_groups:
+            lags = [self._lag(each, offsets) async for each in in_slices(group.positions)]
+            retries = group.retries, group.is_outage
+            groups.append(CoordinatedGroup(group.group_id, node_id, group.members, tuple(lags), *retries))
+        return ClusterFacts(image, offsets, groups)
+
+    def _lag(self, position: CommittedPosition, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> GroupLag:
+        lag = _lag(position, offsets)
+        lag_s = float(min(lag, 0))
+        if lag > 0:
+            written_ms = self._written_ms.get(position, -1)
+            lag_s = max(self._now_wall_ms() - written_ms, 0) / 1000 if written_ms >= 0 else -1.0
+        return GroupLag(position.topic, position.partition, position.offset, lag, lag_s)
+
+    async def _look_up(self, image: MetadataImage, behind: Sequence[CommittedPosition]) -> None:
+        """Look up the timestamps of the records that groups read next.
+
+        A group that makes no progress costs only one lookup.
+        """
+        known = self._written_ms
+        self._written_ms = {each: known[each] for each in behind if each in known}
+        by_leader: dict[int, list[CommittedPosition]] = {}
+        async for each in in_slices(behind):
+            partition = image.partition(each.topic, each.partition)
+            if each not in known and partition is not None:
+                by_leader.setdefault(partition.leader, []).append(each)
+        await asyncio.gather(*(self._look_up_at(*each) for each in by_leader.items()))
+
+    async def _look_up_at(self, leader: int, positions: Sequence[CommittedPosition]) -> None:
+        question = GetRecordTimestamps(tuple(positions[:AGES_MAX]))
+        found = await self._ask(leader, question)
+        self._written_ms.update(zip(question.positions, found.timestamps_ms, strict=False))
+
+    async def _ask(self, node_id: int, question: ReporterQuery) -> ReporterReply:
+        try:
+            return await self._reporters.ask(node_id, question, TIMEOUT_S)
+        except OttlaError:
+            # The node is down: its part is missing, and monitoring shows a gap.
+            return ReporterReply()
+
+
+async def _offsets(image: MetadataImage, reports: Sequence[NodeReport]) -> dict[tuple[str, int], PartitionOffsets]:
+    """Return the offsets reported by each partition's current leader; a former leader may still report its own."""
+    found = {}
+    for report in reports:
+        async for each in in_slices(report.partitions):
+            partition = image.partition(each.topic, each.partition)
+            if partition is not None and partition.leader == report.node_id:
+                offsets = PartitionOffsets(each.log_start, each.high_watermark)
+                found[each.topic, each.partition] = offsets
+    return found
+
+
+def _lag(position: CommittedPosition, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> int:
+    found = offsets.get((position.topic, position.partition))
+    return -1 if found is None else max(found.high_watermark - position.offset, 0)

@@ -1,0 +1,200 @@
+"""Names the cluster's metrics as kafka_exporter does (danielqsj/kafka_exporter 1.9), for its dashboards and alerts.
+
+It adds the lag in seconds with the names of kafka_lag_exporter. That exporter estimates the lag; Ottla reports the age
+of the record that a group reads next.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, PartitionOffsets
+from ottla.cluster.metrics.exposition import SERIES_MAX, Family, MetricKind, Sample, escaped, labels, one
+from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
+
+PER_PARTITION = 7
+"""The number of families with a series for each partition."""
+
+_Row = tuple[str, PartitionOffsets | None, PartitionRegistration]
+
+
+async def families(facts: ClusterFacts) -> list[Family]:
+    """Return all families. Groups come first, so that their lag is included when there are too many series."""
+    image = facts.image
+    alive = [each for each in image.brokers.values() if not each.fenced]
+    brokers = [Sample(labels(id=each.node_id, address=_address(each)), 1) for each in alive]
+    topics = [
+        Sample(labels(topic=name), len(each.partitions)) async for name, each in in_slices(image.topics_by_name.items())
+    ]
+    too_many = len(facts.offsets) * PER_PARTITION > SERIES_MAX
+    return [
+        one("kafka_brokers", MetricKind.GAUGE, "Brokers in the cluster that are not fenced.", len(alive)),
+        Family("kafka_broker_info", MetricKind.ANY, "A broker and its address.", brokers),
+        *await _groups(facts.groups),
+        Family("kafka_topic_partitions", MetricKind.GAUGE, "Partitions of a topic.", topics),
+        *await (_by_topic(facts) if too_many else _by_partition(facts)),
+    ]
+
+
+def _address(broker: BrokerRegistration) -> str:
+    for name in ("KAFKA", "GRPC", *broker.listeners):
+        if name in broker.listeners:
+            host, port = broker.listeners[name]
+            return f"{host}:{port}"
+    return ""
+
+
+async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
+    places = [
+        (f'topic="{each.topic}",partition="{each.partition}"}}', escaped(group.group_id), each)
+        async for group, each in in_slices((group, each) for group in groups for each in group.lags)
+    ]
+    members = [Sample(labels(consumergroup=each.group_id), each.members) for each in groups]
+    return [
+        Family("kafka_consumergroup_members", MetricKind.GAUGE, "Members of a group.", members),
+        Family(
+            "ottla_consumergroup_retries",
+            MetricKind.GAUGE,
+            "Records that wait for a retry; they are not part of the lag.",
+            [Sample(labels(consumergroup=each.group_id), each.retries) for each in groups],
+        ),
+        Family(
+            "ottla_consumergroup_outage",
+            MetricKind.GAUGE,
+            "1 if the handlers of a group fail for most keys, so that they pause.",
+            [Sample(labels(consumergroup=each.group_id), int(each.is_outage)) for each in groups],
+        ),
+        Family(
+            "kafka_consumergroup_current_offset",
+            MetricKind.GAUGE,
+            "The committed offset of a group.",
+            (Sample(f'{{consumergroup="{group}",{at}', each.offset) for at, group, each in places),
+        ),
+        Family(
+            "kafka_consumergroup_lag",
+            MetricKind.GAUGE,
+            "Records that a group has not read yet.",
+            (Sample(f'{{consumergroup="{group}",{at}', each.lag) for at, group, each in places if each.lag >= 0),
+        ),
+        Family(
+            "kafka_consumergroup_group_lag_seconds",
+            MetricKind.GAUGE,
+            "The age of the next record that a group reads; 0 when it has read all.",
+            (Sample(f'{{group="{group}",{at}', each.lag_s) for at, group, each in places if each.lag_s >= 0),
+        ),
+        *await _sums(groups),
+    ]
+
+
+async def _sums(groups: Sequence[CoordinatedGroup]) -> list[Family]:
+    offsets: dict[tuple[str, str], int] = {}
+    lags: dict[tuple[str, str], int] = {}
+    slowest: dict[str, float] = {}
+    places = ((group, each) for group in groups for each in group.lags)
+    async for group, each in in_slices(places):
+        key = (group.group_id, each.topic)
+        offsets[key] = offsets.get(key, 0) + each.offset
+        lags[key] = lags.get(key, 0) + max(each.lag, 0)
+        slowest[group.group_id] = max(slowest.get(group.group_id, 0.0), each.lag_s)
+    return [
+        Family(
+            f"kafka_consumergroup_{name}_sum",
+            MetricKind.ANY,
+            meaning,
+            (Sample(labels(consumergroup=group, topic=topic), total) for (group, topic), total in sums.items()),
+        )
+        for name, meaning, sums in (
+            ("current_offset", "The committed offsets of a group, summed over a topic.", offsets),
+            ("lag", "Records of a topic that a group has not read yet.", lags),
+        )
+    ] + [
+        Family(
+            "kafka_consumergroup_group_max_lag_seconds",
+            MetricKind.GAUGE,
+            "The largest lag of a group in seconds.",
+            (Sample(labels(group=group), most) for group, most in slowest.items()),
+        )
+    ]
+
+
+async def _by_partition(facts: ClusterFacts) -> list[Family]:
+    rows = [
+        (labels(topic=topic.name, partition=number), facts.offsets.get((topic.name, number)), each)
+        async for topic, number, each in in_slices(facts.image.partitions())
+    ]
+    return [
+        Family(
+            "kafka_topic_partition_current_offset",
+            MetricKind.GAUGE,
+            "The next offset of a partition.",
+            (Sample(where, offsets.high_watermark) for where, offsets, _ in rows if offsets),
+        ),
+        Family(
+            "kafka_topic_partition_oldest_offset",
+            MetricKind.GAUGE,
+            "The first available offset of a partition.",
+            (Sample(where, offsets.log_start) for where, offsets, _ in rows if offsets),
+        ),
+        *(
+            Family(f"kafka_topic_partition_{name}", MetricKind.GAUGE, meaning, _samples(rows, value))
+            for name, meaning, value in (
+                ("leader", "The leader of a partition, -1 if there is none.", _leader),
+                ("replicas", "Replicas of a partition.", _replicas),
+                ("in_sync_replica", "Replicas of a partition that are in sync.", _in_sync),
+                ("leader_is_preferred", "1 if the preferred replica leads.", _is_preferred),
+                ("under_replicated_partition", "1 if a replica is not in sync.", _is_behind),
+            )
+        ),
+    ]
+
+
+async def _by_topic(facts: ClusterFacts) -> list[Family]:
+    newest: dict[str, int] = {}
+    oldest: dict[str, int] = {}
+    async for (topic, _), (log_start, high_watermark) in in_slices(facts.offsets.items()):
+        newest[topic] = newest.get(topic, 0) + high_watermark
+        oldest[topic] = oldest.get(topic, 0) + log_start
+    behind = 0
+    async for _, _, partition in in_slices(facts.image.partitions()):
+        behind += _is_behind(partition)
+    return [
+        *(
+            Family(
+                f"kafka_topic_partition_{name}_offset",
+                MetricKind.GAUGE,
+                "Offsets summed over a topic, because there are too many partitions for one series each.",
+                [Sample(labels(topic=topic), value) for topic, value in values.items()],
+            )
+            for name, values in (("current", newest), ("oldest", oldest))
+        ),
+        one(
+            "kafka_topic_partition_under_replicated_partition",
+            MetricKind.GAUGE,
+            "Partitions with a replica that is not in sync.",
+            behind,
+        ),
+    ]
+
+
+def _samples(rows: Sequence[_Row], value: Callable[[PartitionRegistration], int]) -> Iterator[Sample]:
+    for where, _, partition in rows:
+        yield Sample(where, value(partition))
+
+
+def _leader(partition: PartitionRegistration) -> int:
+    return partition.leader
+
+
+def _replicas(partition: PartitionRegistration) -> int:
+    return len(partition.replicas)
+
+
+def _in_sync(partition: PartitionRegistration) -> int:
+    return len(partition.isr)
+
+
+def _is_preferred(partition: PartitionRegistration) -> int:
+    return int(partition.leader == partition.preferred_leader)
+
+
+def _is_behind(partition: PartitionRegistration) -> int:
+    return int(len(partition.isr) < len(partition.replicas))

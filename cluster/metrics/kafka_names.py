@@ -1,0 +1,285 @@
+"""Names a node's metrics as exporters name the JMX beans of Apache Kafka.
+
+There are two common spellings: Strimzi's (`..._total`, `..._percent`) and that of Confluent's monitoring stacks
+(`...persec`). Dashboards and alert rules expect one of them, so it is a setting (`metrics.names`).
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
+
+from ottla.cluster.counters import TopicCounters
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.cluster_counts import ClusterCounts
+from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, labels, one
+from ottla.cluster.metrics.histograms import histogram
+from ottla.cluster.metrics.node_facts import NodeFacts, ReplicaFacts
+from ottla.kraft.raft.ready import Role
+
+QUANTILES = (0.5, 0.95, 0.99, 0.999)
+ERRORS_OF_METADATA = 0
+"""Always zero: a node that cannot apply metadata stops."""
+
+
+class MetricSpelling(NamedTuple):
+    """The spelling of meters, percentages and the quorum's beans."""
+
+    meter: str
+    meter_kind: MetricKind
+    percent: str
+    quorum: str
+
+
+STRIMZI = MetricSpelling("_total", MetricKind.COUNTER, "_percent", "kafka_server_raftmetrics")
+CONFLUENT = MetricSpelling("persec", MetricKind.ANY, "percent", "kafka_server_raft_metrics")
+
+TOPIC_METERS = (
+    ("messagesin", "records_in", "Records written by clients."),
+    ("bytesin", "bytes_in", "Bytes of record batches written by clients."),
+    ("bytesout", "bytes_out", "Bytes of record batches read by clients."),
+    ("totalproducerequests", "produces", "Batches that clients tried to write."),
+    ("failedproducerequests", "failed_produces", "Batches that were refused."),
+    ("totalfetchrequests", "fetches", "Reads of a partition."),
+    ("failedfetchrequests", "failed_fetches", "Refused reads of a partition."),
+)
+
+
+async def families(facts: NodeFacts, spelling: MetricSpelling) -> list[Family]:
+    """Return all metrics of the node. Families with a series for each partition come last."""
+    return [
+        *_process(facts),
+        *_brokers_share(facts, spelling),
+        *_cluster(facts),
+        *_controller(facts),
+        *_quorum(facts, spelling.quorum),
+        *_requests(facts, spelling),
+        *_topics(facts, spelling),
+        *await _replicas(facts.replicas),
+    ]
+
+
+def _gauge(name: str, meaning: str, value: float) -> Family:
+    return one(name, MetricKind.GAUGE, meaning, value)
+
+
+def _process(facts: NodeFacts) -> Iterator[Family]:
+    process = facts.process
+    yield one("process_cpu_seconds_total", MetricKind.COUNTER, "Processor time.", process.cpu_s)
+    yield _gauge("process_resident_memory_bytes", "Memory of the process.", process.memory_bytes)
+    yield _gauge("process_open_fds", "Open files and connections.", process.open_files)
+    yield _gauge("process_max_fds", "The limit of open files.", process.max_files)
+    yield _gauge("process_start_time_seconds", "Start time, in seconds since the Unix epoch.", process.started_s)
+    yield _gauge("ottla_ready", "1 while the node serves clients, as /readyz says.", int(facts.ready))
+    yield _gauge(
+        "ottla_clock_offset_seconds",
+        "How far this node's clock is ahead of the other nodes' clocks; 0 within a minute.",
+        facts.clock_off_s,
+    )
+    yield _gauge("ottla_disk_free_bytes", "Free space on the data folder's disk.", facts.disk_free_bytes)
+    yield _gauge("ottla_disk_size_bytes", "Size of the data folder's disk.", facts.disk_total_bytes)
+    count, size_bytes = facts.stray_logs
+    yield _gauge("ottla_stray_logs", "Logs kept although the metadata does not name them.", count)
+    yield _gauge("ottla_stray_log_bytes", "Disk space used by stray logs.", size_bytes)
+    yield histogram(
+        "ottla_event_loop_delay_seconds",
+        "Delay of timers on the event loop, which delays everything on the node.",
+        [("", facts.loop_delays)],
+    )
+
+
+def _brokers_share(facts: NodeFacts, spelling: MetricSpelling) -> Iterator[Family]:
+    counts, prefix = facts.counts, "kafka_server_replicamanager"
+    yield _gauge(f"{prefix}_leadercount", "Partitions that this node leads.", counts.led)
+    yield _gauge(f"{prefix}_partitioncount", "Replicas of this node.", len(facts.replicas))
+    yield _gauge(f"{prefix}_underreplicatedpartitions", "Led partitions with lagging replicas.", counts.behind)
+    yield _gauge(
+        f"{prefix}_underminisrpartitioncount",
+        "Led partitions below min.insync.replicas: acks=all is refused.",
+        counts.under_min,
+    )
+    yield _gauge(f"{prefix}_atminisrpartitioncount", "Led partitions with exactly min.insync.replicas.", counts.at_min)
+    yield _gauge(f"{prefix}_offlinereplicacount", "Replicas whose log has failed here.", counts.offline)
+    yield _gauge("kafka_log_logmanager_offlinelogdirectorycount", "1 if a log failed here.", int(counts.offline > 0))
+    for name, value in (("isrshrinks", facts.isr_changes.shrinks), ("isrexpands", facts.isr_changes.expands)):
+        meaning = "Replicas that left or joined an ISR."
+        yield one(f"{prefix}_{name}{spelling.meter}", spelling.meter_kind, meaning, value)
+    yield _gauge("kafka_server_kafkaserver_brokerstate", "3 while the node serves clients.", 3 if facts.ready else 2)
+    for bean in (
+        "kafka_network_socketserver_networkprocessoravgidle",
+        "kafka_server_kafkarequesthandlerpool_requesthandleravgidle",
+    ):
+        yield _gauge(f"{bean}{spelling.percent}", "Share of time that the event loop is idle.", facts.idle)
+    yield Family(
+        "kafka_server_socket_server_metrics_connection_count",
+        MetricKind.ANY,
+        "Client connections.",
+        [Sample(labels(listener=name), count) for name, count in facts.connections.items()],
+    )
+
+
+def _cluster(facts: NodeFacts) -> Iterator[Family]:
+    """Yield metrics that are the same on all nodes, for alerts that must not depend on which nodes are scraped."""
+    found = facts.cluster
+    for name, meaning, value in (
+        ("controller", "The active controller known to this node, -1 if there is none.", facts.controller_id),
+        ("http_nodes", "Nodes of the cluster that can be scraped, dead or alive.", found.http),
+        ("offline_partitions", "Partitions without a leader.", found.offline),
+        ("under_replicated_partitions", "Partitions with a replica that is not in sync.", found.under_replicated),
+        ("under_min_isr_partitions", "Partitions below min.insync.replicas: acks=all is refused.", found.under_min),
+    ):
+        yield _gauge(f"ottla_cluster_{name}", meaning, value)
+
+
+def _controller(facts: NodeFacts) -> Iterator[Family]:
+    prefix = "kafka_controller_kafkacontroller"
+    found = facts.cluster if facts.is_controller else ClusterCounts()
+    active = int(facts.is_controller)
+    for name, meaning, value in (
+        ("activecontrollercount", "1 on the active controller, 0 on all other nodes.", active),
+        ("activebrokercount", "Brokers in the cluster, at the active controller.", found.brokers),
+        ("fencedbrokercount", "Fenced brokers, at the active controller.", found.fenced),
+        ("globaltopiccount", "Topics, at the active controller.", found.topics),
+        ("globalpartitioncount", "Partitions, at the active controller.", found.partitions),
+        ("offlinepartitionscount", "Partitions without a leader, at the active controller.", found.offline),
+        (
+            "preferredreplicaimbalancecount",
+            "Partitions not led by their preferred replica, at the active controller.",
+            found.not_preferred,
+        ),
+        ("metadataerrorcount", "Metadata that could not be applied.", ERRORS_OF_METADATA),
+    ):
+        yield _gauge(f"{prefix}_{name}", meaning, value)
+    yield one(
+        "kafka_controller_controllerstats_uncleanleaderelections_total",
+        MetricKind.COUNTER,
+        "Elections that may have lost records since the cluster was created; the same on all nodes.",
+        facts.image.unclean_elections,
+    )
+
+
+def _quorum(facts: NodeFacts, prefix: str) -> Iterator[Family]:
+    status, commits = facts.quorum.status, facts.quorum.commits
+    leader = -1 if status.leader_id is None else status.leader_id
+    yield _gauge(f"{prefix}_current_leader", "The leader of the metadata quorum, -1 if unknown.", leader)
+    yield _gauge(f"{prefix}_current_epoch", "The term of the metadata quorum.", status.term)
+    yield _gauge(f"{prefix}_high_watermark", "The commit index of the metadata log.", status.commit_index)
+    yield _gauge(f"{prefix}_log_end_offset", "The last index of this node's metadata log.", status.last_index)
+    average_ms = commits.total_ns / max(commits.count, 1) / 1e6
+    meaning = "Milliseconds until metadata is committed, at the active controller."
+    yield _gauge(f"{prefix}_commit_latency_avg", meaning, average_ms)
+    leads = status.role is Role.LEADER
+    for name, counts in (("append", leads), ("fetch", not leads)):
+        meaning = "Metadata entries per second, on the leader (append) and on other nodes (fetch)."
+        yield _gauge(f"{prefix}_{name}_records_rate", meaning, facts.quorum.records_s * counts)
+    for name, count in (("incoming", facts.quorum.received_bytes), ("outgoing", facts.quorum.sent_bytes)):
+        channel = f"kafka_server_raftchannelmetrics_{name}_byte_total"
+        yield one(channel, MetricKind.COUNTER, "Bytes exchanged between quorum members.", count)
+    state = {Role.LEADER: "leader", Role.FOLLOWER: "follower"}.get(status.role, "candidate")
+    if facts.node_id not in {each.node_id for each in status.members if each.voter}:
+        state = "observer"
+    yield Family(
+        f"{prefix}_current_state",
+        MetricKind.ANY,
+        "The role of this node in the quorum.",
+        [Sample(labels(current_state=state), 1)],
+    )
+    prefix = "kafka_server_brokermetadatametrics"
+    offset = facts.image.offset
+    yield _gauge(f"{prefix}_last_applied_record_offset", "The metadata offset applied on this node.", offset)
+    for name in ("metadata_load_error", "metadata_apply_error"):
+        meaning = "Metadata that could not be applied."
+        yield one(f"{prefix}_{name}_count", MetricKind.ANY, meaning, ERRORS_OF_METADATA)
+
+
+def _requests(facts: NodeFacts, spelling: MetricSpelling) -> Iterator[Family]:
+    prefix = "kafka_network_requestmetrics"
+    yield Family(
+        f"{prefix}_requests{spelling.meter}",
+        spelling.meter_kind,
+        "Answered requests.",
+        [Sample(labels(request=name), each.count) for name, each in facts.requests.items()],
+    )
+    yield Family(
+        f"{prefix}_totaltimems_count",
+        MetricKind.ANY,
+        "Answered requests, next to the quantiles.",
+        [Sample(labels(request=name), each.count) for name, each in facts.requests.items()],
+    )
+    yield Family(
+        f"{prefix}_totaltimems",
+        MetricKind.ANY,
+        "Milliseconds from a request to its answer, including waits, over the last one to two minutes.",
+        [
+            Sample(labels(request=name, quantile=quantile), each.quantile_s(quantile) * 1000)
+            for name, each in facts.recent.items()
+            for quantile in QUANTILES
+        ],
+    )
+
+
+def _topics(facts: NodeFacts, spelling: MetricSpelling) -> Iterator[Family]:
+    counted: list[tuple[str, TopicCounters]] = [("", facts.total)]
+    counted += [(labels(topic=name), each) for name, each in facts.topics.items()]
+    for name, field, meaning in TOPIC_METERS:
+        yield Family(
+            f"kafka_server_brokertopicmetrics_{name}{spelling.meter}",
+            spelling.meter_kind,
+            f"{meaning} Without a topic label: the total.",
+            [Sample(where, getattr(each, field)) for where, each in counted],
+        )
+
+
+async def _replicas(replicas: Sequence[ReplicaFacts]) -> list[Family]:
+    rows = [(labels(topic=each.topic, partition=each.partition), each) async for each in in_slices(replicas)]
+    return [
+        Family(f"kafka_{name}", kind, meaning, _values(rows, value, led_only=led_only))
+        for name, kind, meaning, value, led_only in (
+            ("log_log_size", MetricKind.GAUGE, "Bytes of a replica.", _size, False),
+            ("log_log_logstartoffset", MetricKind.GAUGE, "The log start offset of a replica.", _start, False),
+            ("log_log_logendoffset", MetricKind.GAUGE, "The log end offset of a replica.", _end, False),
+            ("cluster_partition_replicascount", MetricKind.ANY, "Replicas of a partition.", _all, True),
+            ("cluster_partition_insyncreplicascount", MetricKind.ANY, "In-sync replicas.", _synced, True),
+            ("cluster_partition_underreplicated", MetricKind.GAUGE, "1 if a replica is not in sync.", _behind, True),
+            ("cluster_partition_underminisr", MetricKind.GAUGE, "1 if acks=all is refused.", _under, True),
+            ("cluster_partition_atminisr", MetricKind.GAUGE, "1 if in sync with exactly the minimum.", _least, True),
+        )
+    ]
+
+
+def _values(
+    rows: Sequence[tuple[str, ReplicaFacts]], value: Callable[[ReplicaFacts], int], *, led_only: bool
+) -> Iterator[Sample]:
+    for where, each in rows:
+        if each.leads or not led_only:
+            yield Sample(where, value(each))
+
+
+def _size(replica: ReplicaFacts) -> int:
+    return replica.size_bytes
+
+
+def _start(replica: ReplicaFacts) -> int:
+    return replica.log_start
+
+
+def _end(replica: ReplicaFacts) -> int:
+    return replica.log_end
+
+
+def _all(replica: ReplicaFacts) -> int:
+    return replica.replicas
+
+
+def _synced(replica: ReplicaFacts) -> int:
+    return replica.in_sync
+
+
+def _behind(replica: ReplicaFacts) -> int:
+    return int(replica.in_sync < replica.replicas)
+
+
+def _under(replica: ReplicaFacts) -> int:
+    return int(replica.in_sync < replica.min_in_sync)
+
+
+def _least(replica: ReplicaFacts) -> int:
+    return int(replica.in_sync == replica.min_in_sync)

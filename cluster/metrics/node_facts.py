@@ -1,0 +1,86 @@
+"""The facts about one node at the time of the request: its counters, its partitions and its load."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from ottla.cluster.counters import IsrChanges, TopicCounters
+from ottla.cluster.metrics.cluster_counts import ClusterCounts
+from ottla.cluster.metrics.process import ProcessFacts
+from ottla.histogram import Durations
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.raft.status import RaftStatus
+
+
+class ReplicaFacts(NamedTuple):
+    """One replica of this node. in_sync, replicas, min_in_sync: 0 unless the node leads the partition."""
+
+    topic: str
+    partition: int
+    leads: bool
+    offline: bool
+    size_bytes: int
+    log_start: int
+    log_end: int
+    replicas: int
+    in_sync: int
+    min_in_sync: int
+
+
+class ReplicaCounts(NamedTuple):
+    """Counts of the partitions that a node leads.
+
+    led: all of them. behind: with a replica that is not in sync. under_min, at_min: with fewer in-sync replicas than
+    min.insync.replicas, or exactly as many. offline: replicas with a failed log, led or not.
+    """
+
+    led: int = 0
+    behind: int = 0
+    under_min: int = 0
+    at_min: int = 0
+    offline: int = 0
+
+
+class QuorumFacts(NamedTuple):
+    """The metadata quorum as this node sees it.
+
+    commits: durations of its own recent proposals. records_s: entries per second added to its log since the last
+    survey.
+    """
+
+    status: RaftStatus
+    sent_bytes: int
+    received_bytes: int
+    commits: Durations
+    records_s: float
+
+
+class NodeFacts(NamedTuple):
+    """All facts about a node.
+
+    is_controller: whether this node is the active controller. controller_id: the active controller it knows, -1 for
+    none. recent: durations of the last minute or two. idle: the idle share of the event loop. stray_logs: their
+    number and their bytes.
+    """
+
+    node_id: int
+    image: MetadataImage
+    ready: bool
+    replicas: Sequence[ReplicaFacts]
+    counts: ReplicaCounts
+    is_controller: bool
+    controller_id: int
+    cluster: ClusterCounts
+    quorum: QuorumFacts
+    topics: Mapping[str, TopicCounters]
+    total: TopicCounters
+    isr_changes: IsrChanges
+    requests: Mapping[str, Durations]
+    recent: Mapping[str, Durations]
+    loop_delays: Durations
+    idle: float
+    connections: Mapping[str, int]
+    process: ProcessFacts
+    disk_free_bytes: int
+    disk_total_bytes: int
+    clock_off_s: float
+    stray_logs: tuple[int, int] = (0, 0)

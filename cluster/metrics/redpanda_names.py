@@ -1,0 +1,152 @@
+"""Names a node's metrics as Redpanda's `/public_metrics` does, for its dashboards.
+
+As in Redpanda, a node reports the partitions that it leads and the groups that it coordinates, and the active
+controller reports the cluster, so that sums over all nodes are correct.
+"""
+
+import time
+from collections.abc import Iterator, Sequence
+from importlib.metadata import version
+
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup
+from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, escaped, labels, one
+from ottla.cluster.metrics.histograms import histogram
+from ottla.cluster.metrics.node_facts import NodeFacts, ReplicaFacts
+
+REQUESTS = {"Produce": "produce", "FetchConsumer": "consume"}
+VERSION = version("ottla")
+
+
+async def families(node: NodeFacts, cluster: ClusterFacts) -> list[Family]:
+    """Return all metrics that have a counterpart in Ottla."""
+    groups = [each for each in cluster.groups if each.coordinator == node.node_id]
+    return [
+        *_cluster(node),
+        *_process(node),
+        *_traffic(node),
+        *await _groups(groups),
+        *await _partitions(node, cluster),
+    ]
+
+
+def _cluster(node: NodeFacts) -> Iterator[Family]:
+    found = node.cluster
+    if not node.is_controller:
+        return
+    for name, meaning, value in (
+        ("brokers", "Brokers of the cluster.", found.brokers + found.fenced),
+        ("topics", "Topics.", found.topics),
+        ("partitions", "Partitions.", found.partitions),
+        ("unavailable_partitions", "Partitions without a leader.", found.offline),
+    ):
+        yield one(f"redpanda_cluster_{name}", MetricKind.GAUGE, meaning, value)
+
+
+def _process(node: NodeFacts) -> Iterator[Family]:
+    for name, meaning, value in (
+        ("storage_disk_free_bytes", "Free space on the data folder's disk.", node.disk_free_bytes),
+        ("storage_disk_total_bytes", "Size of the data folder's disk.", node.disk_total_bytes),
+        ("rpc_active_connections", "Client connections.", sum(node.connections.values())),
+    ):
+        yield one(f"redpanda_{name}", MetricKind.GAUGE, meaning, value)
+    uptime_s = max(time.time_ns() / 1e9 - node.process.started_s, 0.0)
+    name, meaning = "redpanda_application_uptime_seconds_total", "Seconds since the process started."
+    yield one(name, MetricKind.COUNTER, meaning, uptime_s)
+    build = [Sample(labels(redpanda_version=VERSION), 1)]
+    yield Family("redpanda_application_build", MetricKind.ANY, "The release of this node.", build)
+
+
+def _traffic(node: NodeFacts) -> Iterator[Family]:
+    topics = [(f'redpanda_namespace="kafka",redpanda_topic="{name}"', each) for name, each in node.topics.items()]
+    yield Family(
+        "redpanda_kafka_request_bytes_total",
+        MetricKind.COUNTER,
+        "Bytes of record batches written and read by clients.",
+        [
+            Sample(f'{{{where},redpanda_request="{request}"}}', count)
+            for where, each in topics
+            for request, count in (("produce", each.bytes_in), ("consume", each.bytes_out))
+        ],
+    )
+    yield Family(
+        "redpanda_kafka_records_produced_total",
+        MetricKind.COUNTER,
+        "Records written by clients.",
+        [Sample(f"{{{where}}}", each.records_in) for where, each in topics],
+    )
+    yield Family(
+        "redpanda_kafka_records_fetched_total",
+        MetricKind.COUNTER,
+        "Records read by clients.",
+        [Sample(f"{{{where}}}", each.records_out) for where, each in topics],
+    )
+    yield histogram(
+        "redpanda_kafka_request_latency_seconds",
+        "Time from a request to its answer.",
+        [(f'redpanda_request="{REQUESTS[name]}"', each) for name, each in node.requests.items() if name in REQUESTS],
+    )
+
+
+async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
+    places = ((escaped(group.group_id), each) for group in groups for each in group.lags)
+    offsets = [
+        Sample(
+            f'{{redpanda_group="{group}",redpanda_topic="{each.topic}",redpanda_partition="{each.partition}"}}',
+            each.offset,
+        )
+        async for group, each in in_slices(places)
+    ]
+    sizes = [(labels(redpanda_group=each.group_id), each) for each in groups]
+    prefix = "redpanda_kafka_consumer_group"
+    return [
+        Family(f"{prefix}_committed_offset", MetricKind.GAUGE, "The committed offset of a group.", offsets),
+        Family(
+            f"{prefix}_consumers",
+            MetricKind.GAUGE,
+            "Members of a group.",
+            [Sample(where, each.members) for where, each in sizes],
+        ),
+        Family(
+            f"{prefix}_topics",
+            MetricKind.GAUGE,
+            "Topics for which a group has committed offsets.",
+            [Sample(where, len({lag.topic for lag in each.lags})) for where, each in sizes],
+        ),
+        Family(
+            f"{prefix}_lag_sum",
+            MetricKind.ANY,
+            "Records that a group has not read yet.",
+            [Sample(where, sum(max(lag.lag, 0) for lag in each.lags)) for where, each in sizes],
+        ),
+        Family(
+            f"{prefix}_lag_max",
+            MetricKind.GAUGE,
+            "The largest lag of a group in a single partition.",
+            [Sample(where, max((max(lag.lag, 0) for lag in each.lags), default=0)) for where, each in sizes],
+        ),
+    ]
+
+
+async def _partitions(node: NodeFacts, cluster: ClusterFacts) -> list[Family]:
+    rows: list[tuple[str, ReplicaFacts]] = [
+        (labels(redpanda_namespace="kafka", redpanda_topic=each.topic, redpanda_partition=each.partition), each)
+        async for each in in_slices(node.replicas)
+        if each.leads
+    ]
+    epochs = (
+        Sample(where, found.leader_epoch)
+        for where, each in rows
+        if (found := cluster.image.partition(each.topic, each.partition)) is not None
+    )
+    ends = (
+        Sample(where, offsets.high_watermark)
+        for where, each in rows
+        if (offsets := cluster.offsets.get((each.topic, each.partition))) is not None
+    )
+    behind = (Sample(where, each.replicas - each.in_sync) for where, each in rows)
+    return [
+        Family("redpanda_kafka_max_offset", MetricKind.GAUGE, "The next offset of a partition.", ends),
+        Family("redpanda_kafka_under_replicated_replicas", MetricKind.GAUGE, "Replicas that are not in sync.", behind),
+        Family("redpanda_raft_leadership_changes", MetricKind.ANY, "Leader changes of a partition.", epochs),
+    ]

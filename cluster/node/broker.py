@@ -1,0 +1,350 @@
+"""Assembles a node's parts: metadata quorum, controller, replicas and services. Client listeners are not included.
+
+Time comes from the event loop, and all other external dependencies come through `BrokerEnvironment`, so that the
+simulator runs this same class (docs/ARCHITECTURE.md). `Lifecycle` starts and stops it.
+"""
+
+import random
+from typing import NamedTuple
+from uuid import UUID
+
+from ottla.cluster.clocks.cluster_clock import ClusterClock, SystemClock
+from ottla.cluster.counters import NodeCounters
+from ottla.cluster.event_loop.coarse_timers import CoarseTimers
+from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
+from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.failover.controller_client import ControllerClient
+from ottla.cluster.failover.controller_locator import ControllerLocator
+from ottla.cluster.failover.isr_channel import IsrChannel
+from ottla.cluster.failover.leader_liveness import LeaderLiveness
+from ottla.cluster.failover.log_settings import TopicSettings
+from ottla.cluster.failover.metadata_follower import MetadataFollower
+from ottla.cluster.failover.readiness import Readiness
+from ottla.cluster.failover.recently_fenced import RecentlyFenced
+from ottla.cluster.groups.coordinators import Coordinators
+from ottla.cluster.groups.settings_source import GroupSettingsSource
+from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.membership import directory_id
+from ottla.cluster.membership.cluster_joiner import ClusterJoiner, Identity
+from ottla.cluster.membership.foreign_voter_check import ForeignVoterCheck
+from ottla.cluster.membership.lineage import lineage
+from ottla.cluster.membership.quorum_port import QuorumPort
+from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
+from ottla.cluster.messaging.consumers.group_topics import GroupTopics
+from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
+from ottla.cluster.messaging.consumers.member_notifier import MemberNotifier
+from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
+from ottla.cluster.messaging.consumers.pull_service import PullService
+from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
+from ottla.cluster.messaging.delays.delay_leader import DelayLeader
+from ottla.cluster.messaging.delays.delay_service import DelayService
+from ottla.cluster.messaging.publishing.publish_service import PublishLeader, PublishService
+from ottla.cluster.metrics.cluster_facts import ClusterSurvey
+from ottla.cluster.metrics.reports import Reporter
+from ottla.cluster.peers.address_book import AddressBook
+from ottla.cluster.peers.incarnation import Incarnation
+from ottla.cluster.peers.network import PeerNetwork
+from ottla.cluster.peers.raft_links import RaftLinks
+from ottla.cluster.peers.rpc import PeerRpc
+from ottla.cluster.replication.housekeeping import Housekeeping
+from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.cluster.security.authorizer import AllowAll
+from ottla.cluster.services.admin import AdminService, ProducerIdManager
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator
+from ottla.cluster.services.delete_records import DeleteRecordsService
+from ottla.cluster.services.fetch import FetchService
+from ottla.cluster.services.groups import GroupService
+from ottla.cluster.services.offsets import OffsetService
+from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
+from ottla.cluster.settings.dynamic_config import DynamicConfig
+from ottla.cluster.settings.endpoints import PEER, Endpoint, parse_voters
+from ottla.cluster.settings.memory_limit import memory_limit
+from ottla.cluster.settings.node_config import NodeConfig
+from ottla.kraft import recovery
+from ottla.kraft.driver import RaftDriver
+from ottla.kraft.metadata.broker_leases import BrokerLeases
+from ottla.kraft.metadata.controller import Controller
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata_cache import MetadataCache
+from ottla.kraft.quorum_controller import QuorumController
+from ottla.kraft.raft.config import RaftConfig
+from ottla.kraft.store import RaftStore
+from ottla.node_log import get_logger
+from ottla.storage.disk import Disk
+from ottla.storage.log_config import LogConfig
+from ottla.storage.log_directory import LogDirectory
+
+log = get_logger("broker")
+
+FOLDER_ID_BYTES = 16
+LONGEST_MAX_WAIT_MS = 1500
+"""The longest time, including jitter, that a voter waits for a leader whose heartbeats are late."""
+
+
+class BrokerEnvironment(NamedTuple):
+    """The external dependencies of a broker, and its counters."""
+
+    disk: Disk
+    network: PeerNetwork
+    rng: random.Random
+    wall_clock: SystemClock
+    measures: NodeCounters
+
+
+class Broker:
+    """Creates and connects the parts of a node in order of their dependencies. Use `open`."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        environment: BrokerEnvironment,
+        advertised: dict[str, Endpoint],
+        directory: LogDirectory,
+        data_directory_id: UUID,
+        store: RaftStore,
+    ) -> None:
+        """Create all parts. Use `open` instead."""
+        self.config = config
+        self.node_id = config.node_id
+        self.environment = environment
+        self.directory = directory
+        self.clock = ClusterClock(environment.wall_clock)
+        self.metadata = MetadataCache()
+        self.authorizer = AllowAll()
+        self.incarnation = Incarnation(config, advertised, directory, data_directory_id, self.metadata, environment.rng)
+        self._make_quorum(store)
+        self._make_controller()
+        self._make_membership(store, advertised[PEER].address)
+        self._make_lease()
+        self._make_replicas()
+        self._make_groups()
+        self._make_handlers()
+        self._make_measures()
+        self._connect()
+
+    @classmethod
+    async def open(
+        cls, config: NodeConfig, environment: BrokerEnvironment, advertised: dict[str, Endpoint]
+    ) -> "Broker":
+        """Lock and load the data folder. Raises DataDirectoryError and the storage's errors for unreadable files."""
+        disk = environment.disk
+        directory = await LogDirectory.open(disk, node_id=config.node_id)
+        data_directory_id = await directory_id.read_or_draw(disk, environment.rng)
+        wall_ms = environment.wall_clock.shown_ms()
+        await directory.load(lambda _: LogConfig(), now_ms=wall_ms)
+        for folder, error in directory.failed.items():
+            log.error("log cannot be opened", folder=folder, error=str(error))
+        if await recovery.set_aside_if_left_behind(disk):
+            log.warning(
+                "joining again: the cluster was recovered without this node's metadata log", kept=recovery.KEPT_FOLDER
+            )
+        store = await RaftStore.open(disk, wall_ms=wall_ms, new_id=environment.rng.randbytes(FOLDER_ID_BYTES))
+        return cls(config, environment, advertised, directory, data_directory_id, store)
+
+    @property
+    def image(self) -> MetadataImage:
+        """Return the newest metadata that this node has applied."""
+        return self.metadata.image
+
+    @property
+    def lineage(self) -> str:
+        """Return the cluster lineage that this node presents to its peers."""
+        return lineage(self.incarnation.cluster_id, self.driver.node.membership)
+
+    def _make_quorum(self, store: RaftStore) -> None:
+        """Create this node's Raft driver and its connections to other nodes."""
+        config, environment = self.config, self.environment
+        election_ms = config.controller_quorum_election_timeout_ms
+        self.voters = parse_voters(config.controller_quorum_voters)
+        self.links = RaftLinks(environment.network, self.node_id, environment.rng)
+        self.driver = RaftDriver(
+            RaftConfig(
+                node_id=self.node_id,
+                directory_id=store.metadata_directory_id,
+                election_timeout_ms=election_ms,
+                delayed_election_timeout_ms=LONGEST_MAX_WAIT_MS - election_ms,
+                heartbeat_interval_ms=config.controller_quorum_heartbeat_interval_ms,
+            ),
+            store,
+            self.links,
+            self.metadata,
+            rng=environment.rng,
+            snapshot_log_bytes=config.metadata_log_max_record_bytes_between_snapshots,
+        )
+        self.addresses = AddressBook(self.metadata, self.driver)
+        self.rpc = PeerRpc(self.node_id, environment.network, self.addresses)
+        self.controller_location = ControllerLocator(self.driver, self.links)
+        self.quorum_port = QuorumPort(self.driver, self.links)
+        self.quorum = QuorumService(
+            self.quorum_port, environment.network, self.rpc, self.controller_location, self.clock, self.authorizer
+        )
+
+    def _make_controller(self) -> None:
+        """Create this node's controller, and the client of the active controller."""
+        config, environment = self.config, self.environment
+        self.controller = QuorumController(
+            Controller(environment.rng, config.static),
+            BrokerLeases(config.broker_session_timeout_ms, config.broker_heartbeat_interval_ms, self.driver.node),
+            self.metadata,
+            self.driver,
+            self.links,
+            self.clock,
+            environment.disk,
+            environment.measures.commits,
+        )
+        self.controller_client = ControllerClient(self.rpc, self.controller_location, self.controller, self.metadata)
+
+    def _make_membership(self, store: RaftStore, address: str) -> None:
+        """Create the parts that make this node a member of its quorum."""
+        config, network = self.config, self.environment.network
+        self.joiner = ClusterJoiner(
+            Identity(
+                self.node_id,
+                store.metadata_directory_id,
+                address,
+                self.voters,
+                votes="controller" in config.process_roles and self.node_id in self.voters,
+            ),
+            self.driver,
+            self.links,
+            network,
+            self.quorum,
+            self.incarnation,
+            self.controller_location,
+            max_wait_ms=2 * config.controller_quorum_election_timeout_ms,
+        )
+        self.foreign_voters = ForeignVoterCheck(self.voters, self.driver, self.links, network, self.incarnation)
+
+    def _make_lease(self) -> None:
+        """Create the broker lease and the parts that depend only on it."""
+        config = self.config
+        self.lease = BrokerLease(
+            self.controller_client,
+            self.incarnation,
+            self.metadata,
+            self.clock,
+            heartbeat_interval_ms=config.broker_heartbeat_interval_ms,
+            session_timeout_ms=config.broker_session_timeout_ms,
+            # The same value as in `BrokerLeases`: the lease that a new controller grants to its predecessor.
+            suspect_ms=config.broker_heartbeat_interval_ms,
+        )
+        self.told = AdvertisedMetadata(self.node_id, self.lease, self.metadata, self.clock)
+        self.leader_liveness = LeaderLiveness(self.metadata, self.links)
+        self.recently_fenced = RecentlyFenced(self.clock)
+
+    def _make_replicas(self) -> None:
+        """Create the replicas of this broker and the parts that maintain them."""
+        self.replicas = ReplicaManager(
+            self.directory,
+            self.environment.network,
+            self.clock,
+            self.environment.rng,
+            incarnation=self.incarnation,
+            addresses=self.addresses,
+            isr_changes=self.environment.measures.isr_changes,
+            controller=IsrChannel(self.controller_client, self.incarnation, self.metadata),
+        )
+        self.partitions = ServedPartitions(self.node_id, self.metadata, self.lease, self.replicas, self.authorizer)
+        self.readiness = Readiness(self.lease, self.driver, self.replicas, self.controller_location)
+        self.follower = MetadataFollower(self.node_id, self.replicas, self.config.static, self.clock)
+        self.housekeeping = Housekeeping(
+            self.replicas,
+            self.clock,
+            DynamicConfig(self.node_id, self.metadata, self.config.static),
+            self.config.log_retention_check_interval_ms,
+            self.directory.loaded_ms,
+        )
+
+    def _make_groups(self) -> None:
+        self.group_settings = GroupSettingsSource(self.metadata, self.config.static)
+        self.coordinators = Coordinators(
+            self.replicas, self.partitions, self.metadata, self.clock, self.group_settings, self.environment.rng
+        )
+
+    def _make_handlers(self) -> None:
+        """Create the services for client requests, which all listeners share."""
+        traffic = self.environment.measures.traffic
+        self.produce = ProduceService(self.partitions, self.clock, traffic)
+        self.fetch = FetchService(self.partitions, traffic)
+        self.offsets = OffsetService(self.partitions)
+        self.delete_records = DeleteRecordsService(self.partitions)
+        self.admin = AdminService(
+            self.node_id,
+            StartupTopicCreation(self.controller_client, self.voters, self.metadata),
+            self.metadata,
+            self.config.static,
+            self.follower,
+            self.told,
+            self.authorizer,
+        )
+        settings = TopicSettings(self.node_id, self.config.static)
+        self.publish = PublishService(
+            self.node_id, PublishLeader(self.produce), self.admin, self.rpc, self.authorizer, settings
+        )
+        self.delay_leader = DelayLeader(self.replicas, self.partitions, self.clock)
+        self.delays = DelayService(
+            self.delay_leader, self.publish, self.admin, self.rpc, self.clock, settings, self.partitions
+        )
+        self.groups = GroupService(self.coordinators, self.metadata, self.group_settings, self.clock, self.authorizer)
+        self.group_location = CoordinatorLocator(self.admin, self.told, self.leader_liveness, self.authorizer)
+        self._make_deliveries()
+        self.producer_ids = ProducerIdManager(self.controller_client, self.incarnation, self.authorizer)
+
+    def _make_deliveries(self) -> None:
+        """Create the consumers for clients without an SDK, and the parts with which they reach other nodes."""
+        leaders = PartitionLeaderClient(self.admin, self.fetch, self.offsets, self.delete_records, self.rpc)
+        dependencies = ConsumerDependencies(
+            self.incarnation,
+            self.lease,
+            self.admin,
+            GroupTopics(self.admin),
+            GroupCoordinatorClient(self.groups, self.group_location, self.metadata, self.rpc),
+            leaders,
+            self.fetch,
+            self.publish,
+            self.clock,
+            self.environment.rng,
+            JoinLimiter(),
+            ServiceEpoch(self.admin),
+            CoarseTimers(),
+            RepeatedLines(get_logger("deliveries")),
+        )
+        self.deliveries = ConsumerRegistry(dependencies, memory_limit())
+        self.pulls = PullService(
+            self.deliveries, self.coordinators, self.groups, self.group_location, self.admin, self.rpc
+        )
+        self.group_news = MemberNotifier(self.coordinators, self.deliveries, self.rpc)
+
+    def _make_measures(self) -> None:
+        """Create the parts that report measurements of this node and the cluster."""
+        self.reporter = Reporter(self.node_id, self.replicas, self.coordinators)
+        self.survey = ClusterSurvey(self.reporter, self.rpc, self.metadata, self.clock)
+
+    def _connect(self) -> None:
+        """Connect events to their handlers. The order matters."""
+        self.controller.on_deposed.add(self.lease.deposed)
+        self.links.on_death.add(self.driver.peer_unreachable)
+        self.links.on_death.add(self.controller.peer_unreachable)
+        self.links.on_change.add(self.leader_liveness.news)
+        self.controller.in_use = self.replicas.in_use
+        self.metadata.on_change.add(self.recently_fenced.metadata_changed)
+        self.metadata.on_change.add(self.follower.metadata_changed)
+        self.metadata.on_change.add(self.leader_liveness.metadata_changed)
+        self.follower.on_roles.add(self.coordinators.roles_changed)
+        self.follower.on_roles.add(self.pulls.roles_changed)
+        self.coordinators.on_news.add(self.group_news.tell)
+        self.follower.on_roles.add(self.delay_leader.runtime.roles_changed)
+        self.lease.on_registration.add(self.replicas.registered_again)
+        self.lease.on_begin.add(self.follower.lease_began)
+        self.lease.on_end.add(self.coordinators.lease_ended)
+        self.lease.on_end.add(self.delay_leader.runtime.lease_ended)
+        self.lease.on_end.add(self.replicas.lease_ended)
+        self.lease.on_service.add(self.deliveries.service_changed)
+        self.driver.on_shortage.add(self.lease.cannot_follow)
+        self.replicas.on_log_lost.add(self.lease.give_up)
+        self.replicas.on_disk_full.add(self.lease.disk_full)

@@ -1,0 +1,75 @@
+"""The pages and calls of a node's HTTP listeners. Until the data folder is open, they serve only the health pages."""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+
+from ottla.cluster.counters import NodeCounters
+from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.pull import GrpcPull
+from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
+from ottla.cluster.listeners.http.health import LivePage, ReadyPage, StartingPage
+from ottla.cluster.listeners.http.hosts import AllowedHosts
+from ottla.cluster.listeners.http.origins import AllowedOrigins
+from ottla.cluster.listeners.http.router import HttpPage, HttpRouter
+from ottla.cluster.listeners.http.server import HttpListener
+from ottla.cluster.listeners.kafka.server import KafkaListener
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.node.metrics_pages import ClusterMetrics, MetricsPage, NodeMetrics, RedpandaMetrics, TargetsPage
+from ottla.cluster.node.node_survey import NodeSurvey
+from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.node_config import NodeConfig
+from ottla.storage.disk import Disk
+from ottla.v1 import messaging_pb2 as pb
+
+MESSAGING = f"/{pb.DESCRIPTOR.services_by_name['MessagingService'].full_name}"
+
+
+class HttpEndpoints:
+    """Owns the HTTP listeners of a node and their pages. measures: the node's counters."""
+
+    def __init__(self, config: NodeConfig, endpoints: Iterable[Endpoint]) -> None:
+        """Bind the HTTP listeners. Raises ListenerError."""
+        self.measures = NodeCounters()
+        self.listeners = [HttpListener(each) for each in endpoints if each.is_http]
+        self._config = config
+        self._pages: dict[str, HttpPage] = {"/livez": LivePage(), "/readyz": StartingPage()}
+        self._calls = ConnectCalls()
+
+    async def run(self, told: Mapping[str, Endpoint]) -> None:
+        """Serve until cancelled. told: the advertised endpoints, whose host names requests may use."""
+        names = [each.host for each in told.values()]
+        hosts = AllowedHosts([*names, *self._config.http_allowed_hosts.split(",")])
+        origins = AllowedOrigins(self._config.http_allowed_origins.replace(",", " ").split())
+        site = HttpRouter(hosts, self._pages, self._calls, origins)
+        async with asyncio.TaskGroup() as tasks:
+            for listener in self.listeners:
+                tasks.create_task(listener.run(site))
+
+    def opened(self, broker: Broker, disk: Disk, listeners: Iterable[KafkaListener]) -> None:
+        """Add the pages and calls that need a broker, once the data folder is open."""
+        kafka = list(listeners)
+
+        def connections() -> dict[str, int]:
+            return {each.endpoint.name: each.connections for each in kafka}
+
+        node = NodeSurvey(broker, disk, self.measures, connections)
+        self._pages |= {
+            "/readyz": ReadyPage(broker.readiness),
+            "/metrics": MetricsPage(NodeMetrics(node, self._config.metrics_names)),
+            "/metrics/cluster": MetricsPage(ClusterMetrics(node, broker.survey)),
+            "/metrics/targets": TargetsPage(broker.metadata),
+            "/public_metrics": MetricsPage(RedpandaMetrics(node, broker.survey)),
+        }
+        publish = GrpcPublish(broker.publish, broker.clock, self.measures.requests, broker.delays)
+        pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer)
+        self._calls.open(
+            {
+                f"{MESSAGING}/Publish": UnaryCall(pb.PublishRequest, publish.one),
+                f"{MESSAGING}/Pull": UnaryCall(pb.PullRequest, pull.pull, pull.undelivered),
+                f"{MESSAGING}/Acknowledge": UnaryCall(pb.AcknowledgeRequest, pull.acknowledge),
+            }
+        )
+
+    async def close(self) -> None:
+        """End all calls, so that their clients move to other nodes. Pages are still served."""
+        await self._calls.close()

@@ -1,0 +1,102 @@
+"""Runs a broker: it joins its cluster, serves, and moves its leaderships away before it stops."""
+
+import asyncio
+
+from ottla.cluster.membership.lineage import LeftBehindError
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.node.peer_service import BrokerPeerService
+from ottla.kraft import recovery
+from ottla.kraft.metadata.effective_config import ignored_static
+from ottla.node_log import get_logger
+
+log = get_logger("broker")
+
+ACKNOWLEDGE_S = 5.0
+"""How long consumers may acknowledge their outstanding records before this node stops."""
+
+
+class Lifecycle:
+    """Runs the parts of a broker. Use `run` in a task; `stop` requests a controlled shutdown."""
+
+    def __init__(self, broker: Broker) -> None:
+        self._broker = broker
+        self._stop_asked = asyncio.Event()
+
+    async def run(self) -> None:
+        """Run until `stop` and the controlled shutdown are complete. Raises errors that make the node unusable."""
+        broker, network = self._broker, self._broker.environment.network
+        await network.serve(BrokerPeerService(broker))
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                running = [
+                    tasks.create_task(work)
+                    for work in (
+                        broker.driver.run(),
+                        broker.links.run(),
+                        broker.controller.run(),
+                        broker.directory.run_removals(),
+                        broker.replicas.run(),
+                        broker.follower.run(),
+                        broker.coordinators.run(),
+                        broker.delays.run(),
+                        broker.housekeeping.run(),
+                        broker.deliveries.run(),
+                        broker.group_news.run(),
+                        self._live(),
+                    )
+                ]
+                await self._stop_asked.wait()
+                await self._leave()
+                for task in running:
+                    task.cancel()
+        finally:
+            await network.close()
+            await broker.replicas.save_high_watermarks()
+            await broker.directory.close()
+
+    def stop(self) -> None:
+        """Request a controlled shutdown: leaderships move first."""
+        self._stop_asked.set()
+
+    async def _live(self) -> None:
+        """Join the quorum, register, then follow the metadata."""
+        broker = self._broker
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(broker.joiner.run())
+            tasks.create_task(self._look_for_foreign_voters())
+            tasks.create_task(broker.lease.run())
+            await broker.lease.registered.wait()
+            await broker.metadata.applied(broker.incarnation.broker_epoch)
+            await broker.directory.set_cluster_id(broker.image.cluster_id)
+            self._tell_ignored_settings()
+            broker.follower.begin()
+
+    def _tell_ignored_settings(self) -> None:
+        static = self._broker.config.static
+        for key in ignored_static(self._broker.image, static):
+            log.warning(
+                "setting ignored: the cluster has its own value, set when it was created or later",
+                key=key,
+                here=static[key],
+                to_change_it=f"ottla cluster configs --set {key}={static[key]}",
+            )
+
+    async def _look_for_foreign_voters(self) -> None:
+        try:
+            await self._broker.foreign_voters.run()
+        except LeftBehindError:
+            await recovery.mark_left_behind(self._broker.environment.disk)
+            raise
+
+    async def _leave(self) -> None:
+        """Hand over the partition leaderships, then the quorum leadership."""
+        broker = self._broker
+        await broker.deliveries.close(ACKNOWLEDGE_S)
+        timeout_s = broker.config.controlled_shutdown_timeout_ms / 1000
+        if timeout_s <= 0 or not broker.lease.registered.is_set():
+            return
+        log.info("stopping: leaderships move first")
+        broker.lease.leave()
+        if not await broker.lease.released(timeout_s):
+            log.warning("stopping although leaderships have not moved")
+        await broker.quorum_port.hand_over()

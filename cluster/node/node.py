@@ -1,0 +1,281 @@
+"""A node with its listeners: the composition root, which connects interfaces to the real disk, network and clock."""
+
+import asyncio
+import random
+import socket
+import time
+from typing import NamedTuple
+
+import msgspec
+
+from ottla.cluster.counters import NodeCounters, RequestDurations
+from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
+from ottla.cluster.listeners.grpc.admin import GrpcAdmin
+from ottla.cluster.listeners.grpc.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.fetch import GrpcFetch
+from ottla.cluster.listeners.grpc.groups import GrpcGroups
+from ottla.cluster.listeners.grpc.log import GrpcLog
+from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
+from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
+from ottla.cluster.listeners.grpc.produce import GrpcProduce
+from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.pull import GrpcPull
+from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.server import GrpcListener
+from ottla.cluster.listeners.http.server import HttpListener
+from ottla.cluster.listeners.kafka.quotas import ClientQuotas
+from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
+from ottla.cluster.listeners.kafka.table import KafkaServices, dispatcher
+from ottla.cluster.node.broker import Broker, BrokerEnvironment
+from ottla.cluster.node.http_endpoints import HttpEndpoints
+from ottla.cluster.node.lifecycle import Lifecycle
+from ottla.cluster.node.platform import HostPlatform, Platform
+from ottla.cluster.peers.node_network import NodeNetwork
+from ottla.cluster.services.client_quotas import ClientQuotaService
+from ottla.cluster.services.log_dirs import LogDirService
+from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, listeners, open_to_network
+from ottla.cluster.settings.memory_limit import memory_limit
+from ottla.cluster.settings.node_config import NodeConfig
+from ottla.histogram import Durations
+from ottla.node_log import get_logger
+
+log = get_logger("node")
+
+# A shutdown that exceeds the time for moving leaderships by this much logs its pending tasks.
+LINGER_S = 5.0
+
+
+class NodeListeners(NamedTuple):
+    """All client listeners of a node by protocol."""
+
+    grpc: list[GrpcListener]
+    kafka: list[KafkaListener]
+    http: list[HttpListener]
+
+
+class Node:
+    """One node in this process: `run` until `stop`."""
+
+    def __init__(self, config: NodeConfig, machine: Platform | None = None) -> None:
+        """machine: the host to run on; defaults to this one."""
+        self._config = config
+        self._machine = machine or HostPlatform()
+        self.broker: Broker | None = None
+        """The broker behind the listeners, once the data folder is open."""
+        self._request_memory = RequestMemory(memory_limit())
+        self._stop_asked = asyncio.Event()
+        self.serving = asyncio.Event()
+        """Set once the broker is unfenced and its listeners are open."""
+
+    async def run(self) -> None:
+        """Open the data folder, join the cluster and serve. Raises OttlaError when the node cannot run."""
+        config = self._config
+        memory = memory_limit()
+        disk = self._machine.mount(config.log_dir)
+        try:
+            found = listeners(config).values()
+            watch = HttpEndpoints(config, found)
+            node_listeners = NodeListeners(
+                [GrpcListener(each, memory=self._request_memory) for each in found if each.is_grpc],
+                [
+                    KafkaListener(each, KafkaLimits.of(config, memory), watch.measures.requests)
+                    for each in found
+                    if each.is_kafka
+                ],
+                watch.listeners,
+            )
+            ports = {listener.endpoint.name: listener.port for listener in node_listeners.grpc}
+            ports |= {listener.endpoint.name: listener.port for listener in node_listeners.kafka}
+            ports |= {listener.endpoint.name: listener.port for listener in node_listeners.http}
+            peer_listen = listeners(config)[PEER]
+            told = advertised(config, ports, socket.gethostname())
+            self._config = _with_own_voter(config, told)
+            network = NodeNetwork(config.node_id, peer_listen.address, self._cluster_id, advertised=told[PEER].address)
+            environment = BrokerEnvironment(
+                disk, self._machine.wired(network), random.Random(), self._machine.wall_clock, watch.measures
+            )
+            async with asyncio.TaskGroup() as tasks:
+                watching = tasks.create_task(watch.run(told))
+                try:
+                    await self._serve(environment, node_listeners, told, watch)
+                finally:
+                    for listener in node_listeners.kafka:
+                        listener.free_port()
+                watching.cancel()
+        finally:
+            disk.close()
+        log.info("stopped", node=config.node_id)
+
+    async def _serve(
+        self,
+        environment: BrokerEnvironment,
+        node_listeners: NodeListeners,
+        told: dict[str, Endpoint],
+        watch: HttpEndpoints,
+    ) -> None:
+        broker = self.broker = await Broker.open(self._config, environment, told)
+        watch.opened(broker, environment.disk, node_listeners.kafka)
+        try:
+            services = _kafka_services(broker, environment, told)
+            await self._live(broker, node_listeners, services, watch.measures)
+        finally:
+            # HTTP clients are disconnected while the gRPC listeners close.
+            await watch.close()
+            for listener in node_listeners.grpc:
+                await listener.close()
+
+    def stop(self) -> None:
+        """Request a controlled shutdown."""
+        self._stop_asked.set()
+        max_wait_s = self._config.controlled_shutdown_timeout_ms / 1000 + LINGER_S
+        asyncio.get_running_loop().call_later(max_wait_s, log_pending_tasks)
+
+    async def _live(
+        self, broker: Broker, node_listeners: NodeListeners, services: KafkaServices, measures: NodeCounters
+    ) -> None:
+        life = Lifecycle(broker)
+        async with asyncio.TaskGroup() as tasks:
+            living = tasks.create_task(life.run())
+            for listener in node_listeners.grpc:
+                found = grpc_services(
+                    broker, listener.endpoint.name, measures.requests, services.log_dir, self._request_memory
+                )
+                await listener.start(*found)
+                log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
+            beside = [
+                tasks.create_task(self._announce(broker, node_listeners, measures.loop_delays)),
+                tasks.create_task(self._stop_when_asked(broker, life, node_listeners)),
+                *(tasks.create_task(self._open(broker, kafka, services)) for kafka in node_listeners.kafka),
+            ]
+            await living
+            for task in beside:
+                task.cancel()
+
+    async def _open(self, broker: Broker, listener: KafkaListener, services: KafkaServices) -> None:
+        """Open a Kafka listener once the node is unfenced. Kafka clients regard topics missing from metadata as
+        deleted.
+        """
+        await broker.lease.unfenced.wait()
+        await listener.run(self._machine.answering(listener, dispatcher(services, listener.unsent)))
+
+    async def _announce(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
+        await broker.lease.unfenced.wait()
+        # Do not report "serving" before this node is a voter: an operator who sees all nodes serving may stop the only
+        # voter.
+        await broker.joiner.enrolled.wait()
+        for opened in [each.opened for each in node_listeners.kafka] + [each.opened for each in node_listeners.http]:
+            await opened.wait()
+        broker.readiness.opened()
+        for listener in node_listeners.grpc:
+            await listener.serving(True)
+        self.serving.set()
+        log.info("serving", node=broker.node_id, cluster_id=broker.image.cluster_id)
+        await self._tell_health(broker, node_listeners, loop_delays)
+
+    async def _tell_health(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
+        """Report the state of /readyz through gRPC's health service, at most half a session timeout late.
+
+        The delay of the timer shows how busy the event loop is.
+        """
+        pause_s = self._config.broker_session_timeout_ms / 2000
+        served = True
+        while True:
+            due_ns = time.perf_counter_ns() + int(pause_s * 1e9)
+            await asyncio.sleep(pause_s)
+            loop_delays.add(max(time.perf_counter_ns() - due_ns, 0))
+            reason = broker.readiness.reason
+            if served is not (not reason) and not self._stop_asked.is_set():
+                served = not reason
+                for listener in node_listeners.grpc:
+                    await listener.serving(served)
+                if served:
+                    log.info("serving again")
+                else:
+                    log.warning("not serving", reason=reason)
+
+    async def _stop_when_asked(self, broker: Broker, life: Lifecycle, node_listeners: NodeListeners) -> None:
+        """Move the leaderships while the listeners are still open, so that clients learn the new leaders."""
+        await self._stop_asked.wait()
+        broker.readiness.stopping()
+        life.stop()
+        for listener in node_listeners.grpc:
+            await listener.stopping()
+
+    def _cluster_id(self) -> str:
+        return self.broker.lineage if self.broker is not None else ""
+
+
+def grpc_services(
+    broker: Broker, listener: str, requests: RequestDurations, log_dir: LogDirService, memory: RequestMemory
+) -> tuple[GrpcLog, GrpcAdmin, GrpcGroups, GrpcMessaging]:
+    """Create the gRPC services of a broker for one listener."""
+    errors = PartitionErrors(broker.metadata, listener)
+    log_service = GrpcLog(
+        listener,
+        GrpcProduce(broker.produce, errors, broker.clock, requests, memory),
+        GrpcFetch(broker.fetch, errors, memory_limit()),
+        broker.offsets,
+        broker.producer_ids,
+        errors,
+    )
+    admin = GrpcAdmin(
+        listener,
+        broker.node_id,
+        broker.admin,
+        broker.quorum,
+        broker.delete_records,
+        ClientQuotaService(broker.admin),
+        log_dir,
+    )
+    groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.metadata)
+    messaging = GrpcMessaging(
+        listener,
+        GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory),
+        GrpcPull(broker.pulls, broker.admin, broker.authorizer),
+        GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, memory_limit()),
+    )
+    return log_service, admin, groups, messaging
+
+
+def _kafka_services(broker: Broker, environment: BrokerEnvironment, told: dict[str, Endpoint]) -> KafkaServices:
+    return KafkaServices(
+        produce=broker.produce,
+        fetch=broker.fetch,
+        offsets=broker.offsets,
+        delete_records=broker.delete_records,
+        admin=broker.admin,
+        quorum=broker.quorum,
+        producer_ids=broker.producer_ids,
+        groups=broker.groups,
+        group_location=broker.group_location,
+        metadata=broker.metadata,
+        partitions=broker.partitions,
+        leader_liveness=broker.leader_liveness,
+        recently_fenced=broker.recently_fenced,
+        clock=broker.clock,
+        rng=environment.rng,
+        config=broker.config,
+        advertised=told,
+        log_dir=LogDirService(
+            broker.config.log_dir,
+            broker.replicas.partitions,
+            broker.replicas.stray_logs,
+            environment.disk,
+            broker.authorizer,
+        ),
+        quotas=ClientQuotas(broker.metadata, broker.clock),
+    )
+
+
+def _with_own_voter(config: NodeConfig, told: dict[str, Endpoint]) -> NodeConfig:
+    """Complete the settings with the node's own address: without configured voters it is the only voter."""
+    if addresses := open_to_network(told.values()):
+        log.warning(
+            "reachable from the network without authentication: any client that connects has full access",
+            addresses=addresses,
+        )
+    if not config.alone:
+        return config
+    log.info("neither node.id nor controller.quorum.voters is set: starting a single-node cluster")
+    voter = f"{config.node_id}@{told[PEER].address}"
+    return msgspec.structs.replace(config, controller_quorum_voters=voter)

@@ -1,0 +1,149 @@
+"""Collects measurements of a node on request: its counters, its partitions and its load."""
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping, Sequence
+
+from ottla.cluster.counters import NodeCounters, Traffic
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.cluster_counts import count_cluster
+from ottla.cluster.metrics.node_facts import NodeFacts, QuorumFacts, ReplicaCounts, ReplicaFacts
+from ottla.cluster.metrics.process import process_facts
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition_state import LeaderState
+from ottla.histogram import Durations
+from ottla.storage.disk import Disk
+
+FRESH_S = 1.0
+RECENT_S = 60.0
+"""Quantiles cover the last one to two minutes."""
+COMMIT = "commit"
+"""The key for metadata commits among the request names."""
+
+
+class NodeSurvey:
+    """Collects the facts of a node at most once a second. connections: the current number for each listener."""
+
+    def __init__(
+        self, broker: Broker, disk: Disk, measures: NodeCounters, connections: Callable[[], Mapping[str, int]]
+    ) -> None:
+        self._disk = disk
+        self._broker = broker
+        self._measures = measures
+        self._connections = connections
+        self._looking = asyncio.Lock()
+        self._facts: NodeFacts | None = None
+        self._looked_s = self._remembered_s = -RECENT_S
+        self._before: dict[str, Durations] = {}
+        self._remembered: dict[str, Durations] = {}
+        self._grown = (0.0, 0)
+        self._busy = (time.perf_counter(), time.thread_time())
+
+    @property
+    def serves(self) -> bool:
+        """Return whether this node serves clients, which also means that its metadata is up to date."""
+        return not self._broker.readiness.reason
+
+    async def facts(self) -> NodeFacts:
+        """Return facts that are at most a second old."""
+        async with self._looking:
+            now_s = asyncio.get_running_loop().time()
+            if self._facts is None or now_s - self._looked_s >= FRESH_S:
+                self._facts = await self._look(now_s)
+                self._looked_s = now_s
+            return self._facts
+
+    async def _look(self, now_s: float) -> NodeFacts:
+        broker = self._broker
+        partitions = list(broker.replicas.partitions.values())
+        _keep_topics(self._measures.traffic, partitions)
+        replicas = [_replica(each) async for each in in_slices(partitions)]
+        # Copies, because a histogram that is written in several steps must be consistent.
+        counted = self._measures.requests.durations
+        requests = {name: each.copy() for name, each in counted.items()}
+        recent = self._recent({**requests, COMMIT: self._measures.commits}, now_s)
+        stray_logs = await broker.replicas.stray_logs.all()
+        quorum = self._quorum(recent.pop(COMMIT), now_s)
+        return NodeFacts(
+            broker.node_id,
+            broker.image,
+            not broker.readiness.reason,
+            replicas,
+            await _count(replicas),
+            broker.controller.active,
+            self._controller_id(),
+            await count_cluster(broker.image, broker.follower.min_insync_replicas),
+            quorum,
+            dict(self._measures.traffic.topics),
+            self._measures.traffic.total(),
+            self._measures.isr_changes,
+            requests,
+            recent,
+            self._measures.loop_delays.copy(),
+            self._idle(),
+            self._connections(),
+            await asyncio.to_thread(process_facts),
+            self._disk.free_bytes(),
+            self._disk.total_bytes(),
+            broker.clock.off_ms.get(broker.node_id, 0) / 1000,
+            (len(stray_logs), sum(each.size_bytes for each in stray_logs)),
+        )
+
+    def _controller_id(self) -> int:
+        """Return the active controller, or -1 without a lease: a disconnected node may still know only the old one."""
+        found = self._broker.driver.node.leader_id
+        return found if found is not None and self._broker.lease.holds else -1
+
+    def _quorum(self, commits: Durations, now_s: float) -> QuorumFacts:
+        broker, status = self._broker, self._broker.driver.status()
+        (then_s, then_index), self._grown = self._grown, (now_s, status.last_index)
+        records_s = (status.last_index - then_index) / (now_s - then_s) if then_index else 0.0
+        return QuorumFacts(status, broker.links.sent_bytes, broker.links.received_bytes, commits, max(records_s, 0.0))
+
+    def _recent(self, requests: Mapping[str, Durations], now_s: float) -> dict[str, Durations]:
+        if now_s - self._remembered_s >= RECENT_S:
+            self._before, self._remembered = (self._remembered, {name: each.copy() for name, each in requests.items()})
+            self._remembered_s = now_s
+        nothing = Durations()
+        return {name: each.since(self._before.get(name, nothing)) for name, each in requests.items()}
+
+    def _idle(self) -> float:
+        """Return the idle share of the event loop's thread since the last call."""
+        (then_s, used_s), self._busy = self._busy, (time.perf_counter(), time.thread_time())
+        passed_s = max(self._busy[0] - then_s, 1e-9)
+        return min(max(1 - (self._busy[1] - used_s) / passed_s, 0.0), 1.0)
+
+
+def _keep_topics(traffic: Traffic, partitions: Sequence[Partition]) -> None:
+    here = {each.topic for each in partitions}
+    if len(traffic.topics) > len(here) or traffic.topics.keys() - here:
+        traffic.keep(here)
+
+
+def _replica(partition: Partition) -> ReplicaFacts:
+    state = partition.role if isinstance(partition.role, LeaderState) else None
+    return ReplicaFacts(
+        partition.topic,
+        partition.identity.partition,
+        state is not None,
+        partition.offline is not None,
+        partition.log.size_bytes,
+        partition.log.log_start_offset,
+        partition.log.log_end_offset,
+        0 if state is None else len(state.replicas),
+        0 if state is None else len(state.isr),
+        0 if state is None else state.effective_min_isr,
+    )
+
+
+async def _count(replicas: Sequence[ReplicaFacts]) -> ReplicaCounts:
+    led = behind = under = least = offline = 0
+    async for each in in_slices(replicas):
+        offline += each.offline
+        if each.leads:
+            led += 1
+            behind += each.in_sync < each.replicas
+            under += each.in_sync < each.min_in_sync
+            least += each.in_sync == each.min_in_sync
+    return ReplicaCounts(led, behind, under, least, offline)

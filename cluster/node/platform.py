@@ -1,0 +1,71 @@
+"""The host of a node: its disk, clock and network. Tests and embedded clusters provide other implementations."""
+
+import resource
+from pathlib import Path
+from typing import Protocol
+
+from ottla.cluster.clocks.cluster_clock import LocalSystemClock, SystemClock
+from ottla.cluster.listeners.kafka.responders import RequestResponder
+from ottla.cluster.listeners.kafka.server import KafkaListener
+from ottla.cluster.peers.network import PeerNetwork
+from ottla.storage.disk import Disk
+from ottla.storage.errors import DataDirectoryError
+
+
+class MountedDisk(Disk, Protocol):
+    """A disk that must be closed when the node has stopped."""
+
+    def close(self) -> None:
+        """Wait for operations in progress."""
+        ...
+
+
+class Platform(Protocol):
+    """The resources that a node obtains from its host."""
+
+    wall_clock: SystemClock
+
+    def mount(self, log_dir: str) -> MountedDisk:
+        """Return the disk with the data folder. Raises DataDirectoryError."""
+        ...
+
+    def wired(self, network: PeerNetwork) -> PeerNetwork:
+        """Return the network to the other nodes, with any fault injection in between."""
+        ...
+
+    def answering(self, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
+        """Return the responder for a Kafka listener: the node itself, or a wrapper around it."""
+        ...
+
+
+class HostPlatform:
+    """The host that this process runs on."""
+
+    def __init__(self) -> None:
+        self.wall_clock: SystemClock = LocalSystemClock()
+
+    def mount(self, log_dir: str) -> MountedDisk:
+        """Open the data folder and raise the limit of open files, because every log segment is an open file."""
+        # Imported here because not every node uses a real disk.
+        from ottla.storage.real_disk import RealDisk
+
+        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        if soft != hard:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        root = Path(log_dir)
+        try:
+            root.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise DataDirectoryError(
+                f"log.dir {root} cannot be created: {error.strerror}; grant this user permission, or choose another "
+                "folder"
+            ) from None
+        return RealDisk(root)
+
+    def wired(self, network: PeerNetwork) -> PeerNetwork:
+        """Return the network unchanged."""
+        return network
+
+    def answering(self, _listener: KafkaListener, node: RequestResponder) -> RequestResponder:
+        """Return the node itself."""
+        return node

@@ -1,0 +1,104 @@
+"""Runs one node as this process, from reading its settings to its exit code."""
+
+import asyncio
+import gc
+import os
+import signal
+import sys
+import traceback
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NoReturn
+
+from ottla.errors import OttlaError
+from ottla.node_log import get_logger
+
+log = get_logger("node")
+
+
+def load_modules() -> None:
+    """Import everything that a node needs. A process that forks nodes does this once for all of them."""
+    # Loaded modules are never garbage.
+    gc.disable()
+    try:
+        import uvloop  # noqa: F401
+
+        import ottla.cluster.event_loop.garbage
+        import ottla.cluster.listeners.http.connection
+        import ottla.cluster.logging.setup
+        import ottla.cluster.node.node
+        import ottla.storage.real_disk  # noqa: F401
+    finally:
+        gc.enable()
+
+
+def run_node(config: Path | None, assignments: Sequence[str]) -> NoReturn:
+    """Run a node until it is stopped, then end this process.
+
+    config: a TOML file. assignments: KEY=VALUE, which override the file and the environment. Raises
+    ConfigurationError, or OSError when the settings cannot be read.
+    """
+    from ottla.cluster.event_loop.garbage import collect_often, keep_pauses_short
+    from ottla.cluster.event_loop.heap import return_long_blocks
+    from ottla.cluster.logging.setup import configure
+    from ottla.cluster.settings.node_config import load
+    from ottla.concurrency import run_until_first_ends
+
+    settings = load(config, os.environ, assignments)
+    configure(settings.log_level, settings.log_format)
+
+    return_long_blocks()
+    load_modules()
+    import uvloop
+
+    from ottla.cluster.node.node import Node
+
+    async def main() -> None:
+        node = Node(settings)
+        loop = asyncio.get_running_loop()
+
+        def stop() -> None:
+            for number in (signal.SIGTERM, signal.SIGINT):
+                loop.add_signal_handler(number, stop_now)
+            node.stop()
+
+        def stop_now() -> None:
+            os._exit(1)
+
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, stop)
+        try:
+            await run_until_first_ends(node.run(), collect_often())
+        except Exception as error:  # noqa: BLE001 - any error is reported to the user
+            report(error, settings.log_format)
+            _exit(1)
+        _exit(0)
+
+    keep_pauses_short()
+    uvloop.run(main())
+    raise AssertionError("the process must end with its node")
+
+
+def report(error: BaseException, log_format: str) -> None:
+    """Report why the node ends: in the log if it has a machine-readable format, otherwise on standard error."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    expected = isinstance(error, OttlaError | OSError)
+    reason = str(error) or type(error).__name__
+    if log_format == "json":
+        log.error("the node ends", reason=reason, exc_info=None if expected else error)
+    elif expected:
+        print(f"ottla: {reason}", file=sys.stderr)
+    else:
+        traceback.print_exception(error)
+        print(f"ottla: this is a bug of Ottla: {type(error).__name__}: {error}", file=sys.stderr)
+
+
+def _exit(exit_code: int) -> NoReturn:
+    """End the process without the interpreter's cleanup, which may wait forever for the polling thread of grpc.aio.
+
+    This is grpc #40989. Everything that must be on disk has been written.
+    """
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(exit_code)

@@ -1,0 +1,158 @@
+"""Connects a node to its peers: partition data and introductions use gRPC, everything else plain TCP connections.
+
+Raft messages and heartbeats must arrive even when thousands of gRPC clients connect and disconnect (`tcp_streams` has
+the reasons), and small requests cost less than over gRPC. A node asks each peer over gRPC for the port of its TCP
+streams. If that port is unreachable, because a firewall only opens the peer listener, all traffic uses gRPC.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+
+from ottla.cluster.peers import request_stream
+from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
+from ottla.cluster.peers.network import (
+    INTRODUCE,
+    AcceptedStream,
+    ClusterIdSource,
+    Peer,
+    PeerGoneError,
+    PeerService,
+    PeerStream,
+    Probe,
+    Traffic,
+)
+from ottla.cluster.peers.request_stream import RequestStream
+from ottla.cluster.peers.tcp_streams import TcpStreams
+from ottla.cluster.security.credentials import PLAINTEXT, Credentials
+from ottla.node_log import get_logger
+
+log = get_logger("peers")
+
+PORT = "TcpPort"
+"""The call that returns the port of a node's TCP streams."""
+PORT_S = 1.0
+REQUEST_STREAMS = frozenset(each.value for each in Traffic)
+OVER_GRPC = frozenset({"Replicate"})
+BLOCKED_S = 60.0
+"""Time until TCP is tried again after a peer's TCP port was unreachable."""
+
+
+class _Served:
+    """Serves a node's peer calls, including those that arrive over request streams."""
+
+    def __init__(self, service: PeerService, tcp: TcpStreams) -> None:
+        self._service = service
+        self._tcp = tcp
+
+    async def call(self, source: int, method: str, request: bytes) -> bytes:
+        """Return the TCP port, or pass the call to the node's service."""
+        if method == PORT:
+            return b"%d" % self._tcp.port
+        return await self._service.call(source, method, request)
+
+    async def stream(self, method: str, stream: AcceptedStream) -> None:
+        """Serve a request stream, or pass another stream to the node's service."""
+        if method in REQUEST_STREAMS:
+            with suppress(PeerGoneError):
+                await request_stream.serve(self._service, stream)
+        else:
+            await self._service.stream(method, stream)
+
+
+class NodeNetwork:
+    """Sends calls and streams to other nodes over TCP or gRPC."""
+
+    def __init__(
+        self,
+        node_id: int,
+        listen: str,
+        cluster_id: ClusterIdSource,
+        credentials: Credentials | None = PLAINTEXT,
+        *,
+        advertised: str = "",
+    ) -> None:
+        """listen: the address of the peer listener. advertised: the address at which other nodes reach this node."""
+        self._host = listen.rpartition(":")[0]
+        self._grpc = GrpcPeerNetwork(node_id, listen, cluster_id, credentials, advertised=advertised)
+        self._tcp = TcpStreams(node_id, cluster_id, credentials, advertised)
+        self._ports: dict[Peer, int] = {}
+        self._blocked: dict[Peer, float] = {}
+        """Loop time until which a peer's TCP port is not tried."""
+        self._exchanges: dict[tuple[Peer, str], RequestStream] = {}
+        self._closed = False
+
+    async def serve(self, service: PeerService) -> None:
+        """Listen for TCP streams and for gRPC."""
+        served = _Served(service, self._tcp)
+        await self._tcp.serve(self._host, served)
+        await self._grpc.serve(served)
+
+    async def call(
+        self, peer: Peer, method: str, request: bytes, timeout_s: float, traffic: Traffic = Traffic.CONTROL
+    ) -> bytes:
+        """Send one request over the peer's request stream and return the reply."""
+        if method == INTRODUCE:
+            # The two nodes may not know each other yet, and streams require that they do.
+            return await self._grpc.call(peer, method, request, timeout_s)
+        if self._closed:
+            raise PeerGoneError("this node has stopped and sends no more requests")
+        key = peer, traffic.value
+        found = self._exchanges.get(key)
+        if found is None:
+            found = self._exchanges[key] = RequestStream(self, *key)
+        return await found.call(method, request, timeout_s)
+
+    @asynccontextmanager
+    async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
+        """Open a stream over TCP, or over gRPC if TCP is not possible."""
+        async with AsyncExitStack() as until_end:
+            failure: OSError | None = None
+            if method not in OVER_GRPC and not self._is_blocked(peer):
+                try:
+                    yield await self._over_tcp(peer, method, until_end)
+                    return
+                except OSError as error:
+                    failure = error
+            stream = await until_end.enter_async_context(self._grpc.open_stream(peer, method))
+            if failure is not None:
+                self._block(peer, failure)
+            yield stream
+
+    async def _over_tcp(self, peer: Peer, method: str, until_end: AsyncExitStack) -> PeerStream:
+        """Open a TCP stream. Raises PeerGoneError, PeerRefusedError; OSError if the peer's TCP port is unreachable."""
+        known = self._ports.get(peer)
+        if known is not None:
+            with suppress(OSError):
+                return await until_end.enter_async_context(self._tcp.open(peer, known, method))
+        # The port is unknown, or the peer has restarted with another one.
+        self._ports.pop(peer, None)
+        port = int(await self._grpc.call(peer, PORT, b"", PORT_S))
+        stream = await until_end.enter_async_context(self._tcp.open(peer, port, method))
+        self._ports[peer] = port
+        return stream
+
+    def _block(self, peer: Peer, reason: OSError) -> None:
+        """Use gRPC for a while: the peer is alive, but its TCP port is unreachable."""
+        self._blocked[peer] = asyncio.get_running_loop().time() + BLOCKED_S
+        log.warning(
+            "heartbeats use gRPC, where client requests can delay them: open all ports between the nodes",
+            peer=peer.node_id,
+            address=peer.address,
+            reason=str(reason) or type(reason).__name__,
+        )
+
+    def _is_blocked(self, peer: Peer) -> bool:
+        return asyncio.get_running_loop().time() < self._blocked.get(peer, 0.0)
+
+    async def probe(self, peer: Peer, timeout_s: float) -> Probe:
+        """Check the peer's listener with a TCP connect."""
+        return await self._grpc.probe(peer, timeout_s)
+
+    async def close(self) -> None:
+        """End all request streams and listeners."""
+        self._closed = True
+        for each in self._exchanges.values():
+            await each.close()
+        await self._tcp.close()
+        await self._grpc.close()

@@ -1,0 +1,205 @@
+"""Sends many small requests to one peer over one stream, several of them in one frame."""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Sequence
+from itertools import count
+from typing import NamedTuple
+
+import msgspec
+
+from ottla.cluster.peers.network import (
+    FRAME_BYTES_MAX,
+    Peer,
+    PeerGoneError,
+    PeerNetwork,
+    PeerRefusedError,
+    PeerRequestTooLargeError,
+    PeerService,
+    PeerStream,
+)
+from ottla.concurrency import run_until_first_ends
+from ottla.errors import OttlaError
+from ottla.node_log import get_logger
+
+log = get_logger("peers")
+
+FRAME_BYTES = 1 << 20
+"""Size of the requests in one frame, unless a single request is longer."""
+REQUEST_BYTES_MAX = FRAME_BYTES_MAX - FRAME_BYTES
+UNDER_WAY = 10_000
+UNDER_WAY_BYTES = 64 << 20
+"""Limits for the number and size of one peer's unanswered requests. Above them no more are read."""
+
+
+class StreamRequest(NamedTuple):
+    """One request on the stream."""
+
+    number: int
+    method: str
+    data: bytes
+
+
+class StreamReply(NamedTuple):
+    """The answer to a request. refusal: the reason why there is no data."""
+
+    number: int
+    data: bytes
+    refusal: str
+
+
+class _Outbox:
+    """The messages to send on a stream."""
+
+    def __init__(self) -> None:
+        self._waiting: OrderedDict[int, StreamRequest | StreamReply] = OrderedDict()
+        self._some = asyncio.Event()
+
+    def put(self, each: StreamRequest | StreamReply) -> None:
+        """Send a message with the next frame."""
+        self._waiting[each.number] = each
+        self._some.set()
+
+    def discard(self, number: int) -> None:
+        """Drop a message that is still queued: its caller has given up, and it only takes memory."""
+        self._waiting.pop(number, None)
+
+    async def send(self, stream: PeerStream) -> None:
+        """Send messages until the stream breaks. Raises PeerGoneError."""
+        while True:
+            while not self._waiting:
+                self._some.clear()
+                await self._some.wait()
+            await stream.send(msgspec.msgpack.encode(self._next()))
+
+    def _next(self) -> list[StreamRequest | StreamReply]:
+        """Return as many messages as fit into a frame, and at least one."""
+        taken: list[StreamRequest | StreamReply] = []
+        size = 0
+        while self._waiting:
+            number, each = self._waiting.popitem(last=False)
+            size += len(each.data)
+            if taken and size > FRAME_BYTES:
+                self._waiting[number] = each
+                self._waiting.move_to_end(number, last=False)
+                break
+            taken.append(each)
+        return taken
+
+
+class RequestStream:
+    """Sends requests to one peer over a stream that is opened on demand."""
+
+    def __init__(self, network: PeerNetwork, peer: Peer, stream: str) -> None:
+        """stream: the method that the stream is opened with."""
+        self._network = network
+        self._peer = peer
+        self._stream = stream
+        self._numbers = count()
+        self._asked: dict[int, asyncio.Future[bytes]] = {}
+        self._outbox = _Outbox()
+        self._task: asyncio.Task[None] | None = None
+
+    async def call(self, method: str, request: bytes, timeout_s: float) -> bytes:
+        """Send one request and return the reply. Raises PeerGoneError, PeerRequestTooLargeError."""
+        if len(request) > REQUEST_BYTES_MAX:
+            raise PeerRequestTooLargeError(
+                f"a {method} request of {len(request)} bytes is too large; nodes accept at most {REQUEST_BYTES_MAX}"
+            )
+        loop = asyncio.get_running_loop()
+        number = next(self._numbers)
+        answer: asyncio.Future[bytes] = loop.create_future()
+        self._asked[number] = answer
+
+        def expired() -> None:
+            if not answer.done():
+                peer = self._peer
+                reason = f"node {peer.node_id} at {peer.address} did not answer in {timeout_s:.3g} s"
+                answer.set_exception(PeerGoneError(reason))
+
+        timer = loop.call_later(timeout_s, expired)
+        self._outbox.put(StreamRequest(number, method, request))
+        if self._task is None:
+            self._task = loop.create_task(self._run())
+        try:
+            return await answer
+        finally:
+            timer.cancel()
+            self._asked.pop(number, None)
+            self._outbox.discard(number)
+
+    async def _run(self) -> None:
+        reason: OttlaError = PeerGoneError(f"the stream to node {self._peer.node_id} has ended")
+        try:
+            async with self._network.open_stream(self._peer, self._stream) as stream:
+                await run_until_first_ends(self._outbox.send(stream), self._receive(stream))
+        except (PeerGoneError, PeerRefusedError) as error:
+            reason = error
+        finally:
+            self._task = None
+            self._outbox = _Outbox()
+            asked, self._asked = self._asked, {}
+            for answer in asked.values():
+                if not answer.done():
+                    answer.set_exception(reason)
+
+    async def _receive(self, stream: PeerStream) -> None:
+        while True:
+            for number, data, refusal in _answers.decode(await stream.receive()):
+                answer = self._asked.get(number)
+                if answer is None or answer.done():
+                    continue
+                if refusal:
+                    answer.set_exception(PeerGoneError(refusal))
+                else:
+                    answer.set_result(data)
+
+    async def close(self) -> None:
+        """End the stream. Waiting callers get a PeerGoneError, and no calls are allowed after this."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait((self._task,))
+
+
+async def serve(service: PeerService, stream: PeerStream) -> None:
+    """Answer a peer's requests concurrently until its stream ends. Raises PeerGoneError."""
+    outbox = _Outbox()
+    answering: dict[asyncio.Task[None], int] = {}
+    held_bytes = 0
+
+    def answered(task: asyncio.Task[None]) -> None:
+        nonlocal held_bytes
+        held_bytes -= answering.pop(task)
+
+    async def read() -> None:
+        nonlocal held_bytes
+        while True:
+            for question in _questions.decode(await stream.receive()):
+                task = asyncio.get_running_loop().create_task(_answer(service, stream.peer_id, question, outbox))
+                answering[task] = len(question.data)
+                held_bytes += len(question.data)
+                task.add_done_callback(answered)
+            while len(answering) >= UNDER_WAY or held_bytes >= UNDER_WAY_BYTES:
+                await asyncio.wait(answering, return_when=asyncio.FIRST_COMPLETED)
+
+    try:
+        await run_until_first_ends(outbox.send(stream), read())
+    finally:
+        for task in tuple(answering):
+            task.cancel()
+
+
+async def _answer(service: PeerService, source: int, question: StreamRequest, outbox: _Outbox) -> None:
+    number, method, data = question
+    try:
+        outbox.put(StreamReply(number, await service.call(source, method, data), ""))
+    except OttlaError as error:
+        outbox.put(StreamReply(number, b"", str(error) or type(error).__name__))
+    except Exception as error:
+        # A bug must only fail this one call.
+        log.exception("a peer's call failed", peer=source, method=method)
+        outbox.put(StreamReply(number, b"", f"{method} failed: {error!r}"))
+
+
+_questions = msgspec.msgpack.Decoder(Sequence[StreamRequest])
+_answers = msgspec.msgpack.Decoder(Sequence[StreamReply])

@@ -1,0 +1,172 @@
+"""Requests between nodes. Each kind is declared once, next to its handler:
+
+    PULL = RpcMethod("Pull", PullQuery, PullReply, Traffic.CLIENTS)
+    ...
+    self._pulls = rpc.register(PULL, handler, coordinators)
+    reply = await self._pulls.ask_target(query, timeout_s)
+
+`ask_target` finds the node, here the coordinator of a group, and retries until it has answered. `ask` sends one request
+to a given node. A request to the node itself calls the handler directly.
+"""
+
+import asyncio
+from typing import Any, Generic, Protocol, TypeVar
+
+import msgspec
+
+from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.peers.address_book import AddressBook
+from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, Traffic
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.errors import InvalidRequestError, Refusal
+
+ATTEMPT_S = 2.0
+"""The usual timeout of one attempt: after it, another node may be the target."""
+
+RequestT = TypeVar("RequestT")
+RequestT_contra = TypeVar("RequestT_contra", contravariant=True)
+ReplyT = TypeVar("ReplyT")
+ReplyT_co = TypeVar("ReplyT_co", covariant=True)
+
+
+class RpcMethod(Generic[RequestT, ReplyT]):
+    """Declares one kind of request."""
+
+    def __init__(self, name: str, request: Any, reply: type[ReplyT], traffic: Traffic) -> None:
+        """name: unique. request: a msgspec struct, or a union of tagged structs."""
+        self.name = name
+        self.traffic = traffic
+        self.requests: msgspec.msgpack.Decoder[RequestT] = msgspec.msgpack.Decoder(request)
+        self.replies: msgspec.msgpack.Decoder[ReplyT] = msgspec.msgpack.Decoder(reply)
+
+
+class RpcHandler(Protocol[RequestT_contra, ReplyT_co]):
+    """Handles one kind of request, from other nodes and from this one."""
+
+    async def handle_rpc(self, request: RequestT_contra, /) -> ReplyT_co:
+        """Return the reply. Raises OttlaError to refuse."""
+        ...
+
+
+class RpcTarget(Protocol[RequestT_contra]):
+    """Finds the node for a request, such as the leader of a partition. It may be another one at each attempt."""
+
+    async def find(self, request: RequestT_contra, /) -> int:
+        """Return the id of the node, or -1 if there is none. Raises OttlaError; a retriable one causes a retry.
+
+        This may take longer than an attempt, for example to create the topic in which groups are stored.
+        """
+        ...
+
+    def describe(self, request: RequestT_contra, /) -> str:
+        """Name the target in a message."""
+        ...
+
+
+class _RpcReply(msgspec.Struct, frozen=True, array_like=True):
+    """The encoded answer. refusal: why there is no reply."""
+
+    refusal: Refusal | None
+    reply: msgspec.Raw
+
+
+_rpc_replies = msgspec.msgpack.Decoder(_RpcReply)
+
+
+class PeerRpc:
+    """Sends requests to other nodes by their ids, and knows the handlers of this node."""
+
+    def __init__(self, node_id: int, network: PeerNetwork, addresses: AddressBook) -> None:
+        self.node_id = node_id
+        self._network = network
+        self._addresses = addresses
+        self.endpoints: dict[str, RpcEndpoint[Any, Any]] = {}
+        """The endpoint of each method, by name."""
+
+    def register(
+        self,
+        method: RpcMethod[RequestT, ReplyT],
+        handler: RpcHandler[RequestT, ReplyT],
+        target: RpcTarget[RequestT] | None = None,
+    ) -> "RpcEndpoint[RequestT, ReplyT]":
+        """Register the handler for a kind of request. Returns the endpoint that sends such requests.
+
+        target: None for requests that are only sent to given nodes.
+        """
+        assert method.name not in self.endpoints, method.name
+        endpoint = self.endpoints[method.name] = RpcEndpoint(self, method, handler, target)
+        return endpoint
+
+    async def send(self, node: int | Peer, method: RpcMethod[Any, Any], request: object, timeout_s: float) -> bytes:
+        """Return another node's reply. Raises PeerGoneError if there is none, for any reason."""
+        peer = node if isinstance(node, Peer) else self._addresses.find(node)
+        if peer is None:
+            raise PeerGoneError("it has no leader" if node == -1 else f"node {node} has no address")
+        try:
+            data = msgspec.msgpack.encode(request)
+            return await self._network.call(peer, method.name, data, timeout_s, method.traffic)
+        except PeerRefusedError as error:
+            raise PeerGoneError(str(error)) from error
+
+
+class RpcEndpoint(Generic[RequestT, ReplyT]):
+    """Sends requests of one kind to any node, and serves those of other nodes."""
+
+    def __init__(
+        self,
+        rpc: PeerRpc,
+        method: RpcMethod[RequestT, ReplyT],
+        handler: RpcHandler[RequestT, ReplyT],
+        target: RpcTarget[RequestT] | None,
+    ) -> None:
+        self._rpc = rpc
+        self._method = method
+        self._handler = handler
+        self._target = target
+
+    async def ask_target(self, request: RequestT, timeout_s: float, attempt_s: float = ATTEMPT_S) -> ReplyT:
+        """Send a request to its target until it is answered, and return the reply. The target may receive it twice.
+
+        Raises the handler's error if it is not retriable, and PeerGoneError after `timeout_s`.
+        """
+        assert self._target is not None, self._method.name
+        backoff = Backoff(timeout_s, attempt_s)
+        async for attempt in backoff:
+            with attempt:
+                node_id = await self._target.find(request)
+                async with asyncio.timeout(attempt.timeout_s):
+                    return await self.ask(node_id, request, attempt.timeout_s)
+        raise PeerGoneError(f"{self._target.describe(request)} has not carried out the request {backoff}")
+
+    async def ask(self, node: int | Peer, request: RequestT, timeout_s: float) -> ReplyT:
+        """Return a node's reply. Raises the handler's error, and PeerGoneError when the node does not answer.
+
+        node: its id, or a `Peer` if the metadata does not contain the node yet. timeout_s: does not limit this node's
+        own handler.
+        """
+        if node == self._rpc.node_id:
+            return await self._handler.handle_rpc(request)
+        data = await self._rpc.send(node, self._method, request, timeout_s)
+        try:
+            found = _rpc_replies.decode(data)
+            if found.refusal is None:
+                return self._method.replies.decode(found.reply)
+        except msgspec.MsgspecError as error:
+            raise PeerGoneError(f"node {node} sent an invalid reply: {error}") from error
+        raise found.refusal.to_error()
+
+    async def serve(self, data: bytes) -> bytes:
+        """Handle another node's request and return the encoded reply or refusal."""
+        try:
+            return msgspec.msgpack.encode((None, await self._handler.handle_rpc(self._decode(data))))
+        except OttlaError as error:
+            return msgspec.msgpack.encode((Refusal.of(error), None))
+
+    def _decode(self, data: bytes) -> RequestT:
+        try:
+            return self._method.requests.decode(data)
+        except msgspec.MsgspecError as error:
+            raise InvalidRequestError(
+                f"this is not a {self._method.name} request ({error}); do both nodes run releases that support the "
+                f"cluster's metadata level?"
+            ) from error

@@ -1,0 +1,225 @@
+"""Streams of frames between nodes over plain TCP, with one connection for each stream.
+
+All gRPC calls of a process share one queue. When thousands of clients disconnect at once, heartbeats over gRPC wait
+behind them, and nodes lose their leases. The event loop reads these TCP connections directly.
+
+A frame consists of its length in four bytes, big-endian, and its content. The caller's first frame has its identity and
+the stream's method. The answer is empty or has the reason why the caller is refused.
+"""
+
+import asyncio
+import socket
+import struct
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
+
+import msgspec
+
+from ottla.cluster.peers.connecting import connect
+from ottla.cluster.peers.network import (
+    FRAME_BYTES_MAX,
+    ClusterIdSource,
+    Greeting,
+    Peer,
+    PeerGoneError,
+    PeerRefusedError,
+    PeerService,
+    check_greeting,
+)
+from ottla.cluster.security.credentials import Credentials
+from ottla.node_log import get_logger
+
+log = get_logger("peers")
+
+GREETING_BYTES_MAX = 4096
+CONNECT_S = 1.0
+UNCONFIRMED_MS = 2000
+"""The kernel closes a connection if sent data is not confirmed for this long."""
+IDLE_S = 5
+"""Idle time in seconds after which the kernel sends TCP keepalive probes."""
+BACKLOG = 128
+READ_AHEAD_BYTES = 1 << 20
+"""Read buffer of a connection: a long frame then needs few iterations of the event loop."""
+ANY_ADDRESS = ("", "0.0.0.0", "::")
+_LENGTH = struct.Struct(">I")
+
+
+class _Opening(msgspec.Struct, frozen=True, array_like=True):
+    """A caller's first frame."""
+
+    greeting: Greeting
+    method: str
+
+
+_openings = msgspec.msgpack.Decoder(_Opening)
+
+
+class TcpStream:
+    """One side of a stream over a TCP connection."""
+
+    def __init__(
+        self, peer_id: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, peer_address: str = ""
+    ) -> None:
+        self._peer_id = peer_id
+        self._peer_address = peer_address
+        self._reader = reader
+        self._writer = writer
+
+    @property
+    def peer_id(self) -> int:
+        """The id of the node at the other end."""
+        return self._peer_id
+
+    @property
+    def peer_address(self) -> str:
+        """The address that the other node advertises to its peers, if it has opened the stream."""
+        return self._peer_address
+
+    async def send(self, frame: bytes) -> None:
+        """Send one frame. This waits while the peer cannot accept more. Raises PeerGoneError."""
+        if self._writer.is_closing():
+            raise PeerGoneError(f"the connection to node {self._peer_id} has ended")
+        # Two writes would be two system calls, and the peer would wake up twice.
+        self._writer.writelines((_LENGTH.pack(len(frame)), frame))
+        try:
+            await self._writer.drain()
+        except OSError as error:
+            raise PeerGoneError(f"the connection to node {self._peer_id} broke: {error}") from None
+
+    async def receive(self, max_bytes: int = FRAME_BYTES_MAX) -> bytes:
+        """Return the next frame. Raises PeerGoneError at the end of the stream, and if the frame is longer than
+        `max_bytes`.
+        """
+        try:
+            (length,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))
+            if length > max_bytes:
+                raise PeerGoneError(
+                    f"node {self._peer_id} sent a frame of {length} bytes; at most {max_bytes} are allowed"
+                )
+            return await self._reader.readexactly(length)
+        except asyncio.IncompleteReadError:
+            raise PeerGoneError(f"node {self._peer_id} ended the stream") from None
+        except OSError as error:
+            raise PeerGoneError(f"the connection to node {self._peer_id} broke: {error}") from None
+
+
+class TcpStreams:
+    """Serves streams on a separate port, and opens streams to other nodes."""
+
+    def __init__(
+        self, node_id: int, cluster_id: ClusterIdSource, credentials: Credentials | None, advertised: str = ""
+    ) -> None:
+        """advertised: the address at which other nodes reach this node."""
+        self._advertised = advertised
+        self._node_id = node_id
+        self._cluster_id = cluster_id
+        self._credentials = credentials
+        self._server: asyncio.Server | None = None
+        self._serving: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
+        self.port = 0
+        """The port of this node's streams; 0 before `serve`."""
+
+    async def serve(self, host: str, service: PeerService) -> None:
+        """Listen on a free port. Raises OSError."""
+
+        async def accepted(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            task = asyncio.current_task()
+            assert task is not None
+            self._serving[task] = writer
+            try:
+                await self._accepted(service, reader, writer)
+            except PeerGoneError as error:
+                log.debug("a peer disconnected before its stream began", reason=str(error))
+            except asyncio.CancelledError:
+                # The node is stopping. asyncio logs a cancelled connection task as an error (python/cpython#113538).
+                return
+            except Exception:
+                # A bug must only end this one stream.
+                log.exception("a peer's stream failed")
+            finally:
+                del self._serving[task]
+                writer.close()
+
+        context = None if self._credentials is None else self._credentials.sockets
+        listening = await _listening(host.strip("[]"))
+        self._server = await asyncio.start_server(accepted, sock=listening, ssl=context, limit=READ_AHEAD_BYTES)
+        self.port = listening.getsockname()[1]
+
+    async def _accepted(self, service: PeerService, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        _watch(writer)
+        unidentified = TcpStream(-1, reader, writer)
+        try:
+            async with asyncio.timeout(CONNECT_S):
+                opening = _openings.decode(await unidentified.receive(GREETING_BYTES_MAX))
+        except (TimeoutError, msgspec.MsgspecError):
+            # A port scanner, or a client with the wrong port.
+            return
+        refusal = check_greeting(opening.greeting, self._node_id, self._cluster_id())
+        await unidentified.send((refusal or "").encode())
+        if refusal is None:
+            caller = opening.greeting
+            stream = TcpStream(caller.source, reader, writer, caller.address)
+            await service.stream(opening.method, stream)
+
+    @asynccontextmanager
+    async def open(self, peer: Peer, port: int, method: str) -> AsyncIterator[TcpStream]:
+        """Open a stream to the port of a peer's TCP streams. Raises PeerGoneError, PeerRefusedError, and OSError
+        (including TimeoutError) if nothing answers there.
+        """
+        writer: asyncio.StreamWriter | None = None
+        try:
+            async with asyncio.timeout(CONNECT_S):
+                reader, writer = await self._connected(peer, port)
+                stream = TcpStream(peer.node_id, reader, writer)
+                greeting = Greeting(self._node_id, peer.node_id, self._cluster_id(), self._advertised)
+                await stream.send(msgspec.msgpack.encode(_Opening(greeting, method)))
+                refusal = await stream.receive(GREETING_BYTES_MAX)
+            if refusal:
+                raise PeerRefusedError(refusal.decode(errors="replace"))
+            yield stream
+        finally:
+            if writer is not None:
+                writer.close()
+
+    async def _connected(self, peer: Peer, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        host = peer.address.rpartition(":")[0]
+        context = None if self._credentials is None else self._credentials.socket_client
+        with closing(await connect(f"{host}:{port}")) as opened:
+            reader, writer = await asyncio.open_connection(
+                sock=socket.socket(fileno=opened.detach()),
+                ssl=context,
+                server_hostname=None if context is None else host.strip("[]"),
+                limit=READ_AHEAD_BYTES,
+            )
+        _watch(writer)
+        return reader, writer
+
+    async def close(self) -> None:
+        """Stop listening and end all served streams."""
+        if self._server is not None:
+            self._server.close()
+        serving = dict(self._serving)
+        for task, writer in serving.items():
+            writer.transport.abort()
+            task.cancel()
+        if serving:
+            await asyncio.wait(serving)
+
+
+async def _listening(host: str) -> socket.socket:
+    """Bind a free port. For any-address hosts it accepts IPv4 and IPv6, as gRPC does."""
+    if host in ANY_ADDRESS and socket.has_dualstack_ipv6():
+        return socket.create_server(("", 0), family=socket.AF_INET6, dualstack_ipv6=True, backlog=BACKLOG)
+    loop = asyncio.get_running_loop()
+    found = await loop.getaddrinfo(host or None, 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    family, _, _, _, address = found[0]
+    return socket.create_server(address, family=family, backlog=BACKLOG)
+
+
+def _watch(writer: asyncio.StreamWriter) -> None:
+    """Let the kernel detect an unreachable host. Systems other than Linux lack some of these options."""
+    opened = writer.get_extra_info("socket")
+    opened.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in (("TCP_USER_TIMEOUT", UNCONFIRMED_MS), ("TCP_KEEPIDLE", IDLE_S), ("TCP_KEEPINTVL", 1)):
+        if hasattr(socket, name):
+            opened.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

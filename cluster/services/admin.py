@@ -1,0 +1,212 @@
+"""Answers queries about the cluster from this node's metadata image, and sends changes to the active controller."""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+
+from ottla.cluster.errors import NotCaughtUpError
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
+from ottla.cluster.failover.controller_client import ControllerClient
+from ottla.cluster.failover.metadata_follower import MetadataFollower
+from ottla.cluster.peers.incarnation import Incarnation
+from ottla.cluster.security.authorizer import CLUSTER, Authorizer, Operation
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.security.rights import rights_for
+from ottla.cluster.services.request_splitting import merge_replies, split_request
+from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.client_metrics import describe_client_metrics
+from ottla.kraft.metadata.effective_config import (
+    ConfigLayers,
+    EffectiveValue,
+    config_layers,
+    describe_broker,
+    describe_topic,
+    topic_resource,
+    topic_value,
+)
+from ottla.kraft.metadata.errors import BrokerNotRegisteredError, InvalidRequestError, UnknownTopicError
+from ottla.kraft.metadata.group_config import describe_group
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.records import ConfigResource, ResourceType
+from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
+from ottla.kraft.metadata.requests import AllocateProducerIds, ControllerRequest, ReadIndex
+from ottla.kraft.metadata_cache import Metadata
+from ottla.retries.topic_names import takes_copies
+from ottla.storage.log_config import MAX_BATCH_BYTES
+
+DEFAULT_TIMEOUT_S = 15.0
+LONGEST_TIMEOUT_S = 60.0
+READ_INDEX_S = 0.5
+"""Half the timeout that clients have for a metadata request."""
+
+
+class AdminService:
+    """Answers queries about the cluster and passes changes on to the controller.
+
+    `told` is the metadata that clients get, including the advertised leaders.
+    """
+
+    def __init__(
+        self,
+        node_id: int,
+        controller: StartupTopicCreation,
+        metadata: Metadata,
+        static: Mapping[str, str],
+        follower: MetadataFollower,
+        told: AdvertisedMetadata,
+        authorizer: Authorizer,
+    ) -> None:
+        self._node_id = node_id
+        self._controller = controller
+        self._static = static
+        self._follower = follower
+        self._metadata = metadata
+        self.told = told
+        self._authorizer = authorizer
+
+    @property
+    def image(self) -> MetadataImage:
+        """Return the newest metadata image of this node."""
+        return self._metadata.image
+
+    def current_image(self) -> MetadataImage:
+        """Return the newest image. Raises NotCaughtUpError if this node has just started: it would report existing
+        topics as unknown.
+        """
+        if not self._follower.begun:
+            raise NotCaughtUpError(
+                f"node {self._node_id} has just started and does not know the cluster yet; use another one or try again"
+            )
+        return self.image
+
+    async def look_for(self, topics: Iterable[str]) -> bool:
+        """Wait until this node knows topics that another node has just created.
+
+        Returns False if no controller could be reached. Otherwise, topics that are still unknown do not exist.
+        """
+        known = self.image.topics_by_name
+        if all(topic in known for topic in topics):
+            return True
+        return await self.catch_up()
+
+    async def catch_up(self) -> bool:
+        """Wait for all metadata that the controller had committed before the call. Returns False if that failed."""
+        try:
+            await self._controller.ask(ReadIndex(), READ_INDEX_S)
+        except OttlaError:
+            return False
+        return True
+
+    async def change(self, caller: Caller, request: ControllerRequest, time_left_s: float | None) -> Reply:
+        """Return when the change is committed and visible on this node. Raises AuthorizationError for the first
+        operation that the caller may not perform, and the errors of the controller.
+        """
+        loop = asyncio.get_running_loop()
+        ends_s = loop.time() + _max_wait_s(time_left_s)
+        done = []
+        yield_budget = YieldBudget()
+        for operation, resource in rights_for(request):
+            self._authorizer.authorize(caller, operation, resource)
+            await yield_budget.pause()
+        for part in split_request(request):
+            done.append(await self._controller.ask(part, max(ends_s - loop.time(), 0)))
+            # A controller in this process may refuse a part without suspending.
+            await yield_budget.pause()
+        reply = merge_replies(request, done)
+        await yield_budget.pause()
+        return reply
+
+    def configs(self, resource: ConfigResource) -> list[EffectiveValue]:
+        """Return every key of a resource with its value and source. Raises UnknownTopicError and similar errors.
+
+        For unknown groups and client metrics subscriptions it returns the values that would apply.
+        """
+        found = self.settings_layers(resource)
+        if resource.type == ResourceType.TOPIC:
+            return describe_topic(found)
+        if resource.type == ResourceType.BROKER:
+            return describe_broker(found)
+        if not resource.name:
+            raise InvalidRequestError("a group or a client metrics subscription needs a name")
+        own = self.current_image().config(resource)
+        group = resource.type == ResourceType.GROUP
+        return describe_group(own, found) if group else describe_client_metrics(own)
+
+    def config_resources(self, kind: ResourceType) -> list[str]:
+        """Return the names of configurable resources: all topics and brokers, but only groups and subscriptions with
+        settings.
+        """
+        image = self.current_image()
+        if kind == ResourceType.TOPIC:
+            return sorted(image.topics_by_name)
+        if kind == ResourceType.BROKER:
+            return [str(each) for each in sorted(image.brokers)]
+        return sorted(each.name for each in image.configs if each.type == kind)
+
+    def settings_layers(self, resource: ConfigResource) -> ConfigLayers:
+        """Return the settings of each level for a topic or broker, or for all brokers if the resource is neither.
+
+        Raises UnknownTopicError and similar errors.
+        """
+        image = self.current_image()
+        if resource.type == ResourceType.TOPIC:
+            if image.topic(resource.name) is None:
+                raise UnknownTopicError(f"there is no topic {resource.name}")
+            return config_layers(image, topic=resource.name, node_id=self._node_id, static=self._static)
+        if resource.type != ResourceType.BROKER:
+            return config_layers(image, static=self._static)
+        if not resource.name:
+            return config_layers(image)
+        if not resource.name.isdigit() or int(resource.name) not in image.brokers:
+            raise BrokerNotRegisteredError(f"there is no broker {resource.name}")
+        node_id = int(resource.name)
+        static = self._static if node_id == self._node_id else {}
+        return config_layers(image, node_id=node_id, static=static)
+
+    def expected_brokers(self) -> int:
+        """Return how many brokers the cluster will have when all those in this node's settings have registered."""
+        return self._controller.expected()
+
+    def max_message_bytes(self, topic: str) -> int:
+        """Return the size of the largest record batch that a topic accepts."""
+        if takes_copies(topic):
+            return MAX_BATCH_BYTES
+        found = self.settings_layers(topic_resource(topic))
+        return int(topic_value(found, "max.message.bytes"))
+
+    def own_settings_layers(self) -> ConfigLayers:
+        """Return the settings of this node: cluster-wide, for this broker, and from its configuration file."""
+        return config_layers(self.image, node_id=self._node_id, static=self._static)
+
+
+def _max_wait_s(time_left_s: float | None) -> float:
+    """Stay below the caller's timeout, so that the caller still receives the reason for a failure."""
+    return DEFAULT_TIMEOUT_S if time_left_s is None else min(0.9 * time_left_s, LONGEST_TIMEOUT_S)
+
+
+class ProducerIdManager:
+    """Allocates producer ids from blocks that the controller assigns to this broker."""
+
+    def __init__(self, controller: ControllerClient, incarnation: Incarnation, authorizer: Authorizer) -> None:
+        self._controller = controller
+        self._incarnation = incarnation
+        self._authorizer = authorizer
+        self._next = self._end = 0
+
+    async def next(self, caller: Caller, time_left_s: float | None) -> int:
+        """Return a producer id that is unique forever. Raises AuthorizationError, ControllerUnavailableError."""
+        self._authorizer.authorize(caller, Operation.IDEMPOTENT_WRITE, CLUSTER)
+        while self._next >= self._end:
+            reply = await self._controller.ask(
+                AllocateProducerIds(node_id=self._incarnation.node_id, broker_epoch=self._incarnation.broker_epoch),
+                _max_wait_s(time_left_s),
+            )
+            assert isinstance(reply, ProducerIdBlock), reply
+            # Each waiting caller has requested a block. The first one is used, and the others are dropped while it
+            # lasts.
+            if self._next >= self._end:
+                self._next, self._end = reply.first_id, reply.first_id + reply.count
+        given = self._next
+        self._next += 1
+        return given

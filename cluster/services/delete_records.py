@@ -1,0 +1,51 @@
+"""DeleteRecords: removes everything below an offset on all replicas (KIP-107)."""
+
+from typing import NamedTuple
+
+from ottla.cluster.security.authorizer import Operation
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.errors import PolicyViolationError
+from ottla.storage.errors import OffsetOutOfRangeError
+
+
+class RecordDeletion(NamedTuple):
+    """The outcome for one partition. log_start_offset is the new one, or -1 after an error."""
+
+    error: OttlaError | None
+    log_start_offset: int = -1
+
+
+class DeleteRecordsService:
+    """Deletes the oldest records of partitions that this broker leads."""
+
+    def __init__(self, partitions: ServedPartitions) -> None:
+        self._find = partitions.find
+
+    async def delete(self, caller: Caller, topic: str, index: int, before_offset: int) -> RecordDeletion:
+        """Delete the records before an offset; -1 means the high watermark. On return the deletion is durable on the
+        leader, which then sends the new log start offset to the followers.
+        """
+        try:
+            check_not_internal(topic)
+            partition = self._find(caller, Operation.DELETE, topic, index)
+            epoch = partition.leader().leader_epoch
+            if not partition.log.config.deletes:
+                raise PolicyViolationError(
+                    f"records of {topic} are not deleted: its cleanup.policy is compact; add delete to it first"
+                )
+            committed = partition.high_watermark
+            wanted = committed if before_offset == -1 else before_offset
+            if not 0 <= wanted <= committed:
+                raise OffsetOutOfRangeError(
+                    f"records of {partition.name} can be deleted up to the high watermark {committed}, not {wanted}"
+                )
+            if partition.log.advance_log_start(wanted):
+                await partition.log.checkpoint()
+                self._find(caller, Operation.DELETE, topic, index).leader_in(epoch)
+                partition.high_watermark_moved()
+        except OttlaError as error:
+            return RecordDeletion(error)
+        return RecordDeletion(None, partition.log.log_start_offset)

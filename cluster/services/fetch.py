@@ -1,0 +1,318 @@
+"""Fetch: reads committed records or waits for them. All listeners call it."""
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from ottla.cluster.counters import Traffic
+from ottla.cluster.errors import UnknownLeaderEpochError
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.replication.read_replica import nearest_replica
+from ottla.cluster.security.authorizer import Operation
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.errors import OttlaError
+
+EMPTY = memoryview(b"")
+A_ROUND = 20
+"""Number of partitions that are read before the event loop gets control."""
+
+
+class FetchPosition(NamedTuple):
+    """The position to read in one partition. leader_epoch: the one that the client knows, or -1. subscription_id:
+    returned to the client.
+    """
+
+    topic: str
+    partition: int
+    offset: int
+    leader_epoch: int
+    max_bytes: int
+    subscription_id: int = 0
+
+
+class FetchClient(NamedTuple):
+    """The options of a reader. any_replica: followers may serve it too (KIP-392). near: returns whether a node is in
+    the reader's rack; None if the reader must not be sent to another replica.
+    """
+
+    any_replica: bool = False
+    near: Callable[[int], bool] | None = None
+
+
+FROM_LEADER = FetchClient()
+
+
+class Fetched(NamedTuple):
+    """The result for one partition. batches: complete ones; the first may begin before the requested offset.
+    next_offset: the offset after the last batch. read_from: the node to read from instead, or -1. last_stable_offset:
+    no transaction below it is open.
+    """
+
+    topic: str
+    partition: int
+    error: OttlaError | None
+    high_watermark: int = -1
+    log_start_offset: int = -1
+    batches: memoryview = EMPTY
+    next_offset: int = -1
+    read_from: int = -1
+    last_stable_offset: int = -1
+
+    @property
+    def urgent(self) -> bool:
+        """Whether the reader must get this result now instead of waiting.
+
+        An unknown leader epoch is not urgent: this node usually learns it within milliseconds, whereas a client that
+        gets the error pauses (librdkafka for half a second).
+        """
+        if isinstance(self.error, UnknownLeaderEpochError):
+            return False
+        return self.error is not None or self.read_from >= 0
+
+
+class FetchService:
+    """Reads committed records for consumers and waits for new ones."""
+
+    def __init__(self, partitions: ServedPartitions, traffic: Traffic | None = None) -> None:
+        self._find = partitions.find
+        self._traffic = traffic or Traffic()
+
+    def partition(self, caller: Caller, topic: str, index: int) -> Partition:
+        """Return a partition that the caller may read. Raises the errors of ServedPartitions.find."""
+        return self._find(caller, Operation.READ, topic, index)
+
+    def read(
+        self,
+        caller: Caller,
+        request: FetchPosition,
+        max_bytes: int,
+        *,
+        min_one_batch: bool = True,
+        reader: FetchClient = FROM_LEADER,
+    ) -> Fetched:
+        """Read one partition without waiting. With `min_one_batch` it returns the first batch even above the limit.
+        Errors are returned, not raised.
+        """
+        try:
+            partition = self._find(caller, Operation.READ, request.topic, request.partition)
+            partition.check_epoch(request.leader_epoch)
+            if not reader.any_replica:
+                partition.leader()
+            if reader.near is not None:
+                elsewhere = _elsewhere(partition, request, reader.near)
+                if elsewhere is not None:
+                    return elsewhere
+            read = partition.read_to_high_watermark(
+                request.offset, min(max_bytes, request.max_bytes), min_one_batch=min_one_batch
+            )
+        except OttlaError as error:
+            return Fetched(request.topic, request.partition, error)
+        return Fetched(
+            request.topic,
+            request.partition,
+            None,
+            partition.high_watermark,
+            partition.log.log_start_offset,
+            read.batches,
+            read.next_offset,
+            last_stable_offset=partition.last_stable_offset,
+        )
+
+    async def fetch(
+        self,
+        caller: Caller,
+        requests: Sequence[FetchPosition],
+        *,
+        max_wait_s: float,
+        min_bytes: int,
+        max_bytes: int,
+        reader: FetchClient = FROM_LEADER,
+        counted: bool = True,
+    ) -> list[Fetched]:
+        """Read all partitions and wait up to `max_wait_s` for `min_bytes`, and for leader epochs that the reader knows
+        and this node does not. Another error, a lost leader or a preferred replica ends the wait.
+
+        counted: False if the client may get less than was read; the caller then calls `answered`.
+        """
+        under_way = _PartialFetch(self, caller, requests, max_bytes, reader)
+        await under_way.read_all(range(len(requests)))
+        if max_wait_s > 0 and not under_way.is_over(min_bytes):
+            await self._wait(under_way, requests, max_wait_s, min_bytes)
+        if counted:
+            for request, result in zip(requests, under_way.results, strict=True):
+                self.answered(request, result, len(result.batches))
+        return under_way.results
+
+    async def _wait(
+        self, under_way: "_PartialFetch", requests: Sequence[FetchPosition], max_wait_s: float, min_bytes: int
+    ) -> None:
+        moved = _ChangedPartitions(max_wait_s)
+        watching: list[tuple[Partition, Callable[[], None]]] = []
+        try:
+            await self._watch(requests, under_way, moved, watching)
+            while not (moved.too_late or under_way.is_over(min_bytes)):
+                await under_way.read_all(await moved.take())
+        finally:
+            moved.end()
+            for partition, wake in watching:
+                partition.on_commit.discard(wake)
+
+    def answered(self, request: FetchPosition, result: Fetched, size: int) -> None:
+        """Count what a client gets, not what was read for it: a waiting fetch may read the same records again."""
+        if result.error is not None:
+            counters = self._traffic.refused(request.topic)
+            counters.failed_fetches += 1
+        else:
+            counters = self._traffic.served(request.topic)
+            if size:
+                counters.records_out += result.next_offset - request.offset
+                counters.bytes_out += size
+        counters.fetches += 1
+
+    async def _watch(
+        self,
+        requests: Sequence[FetchPosition],
+        under_way: "_PartialFetch",
+        moved: "_ChangedPartitions",
+        watching: "list[tuple[Partition, Callable[[], None]]]",
+    ) -> None:
+        """Register callbacks for the commits of the partitions."""
+        for index, each in enumerate(requests):
+            if index % A_ROUND == A_ROUND - 1:
+                await asyncio.sleep(0)
+            wake: Callable[[], None] = partial(moved.note, index)
+            try:
+                partition = under_way.partition(each)
+            except OttlaError:
+                # The partition was lost after it was read: the next read returns the reason.
+                wake()
+                continue
+            partition.on_commit.add(wake)
+            watching.append((partition, wake))
+        if len(requests) > A_ROUND:
+            # The event loop ran other work during the first read, before the callbacks were registered.
+            for index in range(len(requests)):
+                if index % A_ROUND == A_ROUND - 1:
+                    await asyncio.sleep(0)
+                if under_way.is_outdated(index):
+                    moved.note(index)
+
+
+class _PartialFetch:
+    """The results of one fetch request so far."""
+
+    def __init__(
+        self,
+        handler: FetchService,
+        caller: Caller,
+        requests: Sequence[FetchPosition],
+        max_bytes: int,
+        reader: FetchClient,
+    ) -> None:
+        self.results = [Fetched(each.topic, each.partition, None) for each in requests]
+        self._handler = handler
+        self._caller = caller
+        self._requests = requests
+        self._max_bytes = max_bytes
+        self._reader = reader
+        self._found_bytes = 0
+
+    def partition(self, request: FetchPosition) -> Partition:
+        """Return the partition of a request. Raises the errors of FetchService.partition."""
+        return self._handler.partition(self._caller, request.topic, request.partition)
+
+    def read(self, index: int) -> None:
+        """Read one partition, for the first time or again."""
+        others = self._found_bytes - len(self.results[index].batches)
+        # Return at least one batch in all: a batch above the limit must not block its reader forever.
+        result = self._handler.read(
+            self._caller,
+            self._requests[index],
+            max(0, self._max_bytes - others),
+            min_one_batch=not others,
+            reader=self._reader,
+        )
+        self.results[index] = result
+        self._found_bytes = others + len(result.batches)
+
+    async def read_all(self, indexes: Iterable[int]) -> None:
+        """Read partitions in rounds: each takes a tenth of a millisecond, and a client may request thousands."""
+        for number, index in enumerate(indexes, 1):
+            self.read(index)
+            if number % A_ROUND == 0:
+                await asyncio.sleep(0)
+
+    def is_outdated(self, index: int) -> bool:
+        """Whether a partition has changed since it was read."""
+        request, found = self._requests[index], self.results[index]
+        try:
+            partition = self.partition(request)
+            if not self._reader.any_replica:
+                partition.leader()
+        except OttlaError:
+            return True
+        return found.error is not None or partition.high_watermark != found.high_watermark
+
+    def is_over(self, min_bytes: int) -> bool:
+        """Whether there is enough data, or a result that the client must get now."""
+        return self._found_bytes >= min_bytes or any(each.urgent for each in self.results)
+
+
+class _ChangedPartitions:
+    """Collects the partitions that have changed since they were read, until a timeout."""
+
+    __slots__ = ("_indexes", "_news", "_timer", "too_late")
+
+    def __init__(self, max_wait_s: float) -> None:
+        self._indexes: dict[int, None] = {}
+        self._news: asyncio.Future[None] | None = None
+        self._timer = asyncio.get_running_loop().call_later(max_wait_s, self._time_is_up)
+        self.too_late = False
+
+    def note(self, index: int) -> None:
+        """Note that a partition has changed."""
+        self._indexes[index] = None
+        self._wake()
+
+    async def take(self) -> Iterable[int]:
+        """Wait for changes and return the partitions; none after the timeout."""
+        if not self._indexes and not self.too_late:
+            self._news = asyncio.get_running_loop().create_future()
+            await self._news
+        taken, self._indexes = self._indexes, {}
+        return taken
+
+    def end(self) -> None:
+        """Stop the timer."""
+        self._timer.cancel()
+
+    def _time_is_up(self) -> None:
+        self.too_late = True
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._news is not None and not self._news.done():
+            self._news.set_result(None)
+
+
+def _elsewhere(partition: Partition, request: FetchPosition, near: Callable[[int], bool]) -> Fetched | None:
+    """Return the replica that the leader sends a reader to, or None. A follower serves every reader itself."""
+    state = partition.role
+    if not isinstance(state, LeaderState):
+        return None
+    start = partition.log.log_start_offset
+    node = nearest_replica(state, request.offset, start, near)
+    if node is None:
+        return None
+    return Fetched(
+        request.topic,
+        request.partition,
+        None,
+        state.high_watermark,
+        start,
+        read_from=node,
+        last_stable_offset=partition.last_stable_offset,
+    )

@@ -1,0 +1,321 @@
+"""Consumer groups: authorizes and checks requests and passes them to the coordinators. All listeners use it.
+
+Requests and responses are those of the Kafka protocol, because the state of a group consists of their fields.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import NoReturn
+
+from ottla.clock import Clock
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError
+from ottla.cluster.coordination.shard import CoordinatorShard
+from ottla.cluster.errors import UnknownTopicOrPartitionError
+from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.groups.coordinator import Coordinator
+from ottla.cluster.groups.coordinators import Coordinators
+from ottla.cluster.groups.errors import (
+    GroupIdNotFoundError,
+    GroupSubscribedToTopicError,
+    InvalidGroupIdError,
+    OffsetMetadataTooLargeError,
+)
+from ottla.cluster.groups.member_connections import Disconnection
+from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
+from ottla.cluster.groups.requests import (
+    Commit,
+    ConsumerHeartbeat,
+    Delete,
+    DeletePositions,
+    Heartbeat,
+    Join,
+    Leave,
+    MemberAbsent,
+    Sync,
+)
+from ottla.cluster.groups.settings import MemberClient
+from ottla.cluster.groups.settings_source import GroupSettingsSource
+from ottla.cluster.groups.views import CONSUMER, ConsumerGroupView, GroupView, consumer_described, described, listed
+from ottla.cluster.security.authorizer import CLUSTER, Authorizer, Operation, Resource, ResourceKind
+from ottla.cluster.security.caller import Caller
+from ottla.concurrency import run_until_first_ends
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata_cache import Metadata
+from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
+from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
+from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberResponse
+from ottla.wire.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+    OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic,
+)
+from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
+
+COMMIT_TIMEOUT_S = 5.0
+"""Kafka's offsets.commit.timeout.ms."""
+A_PART = 500
+"""Number of offsets that are stored or deleted at once, and of members that leave at once: a few milliseconds."""
+NO_OFFSET = CommittedOffset(-1, -1, "", -1)
+
+
+class GroupService:
+    """Authorizes and checks requests, and passes them to the group's coordinator on this node.
+
+    Methods raise AuthorizationError, and CoordinatorError if the response has no field for the error.
+    """
+
+    def __init__(
+        self,
+        coordinators: Coordinators,
+        metadata: Metadata,
+        settings: GroupSettingsSource,
+        clock: Clock,
+        authorizer: Authorizer,
+    ) -> None:
+        self._coordinators = coordinators
+        self._metadata = metadata
+        self._settings = settings
+        self._now_wall_ms = clock.wall_ms
+        self._authorizer = authorizer
+
+    async def join(self, caller: Caller, request: JoinGroupRequest, client: MemberClient) -> JoinGroupResponse:
+        """Add a member. This waits until the group has its next generation."""
+        return await self._shard(caller, request.group_id).ask(Join(request, client))
+
+    async def sync(self, caller: Caller, request: SyncGroupRequest) -> SyncGroupResponse:
+        """Return the member's assignment. This waits until the group leader has assigned partitions."""
+        return await self._shard(caller, request.group_id).ask(Sync(request))
+
+    async def heartbeat(self, caller: Caller, request: HeartbeatRequest) -> HeartbeatResponse:
+        """Renew a member's session without waiting."""
+        return await self._shard(caller, request.group_id).ask(Heartbeat(request))
+
+    async def leave(self, caller: Caller, request: LeaveGroupRequest) -> LeaveGroupResponse:
+        """Remove members, thousands of them in several steps."""
+        if len(request.members) <= A_PART:
+            return await self._leave(caller, request)
+        left: list[MemberResponse] = []
+        yield_budget = YieldBudget()
+        for first in range(0, len(request.members), A_PART):
+            await yield_budget.pause()
+            part = request.members[first : first + A_PART]
+            answer = await self._leave(caller, LeaveGroupRequest(group_id=request.group_id, members=part))
+            left += answer.members
+        return LeaveGroupResponse(members=tuple(left))
+
+    async def _leave(self, caller: Caller, request: LeaveGroupRequest) -> LeaveGroupResponse:
+        return await self._shard(caller, request.group_id).ask(Leave(request))
+
+    async def consumer_heartbeat(
+        self, caller: Caller, request: ConsumerGroupHeartbeatRequest, client: MemberClient
+    ) -> ConsumerGroupHeartbeatResponse:
+        """Process a KIP-848 heartbeat. This returns when the changes that it caused are committed."""
+        self._authorize(caller, Operation.READ, request.group_id)
+        answer = await self._coordinators.shard(request.group_id).ask(ConsumerHeartbeat(request, client))
+        self._coordinators.heard(request.group_id, request.member_id)
+        return answer
+
+    def absent(self, who: Disconnection) -> None:
+        """Tell the coordinator that a member's connection broke, if this node is the coordinator."""
+        with suppress(NotCoordinatorError):
+            self._coordinators.shard(who.group_id).tell(MemberAbsent(who))
+
+    async def attend(
+        self, caller: Caller, group_id: str, member_id: str, call: Callable[[], Awaitable[object]]
+    ) -> NoReturn:
+        """Await `call` each time the member should send a heartbeat, until this node no longer coordinates the group.
+        Raises InvalidGroupIdError, NotCoordinatorError.
+        """
+        shard = self._shard(caller, group_id)
+        with self._coordinators.attending(group_id, member_id) as has_news:
+
+            async def call_member() -> None:
+                while True:
+                    await has_news.wait()
+                    has_news.clear()
+                    await call()
+
+            async def until_closed() -> None:
+                await shard.closed.wait()
+
+            await run_until_first_ends(call_member(), until_closed())
+        raise NotCoordinatorError(f"this node does not coordinate group {group_id} any more")
+
+    def _authorize(self, caller: Caller, operation: Operation, group_id: str) -> None:
+        self._authorizer.authorize(caller, operation, Resource(ResourceKind.GROUP, group_id))
+
+    def _shard(self, caller: Caller, group_id: str) -> CoordinatorShard[Coordinator]:
+        """Return the group's coordinator shard. Raises AuthorizationError, InvalidGroupIdError, NotCoordinatorError."""
+        self._authorize(caller, Operation.READ, group_id)
+        if not group_id:
+            raise InvalidGroupIdError("a group needs a name")
+        return self._coordinators.shard(group_id)
+
+    async def commit(self, caller: Caller, request: OffsetCommitRequest) -> OffsetCommitResponse:
+        """Return when the offsets are committed. Unknown partitions are refused one by one."""
+        wanted: dict[OffsetPartition, CommittedOffset] = {}
+        codes: dict[OffsetPartition, ErrorCode] = {}
+        yield_budget = YieldBudget()
+        for topic in request.topics:
+            for each in topic.partitions:
+                await yield_budget.pause()
+                where = OffsetPartition(topic.name, each.partition_index)
+                try:
+                    wanted[where] = self._position(where, each, request.retention_time_ms)
+                except OttlaError as error:
+                    codes[where] = error.code
+        places = list(wanted)
+        # A commit without offsets still counts as a member's heartbeat.
+        for first in range(0, max(len(places), 1), A_PART):
+            await yield_budget.pause()
+            part = {where: wanted[where] for where in places[first : first + A_PART]}
+            try:
+                await self._keep(caller, request, part)
+            except OttlaError as error:
+                codes = dict.fromkeys(places[first:], error.code) | codes
+                break
+
+        def answered(
+            topic: OffsetCommitRequestTopic, each: OffsetCommitRequestPartition
+        ) -> OffsetCommitResponsePartition:
+            where = OffsetPartition(topic.name, each.partition_index)
+            return OffsetCommitResponsePartition(
+                partition_index=each.partition_index, error_code=codes.get(where, ErrorCode.NONE)
+            )
+
+        topics, yield_budget = [], YieldBudget()
+        for topic in request.topics:
+            partitions = await map_in_pieces(topic.partitions, partial(answered, topic), yield_budget)
+            topics.append(
+                OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=tuple(partitions))
+            )
+        return OffsetCommitResponse(topics=tuple(topics))
+
+    def _position(
+        self, where: OffsetPartition, wanted: OffsetCommitRequestPartition, retention_ms: int
+    ) -> CommittedOffset:
+        found = self._metadata.image.topics_by_name.get(where.topic)
+        if found is None or where.partition not in found.partitions:
+            raise _unknown(where)
+        metadata = wanted.committed_metadata or ""
+        limit = self._settings.current().offset_metadata_max_bytes
+        if len(metadata.encode()) > limit:
+            raise OffsetMetadataTooLargeError(
+                f"offset metadata of {len(metadata)} characters; offset.metadata.max.bytes={limit}"
+            )
+        now = self._now_wall_ms()
+        expires = now + retention_ms if retention_ms >= 0 else -1
+        return CommittedOffset(wanted.committed_offset, wanted.committed_leader_epoch, metadata, now, expires)
+
+    async def _keep(
+        self, caller: Caller, request: OffsetCommitRequest, wanted: dict[OffsetPartition, CommittedOffset]
+    ) -> None:
+        self._authorize(caller, Operation.READ, request.group_id)
+        shard = self._coordinators.shard(request.group_id)
+        try:
+            async with asyncio.timeout(COMMIT_TIMEOUT_S):
+                await shard.ask(Commit(request, wanted))
+        except TimeoutError:
+            raise CoordinatorNotAvailableError(
+                f"the offsets of {request.group_id} were not committed within {COMMIT_TIMEOUT_S:g} s; they may still be"
+            ) from None
+
+    def positions(
+        self,
+        caller: Caller,
+        group_id: str,
+        partitions: Iterable[OffsetPartition] | None,
+        *,
+        member_id: str | None = None,
+        member_epoch: int = -1,
+    ) -> dict[OffsetPartition, CommittedOffset]:
+        """Return the group's committed offsets: all, or those of `partitions` with NO_OFFSET where there is none.
+
+        member_id, member_epoch: the calling member, if known. Raises UnknownMemberIdError, StaleMemberEpochError.
+        """
+        self._authorize(caller, Operation.DESCRIBE, group_id)
+        coordinator = self._coordinators.shard(group_id).require_loaded()
+        coordinator.groups.check_fetch(group_id, member_id, member_epoch)
+        known = coordinator.offsets.of(group_id)
+        if partitions is None:
+            return dict(known)
+        return {each: known.get(each, NO_OFFSET) for each in partitions}
+
+    def describe(self, caller: Caller, group_id: str) -> GroupView:
+        """Return the state of a classic group. Raises GroupIdNotFoundError."""
+        self._authorize(caller, Operation.DESCRIBE, group_id)
+        coordinator = self._coordinators.shard(group_id).require_loaded()
+        if not coordinator.exists(group_id):
+            raise GroupIdNotFoundError(f"there is no group {group_id}")
+        found = described(coordinator, group_id)
+        if found.group_type == CONSUMER:
+            raise GroupIdNotFoundError(f"Group {group_id} is not a classic group.")
+        return found
+
+    def describe_any(self, caller: Caller, group_id: str) -> GroupView | ConsumerGroupView:
+        """Return the state of a group of either type. Raises GroupIdNotFoundError."""
+        self._authorize(caller, Operation.DESCRIBE, group_id)
+        coordinator = self._coordinators.shard(group_id).require_loaded()
+        default = self._settings.current().consumer_assignors[0]
+        return consumer_described(coordinator, group_id, default) or self.describe(caller, group_id)
+
+    def describe_consumer(self, caller: Caller, group_id: str) -> ConsumerGroupView:
+        """Return the state of a KIP-848 group. Raises GroupIdNotFoundError."""
+        self._authorize(caller, Operation.DESCRIBE, group_id)
+        coordinator = self._coordinators.shard(group_id).require_loaded()
+        default = self._settings.current().consumer_assignors[0]
+        found = consumer_described(coordinator, group_id, default)
+        if found is None:
+            raise GroupIdNotFoundError(f"Group {group_id} is not a consumer group.")
+        return found
+
+    def list_all(self, caller: Caller) -> list[GroupView]:
+        """Return every group that this broker coordinates. Raises CoordinatorLoadInProgressError."""
+        self._authorizer.authorize(caller, Operation.DESCRIBE, CLUSTER)
+        found: list[GroupView] = []
+        for shard in self._coordinators.shards():
+            # If a shard has just ended, another broker lists its groups.
+            with suppress(NotCoordinatorError):
+                found += listed(shard.require_loaded())
+        return found
+
+    async def delete(self, caller: Caller, group_id: str) -> None:
+        """Delete a group and its offsets. Raises NonEmptyGroupError, GroupIdNotFoundError."""
+        self._authorize(caller, Operation.DELETE, group_id)
+        await self._coordinators.shard(group_id).ask(Delete(group_id))
+
+    async def delete_offsets(
+        self, caller: Caller, group_id: str, partitions: Sequence[OffsetPartition]
+    ) -> dict[OffsetPartition, OttlaError | None]:
+        """Delete offsets of partitions that the group does not use. Raises GroupIdNotFoundError, NonEmptyGroupError."""
+        self._authorize(caller, Operation.DELETE, group_id)
+        shard = self._coordinators.shard(group_id)
+        coordinator = shard.require_loaded()
+        coordinator.check_delete_offsets(group_id)
+        outcome: dict[OffsetPartition, OttlaError | None] = {}
+        yield_budget = YieldBudget()
+        for each in partitions:
+            await yield_budget.pause()
+            outcome[each] = None
+            topic = self._metadata.image.topics_by_name.get(each.topic)
+            if topic is None or each.partition not in topic.partitions:
+                outcome[each] = _unknown(each)
+            elif coordinator.groups.may_read(group_id, each.topic):
+                outcome[each] = GroupSubscribedToTopicError(
+                    f"group {group_id} reads {each.topic}: stop its members first"
+                )
+        wanted = [each for each, error in outcome.items() if error is None]
+        for first in range(0, len(wanted), A_PART):
+            await yield_budget.pause()
+            await shard.ask(DeletePositions(group_id, wanted[first : first + A_PART]))
+        return outcome
+
+
+def _unknown(where: OffsetPartition) -> OttlaError:
+    return UnknownTopicOrPartitionError(f"there is no partition {where.topic}-{where.partition}")

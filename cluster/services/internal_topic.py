@@ -1,0 +1,79 @@
+"""Creates a compacted internal topic when it is first needed."""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+
+from ottla.cluster.security.caller import THIS_BROKER
+from ottla.cluster.services.admin import AdminService
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.effective_config import broker_value
+from ottla.kraft.metadata.replies import TopicsCreated
+from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.node_log import get_logger
+
+log = get_logger("topics")
+
+CREATE_S = 5.0
+NO_CONFIGS: Mapping[str, str] = MappingProxyType({})
+
+
+class InternalTopic:
+    """Creates one compacted topic with the settings of `__consumer_offsets`.
+
+    partitions: None for the same number as that topic.
+    """
+
+    def __init__(
+        self, admin: AdminService, name: str, partitions: int | None = None, configs: Mapping[str, str] = NO_CONFIGS
+    ) -> None:
+        self.name = name
+        self._admin = admin
+        self._partitions = partitions
+        self._configs = configs
+        self._told = self._asking = False
+
+    async def create(self) -> None:
+        """Create the topic with the configured replication factor, or with one replica per broker if there are fewer
+        brokers. Brokers that are offline or have not registered yet count, too: with fewer replicas, the topic would be
+        less safe than the data that it describes. Callers try again if the topic does not exist afterwards.
+
+        Only one of several concurrent calls asks the controller, because thousands of requests would keep it busy for
+        seconds.
+        """
+        if self._asking:
+            return
+        self._asking = True
+        try:
+            await self._create()
+        finally:
+            self._asking = False
+
+    async def _create(self) -> None:
+        found = self._admin.own_settings_layers()
+        factor = broker_value(found, "offsets.topic.replication.factor")
+        # Brokers that have never registered must not block the creation: then the registered ones suffice.
+        for brokers in (self._admin.expected_brokers(), len(self._admin.image.brokers)):
+            wanted = NewTopic(
+                name=self.name,
+                partitions=self._partitions or broker_value(found, "offsets.topic.num.partitions"),
+                replication_factor=max(1, min(factor, brokers)),
+                configs={
+                    "cleanup.policy": "compact",
+                    "compression.type": "producer",
+                    "segment.bytes": str(broker_value(found, "offsets.topic.segment.bytes")),
+                    **self._configs,
+                },
+            )
+            try:
+                reply = await self._admin.change(THIS_BROKER, CreateTopics(topics=(wanted,)), CREATE_S)
+            except OttlaError as error:
+                # Clients retry all the time, so this is logged once.
+                if not self._told:
+                    log.warning("internal topic not created yet", topic=self.name, reason=str(error))
+                self._told = True
+                return
+            self._told = False
+            assert isinstance(reply, TopicsCreated), reply
+            refusal = reply.topics[0].refusal
+            if refusal is None or not refusal.retriable:
+                return

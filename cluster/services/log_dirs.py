@@ -1,0 +1,66 @@
+"""Reports this node's data directory: the size of each replica, stray logs, and the free space."""
+
+from collections.abc import Collection, Iterator, Mapping
+
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.security.authorizer import CLUSTER, Authorizer, Operation
+from ottla.cluster.security.caller import Caller
+from ottla.node_log import get_logger
+from ottla.storage.disk import Disk
+from ottla.storage.stray_logs import StrayLog, StrayLogs
+
+log = get_logger("replicas")
+
+
+class LogDirService:
+    """Describes the only log directory of this broker. path: its name; `replicas`: this broker's replicas."""
+
+    def __init__(
+        self,
+        path: str,
+        replicas: Mapping[TopicIdPartition, Partition],
+        stray_logs: StrayLogs,
+        disk: Disk,
+        authorizer: Authorizer,
+    ) -> None:
+        self.path = path
+        self._stray_logs = stray_logs
+        self._authorizer = authorizer
+        self._replicas = replicas
+        self._disk = disk
+
+    @property
+    def total_bytes(self) -> int:
+        """Return the size of its file system."""
+        return self._disk.total_bytes()
+
+    @property
+    def usable_bytes(self) -> int:
+        """Return the free space of its file system."""
+        return self._disk.free_bytes()
+
+    def replicas(self, topics: Collection[str] | None = None) -> Iterator[Partition]:
+        """Yield the current replicas of these topics (None: of all), regardless of later changes."""
+        for partition in tuple(self._replicas.values()):
+            if topics is None or partition.topic in topics:
+                yield partition
+
+    async def stray_logs(self) -> list[StrayLog]:
+        """Return the logs on disk that do not belong to any replica in the metadata."""
+        return await self._stray_logs.all()
+
+    async def read_stray_log(self, caller: Caller, folder: str, offset: int) -> bytes:
+        """Return record batches of a stray log. Raises AuthorizationError and the errors of `StrayLogs.read`."""
+        self._authorizer.authorize(caller, Operation.ALTER, CLUSTER)
+        return await self._stray_logs.read(folder, offset)
+
+    async def delete_stray_log(self, caller: Caller, folder: str) -> None:
+        """Delete a stray log with its records. Raises AuthorizationError, NoStrayLogError, LogOfflineError."""
+        self._authorizer.authorize(caller, Operation.ALTER, CLUSTER)
+        found = await self._stray_logs.delete(folder)
+        log.info("stray log deleted", folder=folder, records=found.end_offset - found.start_offset)
+
+
+def offset_lag(partition: Partition) -> int:
+    """Return how many committed records a replica lacks."""
+    return max(partition.high_watermark - partition.log.log_end_offset, 0)

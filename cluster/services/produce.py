@@ -1,0 +1,225 @@
+"""Produce: appends records in one synchronous step, then waits for the replicas. All listeners call it.
+
+A connection may call `begin` for several requests in order before any of them is finished: this keeps the sequence
+numbers of pipelined idempotent producers in order. For the same reason, after a request that `takes_long` it begins
+nothing more until `begin_in_turn` returns.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
+
+from ottla.clock import Clock
+from ottla.cluster.counters import Traffic
+from ottla.cluster.errors import InvalidRequiredAcksError, ReplicasTimedOutError
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.replication.partition import Appended, Partition
+from ottla.cluster.security.authorizer import Operation
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.cpu_threads import run_in_cpu_thread
+from ottla.errors import OttlaError
+from ottla.records.buffer import Buffer
+from ottla.storage.validated_batches import ValidatedBatches, may_take_long, takes_long, validate_batches
+
+ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
+AT_ONCE_PARTITIONS = 10
+"""Partitions validated without yielding to the event loop. Some topics require a check of every record."""
+
+
+class PartitionBatches(NamedTuple):
+    """Whole record batches for one partition."""
+
+    topic: str
+    partition: int
+    batches: Buffer
+
+
+class Produced(msgspec.Struct):
+    """The outcome for one partition's batches. done: completes when the records are committed; None if there is nothing
+    to wait for. duplicate: the batches had been appended before.
+    """
+
+    topic: str
+    partition: int
+    error: OttlaError | None = None
+    base_offset: int = -1
+    append_time_ms: int = -1
+    log_start_offset: int = -1
+    name: str = ""
+    done: "asyncio.Future[None] | None" = None
+    duplicate: bool = False
+
+
+def merge_rejected(results: list[Produced], refused: Mapping[int, Produced]) -> list[Produced]:
+    """Return the results in request order. `refused` maps indexes to partitions that were refused before `begin`."""
+    for index, result in sorted(refused.items()):
+        results.insert(index, result)
+    return results
+
+
+class ProduceService:
+    """Appends records to partitions that this broker leads, and waits until they are committed."""
+
+    def __init__(self, partitions: ServedPartitions, clock: Clock, traffic: Traffic | None = None) -> None:
+        self._traffic = traffic or Traffic()
+        self._find = partitions.find
+        self._request_flush = partitions.request_flush
+        self._now_ms = clock.now_ms
+        self._now_wall_ms = clock.wall_ms
+
+    def begin(self, caller: Caller, requests: Sequence[PartitionBatches], acks: int) -> list[Produced]:
+        """Append each partition's batches. Errors are returned in the results, not raised."""
+        return [self._append(caller, each, acks) for each in requests]
+
+    def takes_long(self, caller: Caller, requests: Sequence[PartitionBatches]) -> bool:
+        """Whether `begin` would block the event loop: for many partitions, or batches that take long to validate."""
+        return len(requests) > AT_ONCE_PARTITIONS or any(
+            may_take_long(each.batches) and self._validation_s(caller, each) is not None for each in requests
+        )
+
+    async def begin_in_turn(self, caller: Caller, requests: Sequence[PartitionBatches], acks: int) -> list[Produced]:
+        """Do the same as `begin`, but validate in a thread and yield to the event loop. The client's next request must
+        not begin before this returns.
+        """
+        results: list[Produced] = []
+        yield_budget = YieldBudget()
+        for each in requests:
+            judge = self._validation_s(caller, each) if may_take_long(each.batches) else None
+            try:
+                found = None if judge is None else await self._in_thread(judge)
+            except OttlaError as error:
+                results.append(self._refused(Produced(each.topic, each.partition), error))
+            else:
+                results.append(self._append(caller, each, acks, found))
+            await yield_budget.pause()
+        return results
+
+    async def _in_thread(self, judge: Callable[[], ValidatedBatches]) -> ValidatedBatches:
+        return await run_in_cpu_thread(judge)
+
+    def _validation_s(self, caller: Caller, request: PartitionBatches) -> Callable[[], ValidatedBatches] | None:
+        """Return the slow validation of these batches. None if there is none to do; `begin` then finds all errors."""
+        try:
+            partition = self.partition(caller, request)
+            partition.leader()
+        except OttlaError:
+            return None
+        config, now_ms = partition.log.config, self._now_wall_ms()
+        if not takes_long(request.batches, config, now_ms):
+            return None
+        return partial(validate_batches, request.batches, config, now_ms)
+
+    def _append(
+        self, caller: Caller, request: PartitionBatches, acks: int, found: ValidatedBatches | None = None
+    ) -> Produced:
+        produced = Produced(request.topic, request.partition)
+        if acks not in (ACKS_NONE, ACKS_LEADER, ACKS_ALL):
+            reason = f"acks={acks} is invalid: use all, leader or none"
+            produced.error = InvalidRequiredAcksError(reason)
+            return produced
+        try:
+            partition = self.partition(caller, request)
+            appended: Appended = partition.append_as_leader(
+                request.batches if found is None else found,
+                acks_all=acks == ACKS_ALL,
+                now_wall_ms=self._now_wall_ms(),
+                now_ms=self._now_ms(),
+            )
+            self._request_flush(partition)
+            if acks == ACKS_ALL:
+                produced.done = partition.committed(appended)
+        except OttlaError as error:
+            return self._refused(produced, error)
+        counters = self._traffic.served(request.topic)
+        counters.produces += 1
+        counters.records_in += appended.end_offset - appended.base_offset
+        counters.bytes_in += len(request.batches)
+        produced.name = partition.name
+        produced.base_offset = appended.base_offset
+        produced.duplicate = appended.duplicate
+        produced.append_time_ms = appended.append_time_ms
+        produced.log_start_offset = partition.log.log_start_offset
+        return produced
+
+    def partition(self, caller: Caller, request: PartitionBatches) -> Partition:
+        """Return the partition to append to. Raises the error for the client."""
+        check_not_internal(request.topic)
+        return self._find(caller, Operation.WRITE, request.topic, request.partition)
+
+    def _refused(self, produced: Produced, error: OttlaError) -> Produced:
+        produced.error = error
+        counters = self._traffic.refused(produced.topic)
+        counters.produces += 1
+        counters.failed_produces += 1
+        return produced
+
+    @staticmethod
+    async def finish(results: Sequence[Produced], timeout_s: float) -> None:
+        """Wait until every partition's records are committed. If that is not known in time, `error` has the reason."""
+        waiting = [each.done for each in results if each.done is not None]
+        if not waiting:
+            return
+        # One wait for all: a timeout and a shield for each would cost the hot path an iteration of the event loop.
+        await asyncio.wait(waiting, timeout=timeout_s)
+        for each in results:
+            if each.done is not None:
+                _settle(each, timeout_s)
+
+
+def when_finished(results: Sequence[Produced], timeout_s: float, finished: Callable[[], None]) -> None:
+    """Do the same as `ProduceService.finish` without a task; `finished` is called once."""
+    waiting = [each.done for each in results if each.done is not None and not each.done.done()]
+    left = len(waiting)
+
+    def over() -> None:
+        for each in results:
+            if each.done is not None:
+                _settle(each, timeout_s)
+        finished()
+
+    def one_done(_: "asyncio.Future[None]") -> None:
+        nonlocal left
+        left -= 1
+        if left == 0:
+            timer.cancel()
+            over()
+
+    def timed_out() -> None:
+        nonlocal left
+        # Futures that completed in this iteration would still call back.
+        left = 0
+        for done in waiting:
+            done.remove_done_callback(one_done)
+        over()
+
+    if not waiting:
+        over()
+        return
+    timer = asyncio.get_running_loop().call_later(timeout_s, timed_out)
+    for done in waiting:
+        done.add_done_callback(one_done)
+
+
+def _settle(produced: Produced, waited_s: float) -> None:
+    """Set the result of one partition after the wait."""
+    done = produced.done
+    assert done is not None
+    if not done.done():
+        done.cancel()
+        produced.error = ReplicasTimedOutError(
+            f"{produced.name}: the in-sync replicas did not confirm within {waited_s:.1f} s; the records may still be "
+            f"committed, an idempotent producer can safely send them again"
+        )
+    else:
+        error = done.exception()
+        if error is None:
+            return
+        if not isinstance(error, OttlaError):
+            raise error
+        produced.error = error
+    produced.base_offset = -1

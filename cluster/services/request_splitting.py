@@ -1,0 +1,66 @@
+"""Splits requests that change thousands of items into several requests to the controller.
+
+The controller accepts or refuses each item separately anyway, and other requests can run in between.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec import structs
+
+from ottla.kraft.metadata.assignments import MAX_PARTITIONS_PER_REQUEST
+from ottla.kraft.metadata.errors import PolicyViolationError
+from ottla.kraft.metadata.replies import Reply
+from ottla.kraft.metadata.requests import (
+    AlterClientQuotas,
+    AlterConfigs,
+    AlterPartitionReassignments,
+    ControllerRequest,
+    CreateTopics,
+    DeleteTopics,
+    ElectLeaders,
+)
+
+A_PART = 50
+"""Items per request. Refusing one with a helpful message takes the controller half a millisecond."""
+
+# The field of each request with its items, and the field of its reply with the results.
+_LISTS: dict[type, tuple[str, str]] = {
+    CreateTopics: ("topics", "topics"),
+    DeleteTopics: ("names", "topics"),
+    AlterConfigs: ("changes", "changes"),
+    AlterClientQuotas: ("alterations", "entries"),
+    ElectLeaders: ("partitions", "partitions"),
+    AlterPartitionReassignments: ("reassignments", "partitions"),
+}
+
+
+def split_request(request: ControllerRequest) -> list[ControllerRequest]:
+    """Return the request, or its parts to send one after the other. Raises PolicyViolationError."""
+    if isinstance(request, CreateTopics):
+        _check_partitions(request)
+    wanted, _ = _LISTS.get(type(request), ("", ""))
+    things: Sequence[Any] = getattr(request, wanted, ())
+    if len(things) <= A_PART:
+        return [request]
+    return [
+        structs.replace(request, **{wanted: things[first : first + A_PART]}) for first in range(0, len(things), A_PART)
+    ]
+
+
+def merge_replies(request: ControllerRequest, replies: Sequence[Reply]) -> Reply:
+    """Combine the replies to the parts into the reply to the whole request."""
+    if len(replies) == 1:
+        return replies[0]
+    _, told = _LISTS[type(request)]
+    whole = tuple(each for reply in replies for each in getattr(reply, told))
+    return structs.replace(replies[0], **{told: whole})
+
+
+def _check_partitions(request: CreateTopics) -> None:
+    count = sum(max(each.partitions, len(each.assignments), 1) for each in request.topics)
+    if len(request.topics) > 1 and count > MAX_PARTITIONS_PER_REQUEST:
+        raise PolicyViolationError(
+            f"{len(request.topics)} topics with {count} partitions are more than one request may create "
+            f"({MAX_PARTITIONS_PER_REQUEST} partitions): split them into several requests"
+        )

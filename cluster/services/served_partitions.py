@@ -1,0 +1,61 @@
+"""Finds the partitions that this broker serves to clients."""
+
+from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownTopicOrPartitionError
+from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.cluster.security.authorizer import Authorizer, Operation, Resource, ResourceKind
+from ottla.cluster.security.caller import Caller
+from ottla.kraft.metadata_cache import Metadata
+
+
+class ServedPartitions:
+    """Finds the partitions that this broker may serve. All services use it, so that none serves a partition that
+    another node leads.
+    """
+
+    def __init__(
+        self, node_id: int, metadata: Metadata, lease: BrokerLease, replicas: ReplicaManager, authorizer: Authorizer
+    ) -> None:
+        self._node_id = node_id
+        self._metadata = metadata
+        self._lease = lease
+        self._replicas = replicas
+        self._authorizer = authorizer
+
+    def request_flush(self, partition: Partition) -> None:
+        """Make the appended records durable with the next group commit."""
+        self._replicas.request_flush(partition)
+
+    def find(self, caller: Caller, operation: Operation, topic: str, index: int) -> Partition:
+        """Return a partition for a client. Raises AuthorizationError first and then the errors of `serve`: a client
+        without the right must not learn whether the topic exists.
+        """
+        self._authorizer.authorize(caller, operation, Resource(ResourceKind.TOPIC, topic))
+        return self.serve(topic, index)
+
+    def serve(self, topic: str, index: int) -> Partition:
+        """Return a partition of this broker without authorization. Raises UnknownTopicOrPartitionError,
+        NotLeaderOrFollowerError.
+        """
+        if not self._lease.holds:
+            raise NotLeaderOrFollowerError(
+                f"node {self._node_id} has not heard from the controller for a session: another node may lead "
+                f"{topic}-{index} by now"
+            )
+        found = self._metadata.image.topics_by_name.get(topic)
+        if found is None:
+            raise UnknownTopicOrPartitionError(f"there is no topic {topic!r}")
+        registration = found.partitions.get(index)
+        if registration is None:
+            raise UnknownTopicOrPartitionError(
+                f"{topic} has partitions 0 to {len(found.partitions) - 1}; there is no partition {index}"
+            )
+        partition = self._replicas.partitions.get(TopicIdPartition(found.topic_id, index))
+        if partition is None or partition.offline is not None:
+            raise NotLeaderOrFollowerError(
+                f"node {self._node_id} has no usable replica of {topic}-{index}",
+                registration.leader if registration.leader != self._node_id else -1,
+                registration.leader_epoch,
+            )
+        return partition

@@ -1,0 +1,75 @@
+"""Delays the creation of topics during cluster startup until enough brokers have registered."""
+
+from collections.abc import Collection, Sequence
+
+from msgspec import structs
+
+from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.failover.controller_client import ControllerClient
+from ottla.errors import ErrorCode
+from ottla.kraft.metadata.errors import Refusal
+from ottla.kraft.metadata.replies import CreatedTopic, Reply, TopicsCreated
+from ottla.kraft.metadata.requests import ControllerRequest, CreateTopics, NewTopic
+from ottla.kraft.metadata_cache import Metadata
+
+WAIT_S = 5.0
+PAUSE_S = 0.1
+SOON_S = 0.001
+"""The shortest time for attempts: the controller is asked at least once."""
+
+
+class StartupTopicCreation:
+    """Passes requests to the controller, and retries topics that were refused for lack of brokers during startup.
+
+    voters: the nodes in this node's settings, which are expected to register. If they do not in time, the refusal is
+    retriable and names them.
+    """
+
+    def __init__(self, controller: ControllerClient, voters: Collection[int], metadata: Metadata) -> None:
+        self._controller = controller
+        self._voters = frozenset(voters)
+        self._metadata = metadata
+
+    async def ask(self, request: ControllerRequest, timeout_s: float) -> Reply:
+        """Return the controller's reply. Raises its error if it refuses the whole request."""
+        if not isinstance(request, CreateTopics):
+            return await self._controller.ask(request, timeout_s)
+        found: dict[int, CreatedTopic] = {}
+        early: Sequence[int] = range(len(request.topics))
+        async for attempt in Backoff(max(min(WAIT_S, timeout_s / 2), SOON_S), max_pause_s=PAUSE_S):
+            topics = tuple(request.topics[number] for number in early)
+            reply = await self._create(structs.replace(request, topics=topics), timeout_s)
+            found |= zip(early, reply.topics, strict=True)
+            early = [number for number in early if self._is_early(request.topics[number], found[number].refusal)]
+            if not early:
+                break
+            attempt.fail("some brokers have not started yet")
+        for number in early:
+            found[number] = self._later(found[number])
+        return TopicsCreated(topics=tuple(found[number] for number in range(len(request.topics))))
+
+    async def _create(self, request: CreateTopics, timeout_s: float) -> TopicsCreated:
+        reply = await self._controller.ask(request, timeout_s)
+        assert isinstance(reply, TopicsCreated), reply
+        return reply
+
+    def expected(self) -> int:
+        """Return how many brokers the cluster will have when all have registered."""
+        return len(self._metadata.image.brokers.keys() | self._voters)
+
+    def _missing(self) -> list[int]:
+        """Return the voters that have not registered yet, or all voters while every broker is fenced."""
+        brokers = self._metadata.image.brokers
+        alive = {node_id for node_id, broker in brokers.items() if broker.eligible}
+        return sorted((self._voters - brokers.keys()) if alive else self._voters - alive)
+
+    def _is_early(self, new: NewTopic, refusal: Refusal | None) -> bool:
+        if refusal is None or refusal.code != ErrorCode.INVALID_REPLICATION_FACTOR:
+            return False
+        return bool(self._missing()) and -1 <= new.replication_factor <= self.expected()
+
+    def _later(self, created: CreatedTopic) -> CreatedTopic:
+        assert created.refusal is not None
+        missing = ", ".join(map(str, self._missing()))
+        said = f"{created.refusal.message}; the cluster is starting, try again when node {missing} has registered"
+        return CreatedTopic(name=created.name, refusal=Refusal(ErrorCode.REQUEST_TIMED_OUT, said, retriable=True))

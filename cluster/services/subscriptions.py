@@ -1,0 +1,141 @@
+"""Subscriptions to partitions that one client reads continuously."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.fetch import Fetched, FetchPosition, FetchService
+from ottla.errors import OttlaError
+
+
+class PartitionUpdate(NamedTuple):
+    """New data of a partition. `asked` is the position that was read, and `following` the next one. An error ends the
+    subscription.
+    """
+
+    asked: FetchPosition
+    result: Fetched
+    following: FetchPosition
+
+
+class _Cursor:
+    """The reader's position in one partition, and the replica that notifies it of new records."""
+
+    __slots__ = ("_news", "_partition", "request", "told_high_watermark")
+
+    def __init__(self, request: FetchPosition, news: Callable[[], None]) -> None:
+        self.request = request
+        self.told_high_watermark = -1
+        self._news = news
+        self._partition: Partition | None = None
+
+    def listen_to(self, partition: Partition | None) -> None:
+        """Register with this replica and no other."""
+        if partition is self._partition:
+            return
+        if self._partition is not None:
+            self._partition.on_commit.discard(self._news)
+        if partition is not None:
+            partition.on_commit.add(self._news)
+        self._partition = partition
+
+
+def _nobody() -> None:
+    pass
+
+
+class FetchSubscriptions:
+    """The partitions that one stream reads, with its position in each.
+
+    `wake` is called when there may be something to `take`.
+    """
+
+    def __init__(self, caller: Caller, handler: FetchService, wake: Callable[[], None]) -> None:
+        self._caller = caller
+        self._handler = handler
+        self._wake = wake
+        self._cursors: dict[tuple[str, int], _Cursor] = {}
+        self._ready: dict[tuple[str, int], None] = {}
+        self.over = False
+        """Whether all subscriptions have ended with errors and there are no new ones."""
+
+    @property
+    def ready(self) -> int:
+        """Return how many partitions may have new data."""
+        return len(self._ready)
+
+    def add(self, request: FetchPosition) -> None:
+        """Begin to read a partition, or continue at another offset. The first `take` returns any error."""
+        key = (request.topic, request.partition)
+        self.drop(*key)
+        self.over = False
+
+        def news() -> None:
+            self._ready[key] = None
+            self._wake()
+
+        cursor = self._cursors[key] = _Cursor(request, news)
+        self._listen(cursor)
+        news()
+
+    def _listen(self, cursor: _Cursor) -> None:
+        request = cursor.request
+        try:
+            cursor.listen_to(self._handler.partition(self._caller, request.topic, request.partition))
+        except OttlaError:
+            # The next read returns the error.
+            cursor.listen_to(None)
+
+    def drop(self, topic: str, partition: int) -> None:
+        """Stop reading a partition. Unknown partitions are ignored."""
+        self._ready.pop((topic, partition), None)
+        cursor = self._cursors.pop((topic, partition), None)
+        if cursor is not None:
+            cursor.listen_to(None)
+
+    def close(self) -> None:
+        """End all subscriptions and drop the callback, so that its owner is freed without a garbage collection."""
+        for key in tuple(self._cursors):
+            self.drop(*key)
+        self._wake = _nobody
+
+    def take(self, max_bytes: int) -> PartitionUpdate | None:
+        """Return the data of the next ready partition, at least one batch; None if there is nothing new."""
+        key = next(iter(self._ready))
+        del self._ready[key]
+        cursor = self._cursors[key]
+        asked = cursor.request
+        # The first registration may have failed for lack of a lease, and the replica may have been replaced since.
+        self._listen(cursor)
+        result = self._handler.read(self._caller, asked, max_bytes)
+        if result.error is not None:
+            self._end(*key)
+        elif len(result.batches):
+            cursor.request = asked._replace(offset=result.next_offset)
+            self._ready[key] = None
+        elif result.high_watermark == cursor.told_high_watermark:
+            return None
+        cursor.told_high_watermark = result.high_watermark
+        return PartitionUpdate(asked, result, cursor.request)
+
+    def continue_at(self, news: PartitionUpdate, offset: int) -> None:
+        """Continue at `offset`: only the records before it were sent. If there were none, read the partition next."""
+        key = (news.asked.topic, news.asked.partition)
+        cursor = self._cursors.get(key)
+        # The reader may have moved to another offset since.
+        if cursor is not None and cursor.request is news.following:
+            cursor.request = news.following._replace(offset=offset)
+            if offset == news.asked.offset:
+                self._ready = {key: None} | self._ready
+
+    def end(self, news: PartitionUpdate) -> None:
+        """End a subscription after its reader was told that it cannot continue."""
+        key = (news.asked.topic, news.asked.partition)
+        cursor = self._cursors.get(key)
+        if cursor is not None and cursor.request is news.following:
+            self._end(*key)
+
+    def _end(self, topic: str, partition: int) -> None:
+        self.drop(topic, partition)
+        self.over = not self._cursors

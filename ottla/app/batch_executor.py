@@ -1,0 +1,128 @@
+"""Calls a batch handler."""
+
+import asyncio
+from collections.abc import Sequence
+from time import perf_counter_ns
+
+from ottla.app.batch_handler import BatchHandler, Untried
+from ottla.app.message import Message
+from ottla.app.route import Route, as_message, read
+from ottla.app.task_executor import TaskExecutor
+from ottla.client.tracing.context import tracing
+from ottla.retries.core.actions import HandlerCall
+from ottla.retries.dispatcher import Dispatcher
+
+LINGER_S = 0.05
+"""How long an incomplete batch waits for more records."""
+
+
+class BatchExecutor(TaskExecutor):
+    """Processes the records of a dispatcher in batches, one at a time, between `wake` and `drain`.
+
+    A record that has failed before is processed alone, so that it does not make others fail again.
+    """
+
+    def __init__(self, dispatcher: Dispatcher, route: Route, handler: BatchHandler) -> None:
+        """route: the topic's route, which has a single handler."""
+        self._dispatcher = dispatcher
+        self._route = route
+        self._handler = handler
+        self._most = route.settings.batch
+        self._alone: HandlerCall | None = None
+        super().__init__()
+
+    async def drain(self, max_wait_s: float) -> None:
+        """Start no more batches, and cancel a handler that does not finish in time."""
+        await super().drain(max_wait_s)
+        alone, self._alone = self._alone, None
+        if alone is not None:
+            self._dispatcher.returned(alone.offset)
+
+    async def work(self) -> None:
+        """Process batches."""
+        while not self.closed:
+            runs = self._take(self._most)
+            if not runs:
+                self.woken.clear()
+                await self.woken.wait()
+                continue
+            self.busy = 1
+            try:
+                if len(runs) < self._most and self._alone is None and runs[0].attempt == 1:
+                    await asyncio.sleep(LINGER_S)
+                    runs += self._take(self._most - len(runs))
+                await self._handle(sorted(runs, key=_offset))
+            finally:
+                self.busy = 0
+
+    def _take(self, most: int) -> list[HandlerCall]:
+        runs: list[HandlerCall] = []
+        if self._alone is not None:
+            runs, self._alone = [self._alone], None
+            return runs
+        while len(runs) < most and (run := self._dispatcher.begin()) is not None:
+            if run.attempt > 1 and runs:
+                self._alone = run
+                break
+            runs.append(run)
+            if run.attempt > 1:
+                break
+        return runs
+
+    async def _handle(self, runs: Sequence[HandlerCall]) -> None:
+        dispatcher = self._dispatcher
+        messages = []
+        for run in runs:
+            record = dispatcher.here(run.offset) or await read(dispatcher, run)
+            if record is not None:
+                messages.append(as_message(record, dispatcher, run.attempt))
+        if not messages:
+            return
+        running, counts = self._route.lease.running, self._route.counts
+        running.update((each.offset, each) for each in messages)
+        if runs[0].attempt > 1:
+            # It is tried alone.
+            counts.retried += 1
+        began_ns = perf_counter_ns()
+        try:
+            with tracing.processing(dispatcher.source.group, messages) as failed:
+                errors = await self._handler.call(messages, self._route.wrap)
+                failed += [each for each in errors if each is not None]
+        except BaseException:
+            self._route.cancelled(dispatcher, messages)
+            raise
+        finally:
+            for each in messages:
+                del running[each.offset]
+            counts.called(perf_counter_ns() - began_ns)
+        self._tell(messages, errors)
+
+    def _tell(self, messages: Sequence[Message], errors: Sequence[BaseException | None]) -> None:
+        """Report the results. After the first failure of a key, its later records are retried, too, to keep their
+        order.
+        """
+        if all(error is None for error in errors):
+            for message in messages:
+                self._route.succeeded(self._dispatcher, message.offset)
+            return
+        broken: set[bytes | None] = set()
+        followers = set()
+        for message, error in zip(messages, errors, strict=True):
+            if message.key in broken:
+                followers.add(message.offset)
+                self._dispatcher.returned(message.offset)
+            elif error is not None and message.key is not None:
+                broken.add(message.key)
+        for message, error in zip(messages, errors, strict=True):
+            if message.offset in followers:
+                continue
+            if error is None:
+                self._route.succeeded(self._dispatcher, message.offset)
+            elif isinstance(error, Untried):
+                self._dispatcher.returned(message.offset)
+            else:
+                self._route.failed(self._dispatcher, message, error)
+
+
+def _offset(run: HandlerCall) -> int:
+    return run.offset

@@ -1,0 +1,33 @@
+"""Decides when to commit offsets."""
+
+import asyncio
+from collections.abc import Sequence
+
+from ottla.app.ack import Ack
+
+
+class CommitSchedule:
+    """Uses the shortest interval of an app's handlers."""
+
+    def __init__(self, acks: Sequence[Ack]) -> None:
+        """acks: at least one."""
+        self._every_s = min(each.every_s for each in acks)
+        self._records = min((each.records for each in acks if each.records), default=0)
+        self._finished = 0
+        self._enough = asyncio.Event()
+
+    def finished(self) -> None:
+        """Count a processed record."""
+        self._finished += 1
+        if self._records and self._finished >= self._records:
+            self._enough.set()
+
+    async def due(self) -> None:
+        """Wait until the next commit is due."""
+        try:
+            async with asyncio.timeout(self._every_s):
+                await self._enough.wait()
+        except TimeoutError:
+            pass
+        self._enough.clear()
+        self._finished = 0

@@ -1,0 +1,110 @@
+"""Threads for plain user functions: handlers and dependencies.
+
+asyncio's own pool has only a few threads more than there are processors, and other libraries use it, too. It also wakes
+the event loop once for each call. Here a thread takes the next call itself, and the loop gets many results at once.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import Context, copy_context
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
+
+THREADS_MAX = 1000
+"""The maximum number of threads for each event loop. They are created when they are needed."""
+
+
+class _Call(NamedTuple):
+    """A call that a thread makes. ended: gets the result and the exception."""
+
+    ended: "asyncio.Future[tuple[Any, BaseException | None]]"
+    context: Context
+    function: Callable[..., Any]
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
+
+
+class _HandlerThreads:
+    """The threads of an event loop.
+
+    Threads and loop share only queues and two flags. Each flag is cleared before its queue is read, so whatever is
+    added later is noticed.
+    """
+
+    def __init__(self) -> None:
+        self._pool = ThreadPoolExecutor(THREADS_MAX, "ottla-handler")
+        self._calls: deque[_Call] = deque()
+        self._results: deque[tuple[_Call, Any, BaseException | None]] = deque()
+        self._is_starting = False
+        """Whether a thread is about to look for calls."""
+        self._is_reporting = False
+        """Whether the loop is about to look for results."""
+
+    def add(self, call: _Call) -> None:
+        """Have a thread make the call."""
+        self._calls.append(call)
+        self._start()
+
+    def _start(self) -> None:
+        if not self._is_starting:
+            self._is_starting = True
+            self._pool.submit(self._work)
+
+    def _work(self) -> None:
+        self._is_starting = False
+        while self._calls:
+            try:
+                call = self._calls.popleft()
+            except IndexError:
+                # Another thread was faster.
+                return
+            if self._calls:
+                # This call may take long.
+                self._start()
+            if call.ended.cancelled():
+                continue
+            self._results.append((call, *call.context.run(_result, call)))
+            loop = call.ended.get_loop()
+            if not self._is_reporting and not loop.is_closed():
+                self._is_reporting = True
+                loop.call_soon_threadsafe(self._report)
+
+    def _report(self) -> None:
+        self._is_reporting = False
+        while self._results:
+            call, result, error = self._results.popleft()
+            if not call.ended.done():
+                call.ended.set_result((result, error))
+
+
+_threads: WeakKeyDictionary[asyncio.AbstractEventLoop, _HandlerThreads] = WeakKeyDictionary()
+
+
+async def run_in_handler_thread(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """Call a function in a thread, with the context variables of this task. Raises what the function raises."""
+    loop = asyncio.get_running_loop()
+    threads = _threads.get(loop)
+    if threads is None:
+        threads = _threads[loop] = _HandlerThreads()
+    call = _Call(loop.create_future(), copy_context(), function, args, kwargs)
+    threads.add(call)
+    result, error = await call.ended
+    if isinstance(error, KeyboardInterrupt):
+        # Python raises it for Ctrl-C only in the main thread. Here the function itself has raised it.
+        raise RuntimeError("the function raised KeyboardInterrupt") from error
+    if error is not None:
+        raise error
+    if asyncio.iscoroutine(result):
+        # The function wraps an async one, for example a decorator that is not async.
+        return await result
+    return result
+
+
+def _result(call: _Call) -> tuple[Any, BaseException | None]:
+    """Return the result or the exception. A future cannot hold every exception: StopIteration would never arrive."""
+    try:
+        return call.function(*call.args, **call.kwargs), None
+    except BaseException as error:  # noqa: BLE001 - the caller raises it
+        return None, error

@@ -1,0 +1,1 @@
+"""How an app starts, stops and reports whether it works."""

@@ -1,0 +1,14 @@
+"""Whether an app works."""
+
+from typing import NamedTuple
+
+
+class Health(NamedTuple):
+    """The answer to a health check. live: false if only a new process helps. ready: whether the app processes records.
+
+    reason: why it does not, "" otherwise.
+    """
+
+    live: bool
+    ready: bool
+    reason: str = ""

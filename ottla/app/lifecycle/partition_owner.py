@@ -1,0 +1,71 @@
+"""Connects a partition worker to the app's consumer and handlers."""
+
+from contextlib import AbstractAsyncContextManager, nullcontext
+
+from ottla.app.batch_executor import BatchExecutor
+from ottla.app.lifecycle.lease import LEASE
+from ottla.app.ports import ClusterPort, ConsumerPort
+from ottla.app.record_executor import RecordExecutor
+from ottla.app.route import Route
+from ottla.app.schedules.schedule_executor import ScheduleExecutor
+from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.retries.dispatcher import Dispatcher
+from ottla.retries.partition_worker import Executor
+
+
+class SdkPartitionOwner:
+    """Gives a partition worker its offsets and records through the SDK's consumer, and processes the records with
+    handlers.
+    """
+
+    def __init__(self, where: TopicPartition, route: Route, member: ConsumerPort, cluster: ClusterPort) -> None:
+        self._where = where
+        self._route = route
+        self._member = member
+        self._cluster = cluster
+
+    @property
+    def member_id(self) -> str:
+        """Return the consumer's member id."""
+        return self._member.member_id
+
+    def turn(self) -> AbstractAsyncContextManager[None]:
+        """Return an empty context: the SDK does not limit how many partitions are claimed at once."""
+        return nullcontext()
+
+    async def start_position(self) -> tuple[tuple[int, str], bool]:
+        """Return the committed offset with its metadata and True, or the start position for a new group and False."""
+        found = (await self._member.committed([self._where]))[self._where]
+        if found is None or found.offset > await self._cluster.logs.end(*self._where):
+            # The group is new, or the topic was recreated.
+            return (await self._cluster.start_position(self._where), ""), False
+        return (found.offset, found.metadata), True
+
+    async def topic_id(self) -> str:
+        """Return the topic's current id."""
+        return await self._cluster.topic_id(self._where.topic)
+
+    async def commit(self, position: tuple[int, str]) -> None:
+        """Commit an offset with its metadata."""
+        await self._member.commit({self._where: OffsetAndMetadata(*position)})
+
+    def open(self, dispatcher: Dispatcher, offset: int) -> Executor:
+        """Start fetching at this offset, and return the executor that calls the handlers."""
+        handler, schedule = self._route.batch_handler, self._route.settings.schedule
+        # The tasks of the executor, and threads that they start, inherit the context.
+        token = LEASE.set(self._route.lease)
+        hands: Executor
+        if schedule is not None:
+            hands = ScheduleExecutor(dispatcher, self._route, schedule, self._cluster)
+        elif handler is not None:
+            hands = BatchExecutor(dispatcher, self._route, handler)
+        else:
+            hands = RecordExecutor(dispatcher, self._route, self._route.settings.concurrency)
+        LEASE.reset(token)
+        self._member.seek(self._where, offset)
+        self._member.resume(self._where)
+        return hands
+
+    def close(self) -> None:
+        """Pause the partition."""
+        self._member.pause(self._where)

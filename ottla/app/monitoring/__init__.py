@@ -1,0 +1,1 @@
+"""What an app reports about itself: health checks, metrics and log lines."""

@@ -1,0 +1,72 @@
+"""Logs the failures of a handler."""
+
+import logging
+from datetime import UTC, datetime
+
+from ottla.app.message import Message
+from ottla.retries.core.dead_letter_records import FailureReason
+from ottla.retries.ports import DueClock
+
+log = logging.getLogger("ottla")
+
+MINUTE_MS = 60_000
+LINES_MAX = 20
+
+
+class FailureLog:
+    """Logs each failed attempt once, with the exception and with fields (`extra`), so that Sentry and others group it.
+
+    Within a minute at most 20 attempts are logged, during an outage only one. The next line says how many others there
+    were.
+    """
+
+    def __init__(self, group: str, handler: str, clock: DueClock) -> None:
+        self._group = group
+        self._handler = handler
+        self._clock = clock
+        self._began_ms = 0
+        self._lines = 0
+        self._others = 0
+        """The attempts since `_began_ms` that were not logged."""
+
+    def failed(
+        self, message: Message, error: BaseException, reason: FailureReason, next_ms: int | None, *, is_outage: bool
+    ) -> None:
+        """Log a failed attempt. next_ms: when the next one is due, None if the record is given up."""
+        now_ms, others = self._clock.now_ms(), 0
+        if now_ms - self._began_ms >= MINUTE_MS:
+            others = self._others
+            self._began_ms, self._lines, self._others = now_ms, 0, 0
+        if self._lines >= (1 if is_outage else LINES_MAX):
+            self._others += 1
+            return
+        self._lines += 1
+        if next_ms is None:
+            level, then = logging.ERROR, "the record is given up"
+        else:
+            level, then = logging.WARNING, f"the next one follows in {max(0, next_ms - now_ms) / 1000:g} s"
+        if others:
+            then += f"; {others} other attempts have failed since the last such line"
+        if not log.isEnabledFor(level):
+            return
+        text = "%s: attempt %d of the record at %d in %s-%d has failed, %s: %s"
+        details = (self._handler, message.attempt, message.offset, message.topic, message.partition, then, reason)
+        exception = (type(error), error, error.__traceback__)
+        line = log.makeRecord(
+            log.name, level, __file__, 0, text, details, exception, extra=self._fields(message, next_ms)
+        )
+        # Formatters use this text. To format the exception itself may fail, or result in megabytes.
+        line.exc_text = reason.trace.rstrip()
+        log.handle(line)
+
+    def _fields(self, message: Message, next_ms: int | None) -> dict[str, object]:
+        return {
+            "group": self._group,
+            "handler": self._handler,
+            "topic": message.topic,
+            "partition": message.partition,
+            "offset": message.offset,
+            "key": None if message.key is None else message.key.decode(errors="backslashreplace"),
+            "attempt": message.attempt,
+            "next_attempt": None if next_ms is None else datetime.fromtimestamp(next_ms / 1000, UTC).isoformat(),
+        }

@@ -1,0 +1,52 @@
+"""Names the metrics of an app for Prometheus."""
+
+from collections.abc import Callable, Iterator
+
+from ottla.app.monitoring.metrics import AppReport, HandlerCounts
+from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, labels, text
+from ottla.cluster.metrics.histograms import histogram
+from ottla.histogram import Durations
+
+COUNTER, GAUGE = MetricKind.COUNTER, MetricKind.GAUGE
+LAST_BUCKET = 39
+"""Nine minutes: handlers may be slow."""
+
+_HANDLER_METRICS: list[tuple[str, MetricKind, str, Callable[[HandlerCounts], float]]] = [
+    ("records_processed_total", COUNTER, "Records that a handler has finished.", lambda each: each.processed),
+    ("records_failed_total", COUNTER, "Attempts that raised an exception.", lambda each: each.failed),
+    ("records_retried_total", COUNTER, "Attempts after the first one of a record.", lambda each: each.retried),
+    (
+        *("records_given_up_total", COUNTER),
+        "Records that went to the dead letters, or to the next retry topic.",
+        lambda each: each.given_up,
+    ),
+    ("records_in_flight", GAUGE, "Records that handlers are working on.", lambda each: each.in_flight),
+    ("records_waiting_for_retry", GAUGE, "Records that have failed and wait.", lambda each: each.waiting),
+    ("handler_outage", GAUGE, "1 if the handler fails for most keys, so that it pauses.", lambda each: each.is_outage),
+]
+
+
+def metrics_text(report: AppReport) -> str:
+    """Return a report in Prometheus' text format."""
+    return text(_families(report))
+
+
+def _families(report: AppReport) -> Iterator[Family]:
+    handlers = [(labels(group=each.group, handler=each.handler), each) for each in report.handlers]
+    for name, kind, meaning, value in _HANDLER_METRICS:
+        samples = [Sample(where, int(value(each))) for where, each in handlers]
+        yield Family(f"ottla_app_{name}", kind, meaning, samples)
+    rows = [(where[1:-1], _durations(each)) for where, each in handlers]
+    yield histogram("ottla_app_process_duration_seconds", "How long calls of a handler take.", rows, LAST_BUCKET)
+    lags = [
+        Sample(labels(group=each.group, topic=each.topic, partition=each.partition), each.records)
+        for each in report.lags
+    ]
+    meaning = "Records of a partition that are not processed, without those that wait for a retry."
+    yield Family("ottla_app_partition_lag", GAUGE, meaning, lags)
+
+
+def _durations(counts: HandlerCounts) -> Durations:
+    found = Durations()
+    found.buckets, found.total_ns = counts.calls, counts.total_ns
+    return found

@@ -1,0 +1,286 @@
+"""The partitions that a group member owns, each with a worker."""
+
+import asyncio
+import logging
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec import structs
+
+from ottla.app.batch_handler import BatchHandler
+from ottla.app.commit_schedule import CommitSchedule
+from ottla.app.handler import Handler
+from ottla.app.lifecycle.lease import PartitionLease
+from ottla.app.lifecycle.partition_owner import SdkPartitionOwner
+from ottla.app.message import Message
+from ottla.app.monitoring.failure_log import FailureLog
+from ottla.app.monitoring.handler_state import HandlerState
+from ottla.app.monitoring.metrics import HandlerCounts
+from ottla.app.next_topic import NextTopic
+from ottla.app.ports import ClusterPort, ConsumerPort
+from ottla.app.record_memory import BufferMemory
+from ottla.app.route import Middleware, Route
+from ottla.app.subscriptions import HandlerSubscription, subscriptions_of
+from ottla.app.value_publisher import ValuePublisher
+from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.records.record import Record
+from ottla.retries import topic_names
+from ottla.retries.core.handler_health import HandlerHealth
+from ottla.retries.core.process_calls import ProcessCalls
+from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
+from ottla.retries.outage import through_outages
+from ottla.retries.partition_worker import PartitionWorker
+
+log = logging.getLogger("ottla")
+
+RECORDS_AT_ONCE = 1000
+ACKNOWLEDGE_S = 10.0
+"""How long a partition that moves waits for acknowledgments of records whose handlers have returned."""
+
+
+class Drain(NamedTuple):
+    """What happens to handlers that are running when their partition moves. limit_s: how long they may take.
+
+    ends_process: when the app stops, the process ends before other workers get the partitions of late handlers.
+    """
+
+    limit_s: float
+    ends_process: bool = False
+
+
+class OwnedPartition(NamedTuple):
+    """An assigned partition."""
+
+    worker: PartitionWorker
+    lease: PartitionLease
+    counts: HandlerCounts
+    task: asyncio.Task[None]
+
+
+class PartitionWorkers:
+    """Starts a worker for each assigned partition, and lets it finish when the partition moves: the listener of a group
+    member.
+    """
+
+    def __init__(
+        self,
+        group: str,
+        subscriptions: Sequence[HandlerSubscription],
+        middleware: Sequence[Middleware],
+        cluster: ClusterPort,
+        answers: ValuePublisher,
+        commits: CommitSchedule,
+        drain: Drain,
+        memory: BufferMemory,
+    ) -> None:
+        self._group = group
+        self._subscriptions = subscriptions
+        self._middleware = middleware
+        self._cluster = cluster
+        self._answers = answers
+        self._commits = commits
+        self._drain = drain
+        self._memory = memory
+        self.dead_letters = DeadLetterTopic(cluster.logs, group)
+        self.owned: dict[TopicPartition, OwnedPartition] = {}
+        self._draining: dict[TopicPartition, OwnedPartition] = {}
+        self.paused: set[TopicPartition] = set()
+        """Partitions that are not fetched because they have enough records."""
+        self.handlers: dict[tuple[Handler | BatchHandler, ...], HandlerState] = {}
+        self._process = ProcessCalls()
+        self._retry_logs: set[str] = set()
+        self._creating = asyncio.Lock()
+        self._member: ConsumerPort
+        self.failed: asyncio.Future[None]
+        """Gets the error that ends a worker."""
+        self._stopping = False
+        self.ready = asyncio.Event()
+        """Set after the first assignment, even if it is empty."""
+        self.drained = asyncio.Event()
+        """Set after `stop`, when no handler is running except late ones."""
+        self.is_late = False
+        """Whether a handler has not finished in time, so that a thread may still be running."""
+
+    def begin(self, member: ConsumerPort) -> None:
+        """Work for a new member of the group."""
+        self._member, self.failed = member, asyncio.get_running_loop().create_future()
+
+    def stop(self) -> None:
+        """Note that the app stops: late handlers may then end the process."""
+        self._stopping = True
+
+    @property
+    def all(self) -> dict[TopicPartition, OwnedPartition]:
+        """All partitions, also those that are about to move."""
+        return self.owned | self._draining
+
+    async def on_assigned(self, partitions: Sequence[TopicPartition]) -> None:
+        """Start a worker for each assigned partition."""
+        if partitions:
+            log.info("%s reads %s", self._group, ", ".join(f"{t}-{p}" for t, p in partitions))
+        # A topic may have more partitions than before.
+        self._retry_logs.difference_update(each.topic for each in partitions)
+        for where in partitions:
+            # Fetch no records until the retry log has been read.
+            self._member.pause(where)
+            lease = PartitionLease(self._group)
+            takers = subscriptions_of(where.topic, self._subscriptions)
+            state = self._state(takers)
+            worker = self._worker(where, takers, lease, state)
+            task = asyncio.get_running_loop().create_task(self._run(worker))
+            task.add_done_callback(self._ended)
+            self.owned[where] = OwnedPartition(worker, lease, state.counts, task)
+        self.ready.set()
+
+    def _state(self, takers: Sequence[HandlerSubscription]) -> HandlerState:
+        """Return what the handlers of a topic share with those of their other topics."""
+        handlers = tuple(each.handler for each in takers)
+        found = self.handlers.get(handlers)
+        if found is None:
+            health = HandlerHealth(takers[0].settings.retry, self._process)
+            name = ",".join(each.name for each in handlers)
+            counts = HandlerCounts(self._group, name)
+            failures = FailureLog(self._group, name, self._cluster.clock)
+            found = self.handlers[handlers] = HandlerState(health, counts, failures)
+        return found
+
+    def _worker(
+        self, where: TopicPartition, takers: Sequence[HandlerSubscription], lease: PartitionLease, state: HandlerState
+    ) -> PartitionWorker:
+        route = Route(where.topic, takers, self._middleware, self._answers, self._commits, lease, state)
+        step = route.settings.step
+        dead_letters = (
+            self.dead_letters if step is None else NextTopic(self._cluster.logs, self._group, step, self._cluster.clock)
+        )
+        return PartitionWorker(
+            SourcePartition(self._group, *where),
+            route.settings.dispatch_settings._replace(health=state.health, process=self._process),
+            SdkPartitionOwner(where, route, self._member, self._cluster),
+            self._cluster.logs,
+            dead_letters,
+            self._cluster.clock,
+            self._drain.limit_s,
+        )
+
+    async def _run(self, worker: PartitionWorker) -> None:
+        topic = worker.source.topic
+        await through_outages(
+            f"the retry log of {worker.source} cannot be created", lambda: self._make_retry_log(topic)
+        )
+        await worker.run()
+
+    async def _make_retry_log(self, topic: str) -> None:
+        async with self._creating:
+            if topic not in self._retry_logs:
+                await self._cluster.make_topic(topic_names.retry_log(self._group, topic), topic)
+                self._retry_logs.add(topic)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        error = None if task.cancelled() else task.exception()
+        if error is not None and not self.failed.done():
+            self.failed.set_exception(error)
+
+    async def drain(self, where: TopicPartition) -> None:
+        """Let the handlers of a partition finish, and commit. Other workers get it afterwards."""
+        owned = self.owned.pop(where, None)
+        if owned is None:
+            return
+        self.paused.discard(where)
+        self._draining[where] = owned
+        returning = asyncio.get_running_loop().call_later(ACKNOWLEDGE_S, owned.lease.return_unacknowledged)
+        try:
+            await owned.worker.leave()
+            returning.cancel()
+            is_late = owned.lease.end(f"it took longer than drain_timeout, which is {self._drain.limit_s:g} s")
+            self.is_late |= is_late
+            if self._stopping:
+                if not self.owned and all(each.lease.has_ended for each in self._draining.values()):
+                    self.drained.set()
+                if is_late and self._drain.ends_process:
+                    # A thread may still work on the record, so nobody else may get it before this process has ended.
+                    await asyncio.get_running_loop().create_future()
+        finally:
+            await self._close(where, owned)
+
+    async def on_revoked(self, partitions: Sequence[TopicPartition]) -> None:
+        """Drain several partitions."""
+        await asyncio.gather(*(self.drain(where) for where in partitions))
+
+    async def on_lost(self, partitions: Sequence[TopicPartition]) -> None:
+        """Cancel the handlers of partitions that other workers may have already."""
+        lost = [(where, owned) for where, owned in self.all.items() if where in partitions]
+        self.paused.difference_update(partitions)
+        for _, owned in lost:
+            self.is_late |= owned.lease.end("the worker has lost the partition")
+        await asyncio.gather(*(owned.worker.leave(0) for _, owned in lost))
+        for where, owned in lost:
+            await self._close(where, owned)
+
+    async def _close(self, where: TopicPartition, owned: OwnedPartition) -> None:
+        owned.task.cancel()
+        await asyncio.wait([owned.task])
+        for each in (self.owned, self._draining):
+            if each.get(where) is owned:
+                del each[where]
+
+    @property
+    def busy(self) -> int:
+        """The number of running handler calls."""
+        return sum(each.worker.busy for each in self.all.values())
+
+    @property
+    def counts(self) -> list[HandlerCounts]:
+        """What the handlers have done and are doing. Other threads may call it."""
+        # Another thread may add a handler in the meantime, but only before its partitions.
+        owned = self.all
+        found = {
+            id(counts): structs.replace(counts, given_up=health.given_up, calls=list(counts.calls))
+            for health, counts, _ in tuple(self.handlers.values())
+        }
+        for each in owned.values():
+            counts, state = found[id(each.counts)], each.worker.state
+            counts.in_flight += len(each.lease.running)
+            if state is not None:
+                counts.waiting += state.waiting
+                counts.is_outage |= state.is_outage
+        return list(found.values())
+
+    def are_full(self) -> bool:
+        """Return whether all partitions are full. If only some are, pause them so that they do not block the others."""
+        ready = {where: each.worker for where, each in self.owned.items() if each.worker.is_ready}
+        self._memory.update(self, sum(each.held_bytes for each in ready.values()), len(ready))
+        for each in ready.values():
+            each.limit_memory(has_memory=self._memory.admits(each.held_bytes))
+        rooms = {where: each.room for where, each in ready.items()}
+        if rooms and not any(rooms.values()) and not self.paused:
+            return True
+        for where, room in rooms.items():
+            if not room and where not in self.paused:
+                self.paused.add(where)
+                self._member.pause(where)
+            elif where in self.paused and room > RECORDS_AT_ONCE // 2:
+                self.paused.discard(where)
+                self._member.resume(where)
+        return False
+
+    def running(self) -> list[tuple[str, Message]]:
+        """Return the records that are being handled, with the name of the handler."""
+        return [(each.counts.handler, call) for each in self.all.values() for call in each.lease.running.values()]
+
+    def feed(self, found: Sequence[tuple[TopicPartition, Sequence[Record]]]) -> None:
+        """Give records to the workers of their partitions."""
+        for where, records in found:
+            owned = self.owned.get(where)
+            if owned is not None:
+                owned.worker.feed(records)
+
+    def positions(self) -> dict[TopicPartition, OffsetAndMetadata]:
+        """Return the positions that have changed since they were committed."""
+        found = {where: each.worker.position() for where, each in self.all.items()}
+        return {where: OffsetAndMetadata(*each) for where, each in found.items() if each is not None}
+
+    def committed(self, positions: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
+        """Note that the group has committed positions."""
+        for where, each in self.all.items():
+            if where in positions:
+                each.worker.committed((positions[where].offset, positions[where].metadata))

@@ -1,0 +1,123 @@
+"""Calls handlers concurrently.
+
+A few worker tasks process the records, because one task per record would cost more than many handlers. A worker task is
+replaced when a handler has changed its context variables.
+"""
+
+import asyncio
+from collections.abc import Coroutine
+from contextvars import Context, copy_context
+from typing import Any, Protocol
+
+from ottla.retries.core.actions import HandlerCall
+from ottla.retries.dispatcher import Dispatcher
+
+CANCEL_S = 5.0
+"""How long to wait for a handler that was cancelled. It may clean up, but must not go on."""
+HELD_S = 0.01
+"""How long handlers that never wait may block the event loop."""
+
+
+def outcome(task: asyncio.Task[None], *, closed: bool) -> BaseException | None:
+    """Return the error that ended an executor's task. closed: whether the executor may have cancelled it."""
+    if not task.cancelled():
+        return task.exception()
+    # gRPC cancels a call when its connection is closed.
+    return None if closed else ConnectionAbortedError("a call to the cluster was cancelled")
+
+
+class RecordHandler(Protocol):
+    """Calls the handler with a record and reports the result to the dispatcher."""
+
+    async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> None:
+        """Process a record. Exceptions of the handler are reported to the dispatcher."""
+        ...
+
+
+class RecordExecutor:
+    """Processes the records of a dispatcher between `wake` and `drain`."""
+
+    def __init__(self, dispatcher: Dispatcher, caller: RecordHandler, most: int) -> None:
+        """most: the maximum number of running handlers. Records that wait for their acknowledgement come on top."""
+        self._dispatcher = dispatcher
+        self._caller = caller
+        self._most = most
+        self._context = copy_context()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._idle: list[asyncio.Event] = []
+        self._looks = False
+        self._closed = False
+        self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        """Completes with an exception if a worker task fails because of an internal error."""
+
+    @property
+    def busy(self) -> int:
+        """The number of running handlers. Records that only wait for their acknowledgement do not count."""
+        return len(self._tasks) - len(self._idle) - self._dispatcher.unacknowledged
+
+    def wake(self) -> None:
+        """Check for records to process."""
+        self._looks = False
+        if self._idle:
+            self._idle.pop().set()
+        elif len(self._tasks) < self._most + self._dispatcher.unacknowledged and not self._closed:
+            self._start(self._work())
+
+    async def drain(self, max_wait_s: float) -> None:
+        """Start no more calls, and cancel handlers that do not finish in time."""
+        self._closed = True
+        for each in self._idle:
+            each.set()
+        self._idle.clear()
+        if self._tasks:
+            _, late = await asyncio.wait(self._tasks, timeout=max_wait_s)
+            for task in late:
+                task.cancel()
+            if late:
+                await asyncio.wait(late, timeout=CANCEL_S)
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        # A copy, so that context variables of a handler do not affect the next one.
+        context: Context = self._context.copy()
+        task = asyncio.get_running_loop().create_task(work, context=context)
+        self._tasks.add(task)
+        task.add_done_callback(self._ended)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        error = outcome(task, closed=self._closed)
+        if error is not None and not self.failed.done():
+            self.failed.set_exception(error)
+        elif not self._closed:
+            # The task ended because a handler changed its context: there may be more records.
+            self.wake()
+
+    def _has_changed_context(self) -> bool:
+        try:
+            return copy_context() != self._context
+        except Exception:  # noqa: BLE001 - this compares values of user code, for example arrays of numpy
+            return True
+
+    async def _work(self) -> None:
+        loop = asyncio.get_running_loop()
+        dispatcher, call, task = self._dispatcher, self._caller.call, asyncio.current_task()
+        assert task is not None, "runs in a task"
+        began_s = loop.time()
+        while not self._closed:
+            run = dispatcher.begin()
+            if run is None:
+                woken = asyncio.Event()
+                self._idle.append(woken)
+                await woken.wait()
+                began_s = loop.time()
+                continue
+            if not self._looks:
+                # When this handler first waits, another task looks for more records.
+                self._looks = True
+                loop.call_soon(self.wake)
+            await call(dispatcher, run)
+            if task.cancelling() or self._has_changed_context():
+                return
+            if loop.time() - began_s > HELD_S:
+                await asyncio.sleep(0)
+                began_s = loop.time()

@@ -1,0 +1,74 @@
+"""Request-reply over topics, with the headers of Spring's ReplyingKafkaTemplate."""
+
+import asyncio
+import uuid
+from typing import Any
+
+from ottla.app.errors import NoAnswerError
+from ottla.app.ports import ClusterPort
+from ottla.app.value_publisher import CORRELATION, REPLY_PARTITION, REPLY_TOPIC, ValuePublisher
+from ottla.payloads.decoding import Decoder
+from ottla.retries import topic_names
+from ottla.retries.outage import through_outages
+
+FIRST_PARTITION = bytes(4)
+
+
+class RequestReply:
+    """Sends requests and receives the replies on a topic of the group. Each worker reads this topic from its first
+    request on.
+    """
+
+    def __init__(self, cluster: ClusterPort, group: str, answers: ValuePublisher) -> None:
+        self._cluster = cluster
+        self._answers = answers
+        self._topic = topic_names.replies(group)
+        self._open: dict[bytes, asyncio.Future[bytes | None]] = {}
+        self._beginning = asyncio.Lock()
+        self._next = 0
+        self._reading: asyncio.Task[None] | None = None
+
+    async def ask(self, topic: str, value: Any, key: bytes | str | None, answer: Decoder, timeout_s: float) -> Any:
+        """Send a request and return the decoded reply. Raises NoAnswerError, or PayloadError for an invalid reply."""
+        async with self._beginning:
+            if self._reading is None:
+                await self._begin()
+        number = uuid.uuid4().bytes
+        found = self._open[number] = asyncio.get_running_loop().create_future()
+        headers = [(REPLY_TOPIC, self._topic.encode()), (REPLY_PARTITION, FIRST_PARTITION), (CORRELATION, number)]
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._answers.publish(topic, value, key, headers)
+                return await answer.decode(await found)
+        except TimeoutError:
+            raise NoAnswerError(
+                f"no reply to the request to {topic} within {timeout_s:g} s; handlers reply with their return value"
+            ) from None
+        finally:
+            del self._open[number]
+
+    async def stop(self) -> None:
+        """Stop reading replies."""
+        if self._reading is not None:
+            self._reading.cancel()
+            await asyncio.wait([self._reading])
+
+    async def _begin(self) -> None:
+        await self._cluster.make_topic(self._topic, None)
+        self._next = await self._cluster.logs.end(self._topic, 0)
+        work = through_outages(f"replies in {self._topic} cannot be read", self._read)
+        self._reading = asyncio.get_running_loop().create_task(work)
+
+    async def _read(self) -> None:
+        tail = self._cluster.logs.follow(self._topic, 0, self._next)
+        try:
+            while True:
+                for record in await tail.read():
+                    self._next = record.offset + 1
+                    number = dict(record.headers).get(CORRELATION)
+                    # The topic also contains replies to other members of the group.
+                    waiting = self._open.get(number or b"")
+                    if waiting is not None and not waiting.done():
+                        waiting.set_result(record.value)
+        finally:
+            tail.close()

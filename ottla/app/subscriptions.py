@@ -1,0 +1,117 @@
+"""The subscriptions that `App.listen` creates."""
+
+import re
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from ottla.app.ack import Ack
+from ottla.app.batch_handler import BatchHandler
+from ottla.app.errors import AppError
+from ottla.app.handler import Handler
+from ottla.app.message import Message
+from ottla.app.schedules.schedule import Schedule
+from ottla.retries import topic_names
+from ottla.retries.core.key_scheduler import HandlerLimits
+from ottla.retries.core.policy import Retry
+from ottla.retries.core.retry_topics import RetryTopics, RetryTopicStep
+from ottla.retries.dispatcher import DispatchSettings
+
+Filter = Callable[[Message], bool]
+BATCH_MAX = 2000
+
+
+class HandlerSettings(NamedTuple):
+    """Settings that all handlers of a topic share. step: the topic's position among the retry topics, if it is a retry
+    topic. schedule: that of a function, if the topic contains its runs.
+    """
+
+    retry: Retry
+    concurrency: int
+    ack: Ack
+    batch: int
+    step: RetryTopicStep | None = None
+    schedule: Schedule | None = None
+
+    @property
+    def dispatch_settings(self) -> DispatchSettings:
+        """The dispatcher's settings."""
+        if self.batch:
+            return DispatchSettings(self.retry, HandlerLimits(self.batch, together=True))
+        return DispatchSettings(self.retry, HandlerLimits(self.concurrency), delayed=self.step is not None)
+
+
+class HandlerSubscription(NamedTuple):
+    """A handler and its topics. answers_to: the topic for return values, "" for none."""
+
+    topics: Sequence[str | re.Pattern[str]]
+    handler: Handler | BatchHandler
+    settings: HandlerSettings
+    wanted: Filter | None
+    answers_to: str
+    suffix: str = ""
+    """The suffix of the group id: each retry topic has its own group."""
+
+    def takes(self, topic: str) -> bool:
+        """Return whether the handler subscribes to the topic. Patterns do not match an app's internal topics."""
+        return any(
+            topic == each
+            if isinstance(each, str)
+            else each.fullmatch(topic) is not None and not topic.endswith(topic_names.SUFFIXES)
+            for each in self.topics
+        )
+
+
+def subscribed_topics(subscriptions: Sequence[HandlerSubscription]) -> Sequence[str] | re.Pattern[str]:
+    """Return all topics of an app."""
+    topics = [each for listening in subscriptions for each in listening.topics]
+    plain = list(dict.fromkeys(each for each in topics if isinstance(each, str)))
+    patterns = [f"(?:{each.pattern})" for each in topics if isinstance(each, re.Pattern)]
+    if not patterns:
+        return plain
+    own = "|".join(re.escape(each) for each in topic_names.SUFFIXES)
+    of_patterns = f"(?!.*(?:{own})$)(?:{'|'.join(patterns)})"
+    return re.compile("|".join([*map(re.escape, plain), of_patterns]))
+
+
+def subscriptions_of(topic: str, subscriptions: Sequence[HandlerSubscription]) -> Sequence[HandlerSubscription]:
+    """Return the handlers of a topic. Raises AppError if their settings differ."""
+    takers = [each for each in subscriptions if each.takes(topic)]
+    if any(each.settings != takers[0].settings for each in takers):
+        told = ", ".join(each.handler.name for each in takers)
+        raise AppError(f"{told} all listen to {topic}: give them the same retry, concurrency, ack and batch")
+    if len(takers) > 1 and takers[0].settings.batch:
+        told = " and ".join(each.handler.name for each in takers)
+        raise AppError(f"{told} are both batch handlers of {topic}: a topic can have only one")
+    return takers
+
+
+def check_subscriptions(listening: HandlerSubscription) -> HandlerSubscription:
+    """Check a subscription. Raises AppError for invalid settings."""
+    settings, name = listening.settings, listening.handler.name
+    if settings.concurrency < 1:
+        raise AppError(f"{name}: concurrency={settings.concurrency}; it must be at least 1")
+    if not 0 <= settings.batch <= BATCH_MAX:
+        raise AppError(f"{name}: batch={settings.batch}; it must be between 1 and {BATCH_MAX}")
+    if settings.batch and settings.ack.manual:
+        raise AppError(
+            f"{name}: ack=Ack(manual=True) does not work with batches, which are acknowledged when the handler returns"
+        )
+    if settings.batch and (listening.wanted is not None or listening.answers_to):
+        raise AppError(f"{name}: wanted= and to= do not work with batches")
+    return listening
+
+
+def with_retry_topics(listening: HandlerSubscription, retry: RetryTopics) -> list[HandlerSubscription]:
+    """Return the subscriptions to a topic and its retry topics. Raises AppError if that is not supported."""
+    name = listening.handler.name
+    if listening.settings.batch:
+        raise AppError(f"{name}: RetryTopics does not work with batches; use single records, or Retry")
+    found = []
+    for topic in listening.topics:
+        if not isinstance(topic, str):
+            raise AppError(f"{name}: RetryTopics needs topic names, not patterns")
+        for number, suffix in enumerate(retry.suffixes):
+            once = Retry(attempts=1, non_retryable=retry.non_retryable, outage_timeout="0s")
+            settings = listening.settings._replace(retry=once, step=RetryTopicStep(retry, topic, number))
+            found.append(listening._replace(topics=[topic + suffix], settings=settings, suffix=suffix))
+    return found

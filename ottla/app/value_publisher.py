@@ -1,0 +1,60 @@
+"""Sends return values of handlers to topics, and replies to requests."""
+
+import struct
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from ottla.app.lifecycle.lease import check_lease
+from ottla.app.message import Message
+from ottla.app.ports import ClusterPort
+from ottla.client.delayed.due import DeliveryTime
+from ottla.client.tracing.context import tracing
+from ottla.payloads.encoding import Encoder, Plain
+from ottla.records.record import Header
+from ottla.retries.ports import NewRecord
+
+REPLY_TOPIC, REPLY_PARTITION, CORRELATION = ("kafka_replyTopic", "kafka_replyPartition", "kafka_correlationId")
+"""Headers of Spring's ReplyingKafkaTemplate."""
+
+
+class ValuePublisher:
+    """Encodes and sends values. Each call waits until all in-sync replicas have the record."""
+
+    def __init__(self, cluster: ClusterPort, encoders: Mapping[str, Encoder]) -> None:
+        """encoders: by topic, for values with a schema."""
+        self._cluster = cluster
+        self._encoders = encoders
+        self._plain = Plain()
+
+    async def send(self, message: Message, value: Any, topic: str) -> None:
+        """Send a return value with the key of its record, to a topic ("" for none) and as the reply to a request."""
+        if topic:
+            await self.publish(topic, value, message.key)
+        asked_from = message.header(REPLY_TOPIC)
+        if asked_from is not None:
+            told = message.header(REPLY_PARTITION) or b""
+            partition = struct.unpack(">i", told)[0] if len(told) == 4 else None
+            headers = [each for each in message.headers if each[0] == CORRELATION]
+            await self.publish(asked_from.decode(), value, message.key, headers, partition=partition)
+
+    async def publish(
+        self,
+        topic: str,
+        value: Any,
+        key: bytes | str | None = None,
+        headers: Sequence[Header] = (),
+        *,
+        partition: int | None = None,
+        due: DeliveryTime | None = None,
+    ) -> None:
+        """Encode and send a value. due: when consumers get it, None for at once.
+
+        Raises PayloadError if it cannot be encoded, LostPartitionError in a handler that is too late, and errors of the
+        cluster.
+        """
+        data = await self._encoders.get(topic, self._plain).encode(topic, value)
+        check_lease()
+        if tracing.is_active:
+            headers = tracing.headers(topic, headers)
+        name = key.encode() if isinstance(key, str) else key
+        await (await self._cluster.publish(topic, NewRecord(name, data, headers), partition, due))

@@ -1,0 +1,115 @@
+"""Prints dead letters."""
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+import msgspec
+
+from ottla.cli import common
+from ottla.client.json_records import plain
+from ottla.retries.core.dead_letter_index import DeadLetterEntry
+from ottla.retries.core.dead_letter_records import DeadLetterRecord
+
+HEX_MAX = 4096
+"""How many bytes of a binary value are shown; --json shows all."""
+
+
+def print_list(entries: Sequence[DeadLetterEntry], *, with_status: bool) -> None:
+    """Print one line per dead letter."""
+    columns = ["NUMBER", "DIED", "RECORD", "KEY", "ATTEMPTS", "EXCEPTION", "MESSAGE"]
+    if with_status:
+        columns.insert(1, "STATUS")
+    rows = []
+    for each in entries:
+        status = [each.status.value] if with_status else []
+        reason = each.reason
+        rows.append(
+            [
+                *(each.number, *status, as_time(each.died_ms), _place(each)),
+                *(as_line(key_text(each.key)), reason.attempts, as_line(reason.exception.rpartition(".")[2]) or "-"),
+                as_line(reason.message),
+            ]
+        )
+    common.print_lines(columns, rows)
+
+
+def format_entry(entry: DeadLetterEntry, dead_letter: DeadLetterRecord) -> Iterator[str]:
+    """Return the lines that describe a dead letter."""
+    yield f"dead letter {entry.number}, {entry.status.value}"
+    yield f"record     {_place(entry)}, key {as_line(key_text(entry.key))}, of {as_time(entry.origin.timestamp_ms)}"
+    yield f"given up   {as_time(entry.died_ms)}; attempts: {entry.reason.attempts}"
+    # There is no exception if a process crashed or an earlier record of the key failed.
+    why = [entry.reason.exception, entry.reason.message]
+    yield f"because    {as_line(': '.join(filter(None, why)))}"
+    for name, value in dead_letter.headers:
+        yield f"header     {as_line(name)}: {as_line(key_text(value))}"
+    if dead_letter.reason.trace:
+        yield f"\n{dead_letter.reason.trace.rstrip()}"
+    yield f"\n{shown(dead_letter.value)}"
+
+
+def shown(value: bytes | None) -> str:
+    """Format a value for display: JSON indented, text unchanged, other bytes as a hex dump."""
+    if value is None:
+        return "(no value: a tombstone)"
+    try:
+        text = value.decode()
+    except UnicodeDecodeError:
+        return _hexadecimal(value)
+    try:
+        return msgspec.json.format(text, indent=2)
+    except msgspec.DecodeError:
+        return text if all(each.isprintable() or each.isspace() for each in text) else _hexadecimal(value)
+
+
+def facts(entry: DeadLetterEntry, dead_letter: DeadLetterRecord | None = None) -> dict[str, Any]:
+    """Return a dead letter for JSON output."""
+    found = {
+        "number": entry.number,
+        "status": entry.status.value,
+        "died_ms": entry.died_ms,
+        "topic": entry.origin.topic,
+        "partition": entry.origin.partition,
+        "offset": entry.origin.offset,
+        "timestamp_ms": entry.origin.timestamp_ms,
+        "key": plain(entry.key),
+        "attempts": entry.reason.attempts,
+        "exception": entry.reason.exception,
+        "message": entry.reason.message,
+    }
+    if dead_letter is not None:
+        found["trace"] = dead_letter.reason.trace
+        found["headers"] = [[name, plain(value)] for name, value in dead_letter.headers]
+        found["value"] = plain(dead_letter.value)
+    return found
+
+
+def _place(entry: DeadLetterEntry) -> str:
+    return f"{entry.origin.topic}-{entry.origin.partition}@{entry.origin.offset}"
+
+
+def as_time(since_1970_ms: int) -> str:
+    """Format a time in the local time zone."""
+    return f"{datetime.fromtimestamp(since_1970_ms // 1000, UTC).astimezone():%Y-%m-%dT%H:%M:%S}"
+
+
+def key_text(data: bytes | None) -> str:
+    """Decode a key or a header."""
+    return "-" if data is None else data.decode(errors="backslashreplace")
+
+
+def as_line(text: str) -> str:
+    """Escape control characters, so that untrusted text cannot affect the terminal."""
+    return "".join(each if each.isprintable() else " " for each in text)
+
+
+def _hexadecimal(value: bytes) -> str:
+    lines = []
+    for start in range(0, min(len(value), HEX_MAX), 16):
+        row = value[start : start + 16]
+        dead_letters = "".join(chr(each) if 32 <= each < 127 else "." for each in row)
+        lines.append(f"{start:08x}  {row.hex(' '):<47}  {dead_letters}")
+    if len(value) > HEX_MAX:
+        lines.append(f"... {len(value) - HEX_MAX} more bytes; --json shows all")
+    return "\n".join(lines)

@@ -1,0 +1,92 @@
+"""Serves the health and the metrics of an app's processes: `ottla run --http`."""
+
+import logging
+import sys
+
+import structlog
+import typer
+
+from ottla.app.monitoring.metrics_text import metrics_text
+from ottla.cli import common
+from ottla.cli.handlers.worker_pool import ServedApp
+from ottla.cluster.listeners.http.hosts import AllowedHosts
+from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, json
+from ottla.cluster.listeners.http.server import HttpListener
+from ottla.cluster.metrics.exposition import PLAIN
+from ottla.cluster.peers.ports import ListenerError
+from ottla.cluster.settings.endpoints import Endpoint
+
+
+class _AnyHost(AllowedHosts):
+    """Accepts every name of the service: there is nothing secret to read here, and nothing to change."""
+
+    def __init__(self) -> None:
+        super().__init__([])
+
+    def passes(self, host: str) -> bool:  # noqa: ARG002
+        """Return true."""
+        return True
+
+
+class AppLivePage:
+    """Reports whether the app is alive."""
+
+    def __init__(self, served: ServedApp) -> None:
+        self._served = served
+
+    async def get(self, _request: HttpRequest, /) -> HttpResponse:
+        """Return 200, or 503 if only a restart helps."""
+        health = (await self._served.report()).health
+        return json(200 if health.live else 503, {"live": health.live, "reason": "" if health.live else health.reason})
+
+
+class AppReadyPage:
+    """Reports whether the app processes records."""
+
+    def __init__(self, served: ServedApp) -> None:
+        self._served = served
+
+    async def get(self, _request: HttpRequest, /) -> HttpResponse:
+        """Return 200, or 503 with the reason."""
+        health = (await self._served.report()).health
+        return json(200 if health.ready else 503, {"ready": health.ready, "reason": health.reason})
+
+
+class AppMetricsPage:
+    """The app's metrics for Prometheus."""
+
+    def __init__(self, served: ServedApp) -> None:
+        self._served = served
+
+    async def get(self, _request: HttpRequest, /) -> HttpResponse:
+        """Return the metrics of all processes."""
+        return HttpResponse(200, PLAIN, [metrics_text(await self._served.report()).encode()])
+
+
+class Monitoring:
+    """Answers /livez, /readyz and /metrics for all processes together."""
+
+    def __init__(self, address: str, served: ServedApp) -> None:
+        """Bind the address, host:port. Ends the command if that is impossible."""
+        host, _, port = address.rpartition(":")
+        if not port.isdigit() or int(port) > 65535:
+            common.fail(f"--http {address}: write host:port, for example 127.0.0.1:8081")
+        # The listener's own log lines are for nodes.
+        structlog.configure(
+            wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR),
+            logger_factory=structlog.PrintLoggerFactory(sys.stderr),
+        )
+        try:
+            self._listener = HttpListener(Endpoint("HTTP", host or "0.0.0.0", int(port)))
+        except ListenerError as error:
+            common.fail(f"--http {address}: the port is in use, or the address is not this machine's ({error})")
+        self._site = HttpRouter(
+            _AnyHost(),
+            {"/livez": AppLivePage(served), "/readyz": AppReadyPage(served), "/metrics": AppMetricsPage(served)},
+        )
+        host = host or "127.0.0.1"
+        typer.echo(f"ottla: http://{host}:{self._listener.port} serves /livez, /readyz and /metrics", err=True)
+
+    async def run(self) -> None:
+        """Serve until cancelled."""
+        await self._listener.run(self._site)

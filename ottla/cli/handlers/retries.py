@@ -1,0 +1,169 @@
+"""`ottla retries`: shows the records that wait for a retry, retries them now, or gives them up."""
+
+import sys
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from ottla.cli import common
+from ottla.cli.completion import Group, topic_names
+
+if TYPE_CHECKING:
+    from ottla.dead_letters.pending_retries import PendingRetries, PendingRetry
+
+app = typer.Typer(no_args_is_help=True, help="Show, retry and give up the records of a group that wait for a retry.")
+
+Number = Annotated[int, typer.Argument(metavar="NUMBER", help="The offset from `ottla retries list`.", min=0)]
+Numbers = Annotated[
+    list[int] | None,
+    typer.Argument(metavar="[NUMBER]...", help="Default: the first waiting record of each key.", min=0),
+]
+Topic = Annotated[str, typer.Option("--topic", help="Only records of this topic.", autocompletion=topic_names)]
+Partition = Annotated[int, typer.Option("--partition", help="Only records of this partition.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
+
+
+@app.command(name="list")
+def list_(
+    group: Group,
+    topic: Topic = "",
+    partition: Partition = -1,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """List the first waiting record of each key, with its last failure. Later records of the key wait for it.
+
+    Example: ottla retries list billing
+    """
+    from ottla.cli.handlers import retries_output
+    from ottla.dead_letters.pending_retries import pending_retries
+
+    async def work() -> "list[PendingRetry]":
+        async with pending_retries(group, bootstrap) as retries:
+            return await _find(retries, None, topic, partition)
+
+    found, now_ms = common.ask(work()), time.time_ns() // 1_000_000
+    if json:
+        common.print_json([retries_output.facts(each) for each in found])
+    else:
+        retries_output.print_list(group, found, now_ms)
+
+
+@app.command()
+def show(
+    group: Group,
+    number: Number,
+    topic: Topic = "",
+    partition: Partition = -1,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Show a waiting record: its attempts, its last failure, and its content.
+
+    Example: ottla retries show billing 17
+    """
+    from ottla.cli.handlers import retries_output
+    from ottla.dead_letters.pending_retries import pending_retries
+
+    async def work() -> Any:
+        async with pending_retries(group, bootstrap) as retries:
+            (found,) = await _find(retries, [number], topic, partition)
+            return found, await retries.record(found)
+
+    (found, record), now_ms = common.ask(work()), time.time_ns() // 1_000_000
+    if json:
+        common.print_json(retries_output.facts(found, record))
+    else:
+        typer.echo("\n".join(retries_output.format_retry(found, record, now_ms)))
+
+
+@app.command(name="retry-now")
+def retry_now(
+    group: Group,
+    number: Numbers = None,
+    topic: Topic = "",
+    partition: Partition = -1,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Retry records at once instead of when they are due, also during an outage.
+
+    Example: ottla retries retry-now billing
+    """
+    from ottla.dead_letters.pending_retries import pending_retries
+
+    async def work() -> int:
+        async with pending_retries(group, bootstrap) as retries:
+            found = await _find(retries, number, topic, partition)
+            await retries.retry_now(found)
+            return len(found)
+
+    count = common.run(work())
+    common.report(json, {"retried": count}, f"{_many(count)} of group {group} retried now, if an app is running")
+
+
+@app.command(name="give-up")
+def give_up(
+    group: Group,
+    number: Numbers = None,
+    topic: Topic = "",
+    partition: Partition = -1,
+    yes: Yes = False,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Make waiting records dead letters, without further attempts. Later records of their keys are then processed.
+
+    Example: ottla retries give-up billing 17
+    """
+    from ottla.dead_letters.pending_retries import pending_retries
+
+    async def work() -> int:
+        async with pending_retries(group, bootstrap) as retries:
+            found = await _find(retries, number, topic, partition)
+            if len(found) > 1 and not yes:
+                _confirm(group, len(found))
+            await retries.give_up(found)
+            return len(found)
+
+    count = common.run(work())
+    common.report(json, {"given_up": count}, f"{_many(count)} of group {group} given up: see `ottla dead-letters list`")
+
+
+async def _find(
+    retries: "PendingRetries", numbers: Sequence[int] | None, topic: str, partition: int
+) -> "list[PendingRetry]":
+    """Return the matching records; with numbers, exactly one for each. Raises RetryNotFoundError."""
+    from ottla.dead_letters.errors import RetryNotFoundError
+
+    found = [
+        each
+        for each in await retries.find()
+        if topic in ("", each.where.topic) and partition in (-1, each.where.partition)
+    ]
+    if not numbers:
+        return found
+    named = [each for number in numbers for each in found if each.offset == number]
+    for number in numbers:
+        places = [f"{each.where.topic}-{each.where.partition}" for each in named if each.offset == number]
+        if not places:
+            raise RetryNotFoundError(f"no key waits for a retry of record {number}; `ottla retries list` shows them")
+        if len(places) > 1:
+            raise RetryNotFoundError(
+                f"record {number} waits in {' and in '.join(places)}: choose one with --topic and --partition"
+            )
+    return named
+
+
+def _confirm(group: str, count: int) -> None:
+    typer.echo(f"{_many(count)} of group {group} will be dead letters.", err=True)
+    if not sys.stdin.isatty():
+        common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
+    if not typer.confirm("Continue?", err=True):
+        common.fail("nothing was changed")
+
+
+def _many(count: int) -> str:
+    return f"{count} record{'s' * (count != 1)}"

@@ -1,0 +1,209 @@
+"""Runs an app in several processes."""
+
+import asyncio
+import signal
+import socket
+import sys
+from typing import Protocol
+
+import msgspec
+import typer
+from msgspec import structs
+
+from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S
+from ottla.app.lifecycle.health import Health
+from ottla.app.monitoring.metrics import AppReport, HandlerCounts, summed
+from ottla.cli.handlers.worker import ExitCode
+from ottla.retries.core.policy import Exponential
+
+RESPONSE_S = 1.0
+"""How long a process may take to report its state."""
+REPORT_MAX_BYTES = 64 << 20
+PAUSES = Exponential("500ms", "30s")
+WELL_AGAIN_S = 60.0
+"""A process that has run for this long did not fail at startup."""
+
+
+class ServedApp(Protocol):
+    """An app that runs in other processes: a WorkerPool, or a Reloader that has one."""
+
+    async def run(self) -> ExitCode:
+        """Run until stopped. Return whether everything succeeded."""
+        ...
+
+    async def report(self) -> AppReport:
+        """Return the health and metrics of all processes together."""
+        ...
+
+    def stop(self) -> None:
+        """Let handlers finish, and stop."""
+        ...
+
+    def kill(self) -> None:
+        """Stop at once."""
+        ...
+
+
+class WorkerProcess:
+    """A process that runs an app. It stops when this process ends."""
+
+    def __init__(
+        self, process: asyncio.subprocess.Process, line: asyncio.StreamReader, end: asyncio.StreamWriter
+    ) -> None:
+        """line, end: the connection to its standard input."""
+        self.process = process
+        self._line = line
+        self._end = end
+        self._has_loaded = False
+        self._asking: asyncio.Task[None] | None = None
+        self._asked_s = 0.0
+        self.last = AppReport(Health(live=True, ready=False, reason="a process is starting"))
+        """The last state that the process has reported."""
+
+    @classmethod
+    async def start(cls, target: str) -> "WorkerProcess":
+        """Start a process that loads the app."""
+        ours, theirs = socket.socketpair()
+        with theirs:
+            process = await asyncio.create_subprocess_exec(
+                *(sys.executable, "-m", "ottla.cli.handlers.worker", target),
+                stdin=theirs.fileno(),
+                # This process handles Ctrl-C and then signals the others.
+                process_group=0,
+            )
+        return cls(process, *await asyncio.open_connection(sock=ours, limit=REPORT_MAX_BYTES))
+
+    async def loaded(self) -> bool:
+        """Wait until the app is loaded. Return false if the process has ended."""
+        self._has_loaded = await self._line.read(1) != b""
+        return self._has_loaded
+
+    async def report(self) -> AppReport:
+        """Return the app's state. Without a response, return the last known counts, and that the app is not ready."""
+        if not self._has_loaded:
+            return self.last
+        loop = asyncio.get_running_loop()
+        if self._asking is None or self._asking.done():
+            self._asking, self._asked_s = loop.create_task(self._ask()), loop.time()
+        await asyncio.wait([self._asking], timeout=RESPONSE_S)
+        if self._asking.done():
+            return self.last
+        silent_s = loop.time() - self._asked_s
+        health = Health(
+            silent_s < BLOCKED_MAX_S, ready=False, reason=f"a process has not responded for {silent_s:.0f} s"
+        )
+        return structs.replace(self.last, health=health)
+
+    async def _ask(self) -> None:
+        self._end.write(b"?")
+        line = await self._line.readline()
+        if line:
+            self.last = msgspec.json.decode(line, type=AppReport)
+
+    async def ended(self) -> int:
+        """Wait for the exit code; a negative one is the signal that ended the process."""
+        code = await self.process.wait()
+        self._end.close()
+        return code
+
+    def send(self, number: signal.Signals) -> None:
+        """Send a signal unless the process has ended."""
+        if self.process.returncode is None:
+            self.process.send_signal(number)
+
+
+class WorkerPool:
+    """Runs several processes, and replaces any that ends, with increasing pauses.
+
+    A record that crashes every process that handles it becomes a dead letter after its last attempt.
+    """
+
+    def __init__(self, target: str, count: int) -> None:
+        """target: the app, as `load` takes it."""
+        self._target = target
+        self._count = count
+        self._workers: set[WorkerProcess] = set()
+        self._loaded, self._stopping = asyncio.Event(), asyncio.Event()
+        self._ended = ExitCode.WELL
+        self._past: list[HandlerCounts] = []
+        """What processes had done that have ended."""
+
+    async def run(self) -> ExitCode:
+        """Run until stopped, or until a process reports that the app is not defined correctly."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._keep_one())
+            await self._loaded.wait()
+            for _ in range(self._count - 1):
+                tasks.create_task(self._keep_one())
+        return self._ended
+
+    async def report(self) -> AppReport:
+        """Return the health and metrics of all processes together."""
+        # A process that ends in the meantime must not be counted twice.
+        past = self._past
+        found = await asyncio.gather(*(each.report() for each in self._workers))
+        reasons = dict.fromkeys(each.health.reason for each in found if not each.health.ready)
+        missing = self._count - len(found)
+        if missing:
+            reasons[f"{missing} of {self._count} processes are not running"] = None
+        health = Health(all(each.health.live for each in found), ready=not reasons, reason="; ".join(reasons))
+        counts = summed((each for report in found for each in report.handlers), past)
+        return AppReport(health, counts, [each for report in found for each in report.lags])
+
+    def stop(self) -> None:
+        """Send SIGTERM to all processes."""
+        if not self._stopping.is_set():
+            self._stopping.set()
+            self._loaded.set()
+            self._send(signal.SIGTERM)
+
+    def kill(self) -> None:
+        """Send SIGKILL to all processes."""
+        self._send(signal.SIGKILL)
+
+    def _send(self, number: signal.Signals) -> None:
+        for worker in self._workers:
+            worker.send(number)
+
+    async def _keep_one(self) -> None:
+        clock, deaths = asyncio.get_running_loop(), 0
+        while not self._stopping.is_set():
+            began_s = clock.time()
+            code = await self._one()
+            if self._stopping.is_set():
+                return
+            if code == ExitCode.UNSERVABLE:
+                self._ended = ExitCode.UNSERVABLE
+                self.stop()
+                return
+            deaths = 1 if clock.time() - began_s > WELL_AGAIN_S else deaths + 1
+            pause_s = PAUSES.after(deaths) / 1000
+            typer.echo(f"ottla: a process has ended ({_cause(code)}); restarting in {pause_s:g} s", err=True)
+            await self._pause(pause_s)
+
+    async def _one(self) -> int:
+        worker = await WorkerProcess.start(self._target)
+        self._workers.add(worker)
+        if self._stopping.is_set():
+            worker.send(signal.SIGTERM)
+        has_loaded = await worker.loaded()
+        if has_loaded:
+            self._loaded.set()
+        code = await worker.ended()
+        self._workers.discard(worker)
+        # A sum that decreases would look like a restart of all processes.
+        self._past = summed((), [*self._past, *worker.last.handlers])
+        if self._stopping.is_set() and has_loaded and code != ExitCode.WELL and self._ended is ExitCode.WELL:
+            self._ended = ExitCode.FAILED
+        return code
+
+    async def _pause(self, limit_s: float) -> None:
+        try:
+            async with asyncio.timeout(limit_s):
+                await self._stopping.wait()
+        except TimeoutError:
+            return
+
+
+def _cause(code: int) -> str:
+    return f"exit code {code}" if code >= 0 else signal.Signals(-code).name

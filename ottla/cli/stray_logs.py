@@ -1,0 +1,148 @@
+"""`ottla stray-logs`: lists, restores and deletes records of partitions whose metadata was lost."""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from ottla.cli import common
+from ottla.cli.topic_sizes import human
+
+if TYPE_CHECKING:
+    from ottla.client.stray_logs import StrayLogCopy, StrayLogSurvey
+
+app = typer.Typer(
+    no_args_is_help=True, help="List, restore and delete logs of partitions that are missing from the metadata."
+)
+
+Topic = Annotated[str, typer.Argument(metavar="TOPIC", help="The topic to which the logs belonged.")]
+TopicId = Annotated[str, typer.Option("--topic-id", help="The topic's id, if several topics had that name.")]
+
+
+@app.command(name="list")
+def list_(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+    """Show the stray logs of all nodes.
+
+    Stray logs exist when metadata was lost that a node had already applied: after `ottla quorum recover` on a node that
+    was behind, or after voters were restored from an older copy.
+    """
+    found = _survey(bootstrap)
+    if json:
+        common.print_json([_facts(each) for each in found.copies])
+        return
+    if not found.copies:
+        typer.echo("there are no stray logs", err=True)
+        return
+    common.print_table(
+        ["TOPIC", "PARTITION", "NODE", "RECORDS", "SIZE", "PROBLEM"],
+        [
+            [
+                each.log.topic,
+                each.log.partition,
+                each.node_id,
+                each.log.log_end_offset - each.log.log_start_offset,
+                human(each.log.size_bytes),
+                each.log.error or None,
+            ]
+            for each in found.copies
+        ],
+    )
+
+
+@app.command()
+def restore(
+    topic: Topic,
+    into: Annotated[str, typer.Option("--into", metavar="TOPIC", help="Restore into another topic.")] = "",
+    append: Annotated[bool, typer.Option("--append", help="Append to a topic that already has records.")] = False,
+    partial: Annotated[
+        bool, typer.Option("--partial", help="Restore even if nodes that may have more records do not respond.")
+    ] = False,
+    topic_id: TopicId = "",
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Publish the records of a topic's stray logs again, to their original partitions.
+
+    Creates the topic if it does not exist, with the cluster's default settings; create it first if it needs others.
+    Records keep their order, keys, headers and timestamps, and get new offsets. Of several copies the most complete one
+    is used. The stray logs remain until you delete them.
+    """
+    from ottla.client.stray_logs import restore_stray_logs
+
+    found = _survey(bootstrap)
+    if found.silent and not partial:
+        common.fail(
+            f"node {', '.join(map(str, found.silent))} does not respond and may have more of {topic}: start it, or add "
+            f"--partial"
+        )
+    copies = _of_topic(found, topic, topic_id)
+    target = into or topic
+    count = common.run(restore_stray_logs(bootstrap, copies, target, append=append))
+    common.report(
+        json,
+        {"topic": topic, "into": target, "records": count},
+        f"restored {count} records to {target}; `ottla stray-logs delete {topic}` deletes their stray logs",
+    )
+
+
+@app.command()
+def delete(
+    topic: Topic,
+    topic_id: TopicId = "",
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Permanently delete a topic's stray logs on all nodes. An existing topic with that name is not affected."""
+    copies = _of_topic(_survey(bootstrap), topic, topic_id)
+    if not yes and not typer.confirm(f"Delete {len(copies)} stray logs of {topic} with their records?", err=True):
+        raise typer.Exit(1)
+
+    async def work() -> None:
+        from ottla.client.admin import Admin
+
+        async with Admin(bootstrap) as admin:
+            for each in copies:
+                await admin.delete_stray_log(each.node_id, each.log.folder)
+
+    common.run(work())
+    common.report(json, [_facts(each) for each in copies], f"deleted {len(copies)} stray logs of {topic}")
+
+
+def _survey(bootstrap: str) -> "StrayLogSurvey":
+    async def work() -> "StrayLogSurvey":
+        from ottla.client.admin import Admin
+        from ottla.client.stray_logs import find_stray_logs
+
+        async with Admin(bootstrap) as admin:
+            return await find_stray_logs(admin)
+
+    found = common.ask(work())
+    if found.silent:
+        nodes = ", ".join(map(str, found.silent))
+        typer.echo(f"ottla: no response from node {nodes}: its stray logs are unknown", err=True)
+    return found
+
+
+def _of_topic(found: "StrayLogSurvey", topic: str, topic_id: str) -> "Sequence[StrayLogCopy]":
+    copies = [each for each in found.copies if each.log.topic == topic and topic_id in ("", each.log.topic_id)]
+    if not copies:
+        common.fail(f"there are no stray logs of {topic}; `ottla stray-logs list` shows all")
+    ids = sorted({each.log.topic_id for each in copies})
+    if len(ids) > 1:
+        common.fail(f"{len(ids)} topics had the name {topic}: choose one with --topic-id, {' or '.join(ids)}")
+    return copies
+
+
+def _facts(copy: "StrayLogCopy") -> dict[str, Any]:
+    log = copy.log
+    return {
+        "topic": log.topic,
+        "partition": log.partition,
+        "node_id": copy.node_id,
+        "records": log.log_end_offset - log.log_start_offset,
+        "size_bytes": log.size_bytes,
+        "topic_id": log.topic_id,
+        "folder": log.folder,
+        "error": log.error,
+    }

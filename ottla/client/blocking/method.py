@@ -1,0 +1,21 @@
+"""Makes blocking methods from those of the asyncio clients, with the same parameters, types and description."""
+
+from collections.abc import Callable, Coroutine
+from functools import wraps
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+from ottla.client.blocking.background_loop import background
+
+ClientT = TypeVar("ClientT")
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def blocking(method: Callable[Concatenate[ClientT, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
+    """Return a method that runs `method` of `self._client` in the background thread and waits for its result."""
+
+    @wraps(method)
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return background.run(method(self._client, *args, **kwargs))
+
+    return call

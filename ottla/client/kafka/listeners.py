@@ -1,0 +1,52 @@
+"""Finds the gRPC address of a node through its Kafka listener, for clients in the same network."""
+
+from collections.abc import Sequence
+
+from ottla.client.kafka.connection import BrokerConnection
+from ottla.wire.messages.describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+)
+from ottla.wire.messages.metadata import MetadataResponseBroker
+
+GRPC, KAFKA = "ottla.grpc.advertised.listeners", "advertised.listeners"
+CONFIGS_VERSION = 1
+BROKER = 4
+
+
+def address_of(broker: MetadataResponseBroker) -> str:
+    """Return host:port, with an IPv6 address in brackets."""
+    return f"[{broker.host}]:{broker.port}" if ":" in broker.host else f"{broker.host}:{broker.port}"
+
+
+async def grpc_address(listener: BrokerConnection, brokers: Sequence[MetadataResponseBroker]) -> str:
+    """Return the gRPC address of the connected node, or "" if it is not an Ottla node. brokers: as advertised by this
+    listener.
+
+    Raises WireError, IncompleteReadError, ConnectionError.
+    """
+    resources = tuple(
+        DescribeConfigsResource(resource_type=BROKER, resource_name=str(each.node_id), configuration_keys=(GRPC, KAFKA))
+        for each in brokers
+    )
+    request = DescribeConfigsRequest(resources=resources)
+    answer = await listener.ask(request, DescribeConfigsResponse, CONFIGS_VERSION)
+    addresses = {str(each.node_id): address_of(each) for each in brokers}
+    for result in answer.results:
+        told = {each.name: each.value or "" for each in result.configs}
+        if told.get(GRPC):
+            return beside(addresses[result.resource_name], told.get(KAFKA, ""), told[GRPC])
+    return ""
+
+
+def beside(address: str, kafka: str, grpc: str) -> str:
+    """Return the gRPC listener whose name has the same ending as that of the Kafka listener, or the first: KAFKA_HOST
+    and GRPC_HOST serve the same clients. kafka, grpc: `NAME://host:port,...`.
+    """
+    listeners = {name: at for name, _, at in (each.partition("://") for each in grpc.split(","))}
+    for name, _, at in (each.partition("://") for each in kafka.split(",")):
+        wanted = "GRPC" + name.removeprefix("KAFKA")
+        if at == address and wanted in listeners:
+            return listeners[wanted]
+    return next(iter(listeners.values()))

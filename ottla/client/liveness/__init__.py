@@ -1,0 +1,1 @@
+"""Keeps a group member alive while its program blocks the event loop."""

@@ -1,0 +1,100 @@
+"""Sends a group member's heartbeats while its program blocks the event loop.
+
+A program that calls `requests.get` in a coroutine, or computes for a while, is still working. Without heartbeats it
+would lose its partitions, and another member would do the same work again.
+
+The thread repeats the last heartbeat that the loop has built. It never confirms a newer epoch: the coordinator then
+repeats its answer, which the loop gets with its next own heartbeat. So the thread needs no lock, and a heartbeat that
+arrives late changes nothing.
+"""
+
+import time
+
+import grpc
+
+from ottla.client.channels import CHANNEL_OPTIONS
+from ottla.client.cluster_view import ClusterView
+from ottla.client.coordinator_link import MOVED, CoordinatorLink
+from ottla.client.group_member import GroupMembership
+from ottla.client.liveness.loop_watch import LoopWatch
+from ottla.errors import ErrorCode
+from ottla.v1 import groups_pb2 as pb
+from ottla.v1 import groups_pb2_grpc
+
+TIMEOUT_S = 2.0
+ATTEMPTS = 2
+
+
+class BlockedHeartbeats:
+    """Keeps a member in its group for up to `max_poll_interval_ms`, and then leaves the group."""
+
+    def __init__(
+        self, membership: GroupMembership, link: CoordinatorLink, view: ClusterView, every_s: float = 1.0
+    ) -> None:
+        """every_s: how often to check the event loop."""
+        self._membership = membership
+        self._link = link
+        self._view = view
+        self._watch = LoopWatch("ottla heartbeats", self, every_s)
+        self._address: str | None = None
+        self._channels: dict[str, grpc.Channel] = {}
+        self._sent_s = float("-inf")
+        self._left = ""
+
+    def start(self) -> None:
+        """Watch the running event loop. In simulations there is nothing to do, because their time does not pass."""
+        if self._view.uses_network:
+            self._watch.start()
+
+    def stop(self) -> None:
+        """Stop watching."""
+        self._watch.stop()
+        # The coordinator takes the end of a connection for the end of the member that has last used it.
+        for channel in self._channels.values():
+            channel.close()
+
+    def blocked(self, blocked_s: float) -> None:
+        """Repeat the last heartbeat if it is due, or leave the group."""
+        request, settings = self._membership.last_request, self._membership.settings
+        if request is None or request.member_id == self._left:
+            return
+        if blocked_s * 1000 > settings.max_poll_interval_ms:
+            self._left = request.member_id
+            self._send(self._membership.state.leaving(request.member_id))
+        elif time.perf_counter() - self._sent_s >= settings.heartbeat_interval_ms / 1000:
+            self._sent_s = time.perf_counter()
+            self._send(request)
+
+    def _send(self, request: pb.ConsumerGroupHeartbeatRequest) -> None:
+        """Send a heartbeat to the coordinator, also if it has moved. Errors are left to the loop's next heartbeat."""
+        for _ in range(ATTEMPTS):
+            address = self._address or self._link.address or self._find(request.group_id)
+            if address is None:
+                return
+            try:
+                answer = self._stub(address).ConsumerGroupHeartbeat(request, timeout=TIMEOUT_S)
+            except grpc.RpcError:
+                self._address = self._find(request.group_id)
+                continue
+            if not answer.HasField("error") or ErrorCode(answer.error.code) not in MOVED:
+                self._address = address
+                return
+            self._address = self._find(request.group_id)
+
+    def _find(self, group_id: str) -> str | None:
+        """Return the coordinator's address, or None if no node knows it."""
+        request = pb.FindCoordinatorRequest(group_ids=[group_id])
+        for address in self._view.known_addresses:
+            try:
+                (found,) = self._stub(address).FindCoordinator(request, timeout=TIMEOUT_S).coordinators
+            except grpc.RpcError:
+                continue
+            if not found.HasField("error"):
+                return f"{found.host}:{found.port}"
+        return None
+
+    def _stub(self, address: str) -> groups_pb2_grpc.GroupServiceStub:
+        channel = self._channels.get(address)
+        if channel is None:
+            channel = self._channels[address] = grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
+        return groups_pb2_grpc.GroupServiceStub(channel)

@@ -1,0 +1,59 @@
+"""Notices that a program blocks its event loop, from a thread."""
+
+import asyncio
+import threading
+import time
+from typing import Protocol
+
+
+class LoopObserver(Protocol):
+    """Handles a blocked event loop."""
+
+    def blocked(self, blocked_s: float) -> None:
+        """Note that the loop has not responded for so many seconds. Called in another thread than the loop's."""
+        ...
+
+
+class LoopWatch:
+    """Notifies its observer repeatedly, in a thread of its own, while an event loop is blocked."""
+
+    def __init__(self, name: str, observer: LoopObserver, every_s: float = 1.0) -> None:
+        """name: of the thread. every_s: the time between two notifications, and before the first one."""
+        self._name = name
+        self._observer = observer
+        self.every_s = every_s
+        self._responded = threading.Event()
+        self._responded.set()
+        self._stopped = threading.Event()
+        self._asked_s = 0.0
+        self.thread_id = 0
+        """The loop's thread."""
+
+    def start(self) -> None:
+        """Watch the running loop."""
+        self.thread_id = threading.get_ident()
+        loop = asyncio.get_running_loop()
+        threading.Thread(target=self._run, args=(loop,), name=self._name, daemon=True).start()
+
+    def stop(self) -> None:
+        """End the thread, without waiting for it."""
+        self._stopped.set()
+
+    @property
+    def blocked_s(self) -> float:
+        """For how many seconds the loop has not responded. Other threads may read it."""
+        return 0.0 if self._responded.is_set() else time.perf_counter() - self._asked_s
+
+    def _run(self, loop: asyncio.AbstractEventLoop) -> None:
+        while not self._stopped.wait(self.every_s):
+            self._asked_s = time.perf_counter()
+            self._responded.clear()
+            try:
+                loop.call_soon_threadsafe(self._responded.set)
+            except RuntimeError:
+                # The loop was closed.
+                return
+            while not self._responded.wait(self.every_s):
+                if self._stopped.is_set() or loop.is_closed():
+                    return
+                self._observer.blocked(time.perf_counter() - self._asked_s)

@@ -1,0 +1,1 @@
+"""The trace context of records, and spans."""

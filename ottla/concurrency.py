@@ -1,0 +1,41 @@
+"""Runs several coroutines that end together, inside a task that continues afterwards.
+
+`asyncio.TaskGroup` is for tasks that end with their group. In Python 3.11.2 (Debian 12) a failing group can leave a
+cancellation request on its parent task, and a later `asyncio.timeout` there then ends the task instead of raising
+TimeoutError. A loop that connects, fails and tries again must therefore not hold a group in its own task.
+"""
+
+import asyncio
+from collections.abc import Coroutine
+from typing import Any
+
+
+async def run_until_first_ends(*work: Coroutine[Any, Any, None]) -> None:
+    """Run all coroutines at once until one returns or fails; then cancel the others and wait for them.
+
+    Raises the error of the coroutine that failed first, and nothing if one has returned.
+    """
+    loop = asyncio.get_running_loop()
+    tasks = [loop.create_task(each) for each in work]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        failed = [task for task in tasks if task.done() and not task.cancelled()]
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+    for task in failed:
+        task.result()
+    for task in tasks:
+        if not task.cancelled():
+            task.result()
+
+
+def cancelled_by_us() -> bool:
+    """Return whether this task itself was cancelled. Call it in the handler of a CancelledError.
+
+    grpc.aio also raises CancelledError when a call or its channel was closed elsewhere. If that were taken for a
+    cancellation of this task, the task would end silently (`asyncio.TaskGroup` reports nothing either).
+    """
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0

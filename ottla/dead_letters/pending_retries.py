@@ -1,0 +1,124 @@
+"""The records of a group that wait for a retry, as seen by a process that does not handle them."""
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager
+from typing import NamedTuple
+
+from ottla.app.sdk_logs import SdkLogs
+from ottla.client.admin import Admin
+from ottla.client.records import TopicPartition
+from ottla.dead_letters.errors import RetryNotFoundError
+from ottla.dead_letters.retry_log_view import RetryLogView
+from ottla.records.record import Record
+from ottla.retries import topic_names
+from ottla.retries.core.attempts import Attempts
+from ottla.retries.core.redrive import Redrive
+from ottla.retries.core.retry_log_records import read, without_retry_headers
+from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
+from ottla.retries.ports import Logs, RecordGoneError
+
+
+class PendingRetry(NamedTuple):
+    """A record that waits for a retry. offset: in its topic. behind: how many later records of its key wait for it."""
+
+    where: TopicPartition
+    offset: int
+    key: bytes | None
+    tries: Attempts
+    place: RecordLocation
+    behind: int = 0
+
+
+class PendingRetries:
+    """Finds records that wait for a retry, and has the app retry them now or give them up."""
+
+    def __init__(self, logs: Logs, group: str, topics: Mapping[str, int]) -> None:
+        """topics: all topics of the cluster, with their number of partitions."""
+        self._logs = logs
+        self._group = group
+        self._partitions = [
+            TopicPartition(topic, partition)
+            for topic, count in sorted(topics.items())
+            if topic_names.retry_log(group, topic) in topics
+            for partition in range(count)
+        ]
+
+    async def find(self) -> list[PendingRetry]:
+        """Return the first waiting record of each key. Raises RetryNotFoundError for a group without a retry log."""
+        if not self._partitions:
+            raise RetryNotFoundError(f"group {self._group} has no retry log: no ottla.App has run with this group")
+        return [each for where in self._partitions for each in await self._of_partition(where)]
+
+    async def _of_partition(self, where: TopicPartition) -> list[PendingRetry]:
+        while True:
+            try:
+                retry_state = await self._state(where)
+                break
+            except RecordGoneError:
+                # The log was cleaned in the meantime: read it from its new start.
+                continue
+        firsts: dict[bytes | int, PendingRetry] = {}
+        for each in retry_state.waiting():
+            name = each.offset if each.key is None else each.key
+            first = firsts.get(name)
+            if first is None:
+                firsts[name] = PendingRetry(where, each.offset, each.key, each.tries, each.place)
+            else:
+                firsts[name] = first._replace(behind=first.behind + 1)
+        return list(firsts.values())
+
+    async def _state(self, where: TopicPartition) -> RetryLogState:
+        retry_state, log = RetryLogState(), self._log(where)
+        at = await self._logs.start(log, where.partition)
+        while records := await self._logs.read(log, where.partition, at):
+            for record in records:
+                mark = read(record.headers)
+                if mark is not None:
+                    retry_state.read(record.offset, record.key, mark, record.value)
+            at = records[-1].offset + 1
+        return retry_state
+
+    def _log(self, where: TopicPartition) -> str:
+        return topic_names.retry_log(self._group, where.topic)
+
+    async def record(self, retry: PendingRetry) -> Record:
+        """Return the record itself. Raises RecordGoneError if it no longer waits."""
+        at, among_dead_letters = retry.place
+        topic = topic_names.dead_letters(self._group) if among_dead_letters else self._log(retry.where)
+        found = await self._logs.read(topic, 0 if among_dead_letters else retry.where.partition, at)
+        if not found or found[0].offset != at:
+            raise RecordGoneError(f"record {retry.offset} of {retry.where.topic} no longer waits for a retry")
+        return found[0]._replace(headers=tuple(without_retry_headers(found[0].headers)))
+
+    async def retry_now(self, retries: Iterable[PendingRetry]) -> None:
+        """Have records retried at once, also during an outage."""
+        await self._ask(retries, lambda offset: Redrive(retry_now=[offset]))
+
+    async def give_up(self, retries: Iterable[PendingRetry]) -> None:
+        """Make records dead letters. One that is being handled at the moment becomes one only if it fails."""
+        await self._ask(retries, lambda offset: Redrive(given_up=[offset]))
+
+    async def _ask(self, retries: Iterable[PendingRetry], request: Callable[[int], Redrive]) -> None:
+        by_partition: defaultdict[TopicPartition, list[PendingRetry]] = defaultdict(list)
+        for each in retries:
+            by_partition[each.where].append(each)
+        for where, some in by_partition.items():
+            view = RetryLogView(self._logs, self._log(where), where.partition)
+            await view.read_on()
+            wanted = [(each.key, request(each.offset)) for each in some]
+            while wanted:
+                # Those that were written after a new owner's claim do not count.
+                wanted = wanted[await view.write(wanted) :]
+
+
+@asynccontextmanager
+async def pending_retries(group: str, bootstrap: str | None) -> AsyncIterator[PendingRetries]:
+    """Connect to a cluster, and return the group's waiting records. Raises NoBrokerError."""
+    async with Admin(bootstrap) as admin:
+        logs = SdkLogs(bootstrap, admin)
+        await logs.open()
+        try:
+            yield PendingRetries(logs, group, {each.name: len(each.partitions) for each in await admin.topics()})
+        finally:
+            await logs.close()

@@ -1,0 +1,24 @@
+"""The state of a cluster, read from its brokers in this process."""
+
+from collections.abc import Sequence
+
+from ottla.client.records import TopicPartition
+from ottla.cluster.node.broker import Broker
+from ottla.lab.nodes import ClusterState, PartitionState
+
+
+def state_of(brokers: Sequence[Broker]) -> ClusterState:
+    """Return the cluster state that the broker with the newest metadata has."""
+    if not brokers:
+        return ClusterState(-1, {})
+    newest = max(brokers, key=lambda each: (each.image.term, each.image.offset))
+    # A controller that was paused or cut off reports itself until it learns of the newer term.
+    latest = max(brokers, key=lambda each: each.driver.status().term)
+    return ClusterState(
+        latest.quorum.leader_id(),
+        {
+            TopicPartition(topic.name, number): PartitionState(found.leader, found.isr, found.replicas)
+            for topic, number, found in newest.image.partitions()
+        },
+        frozenset(each.node_id for each in brokers if each.told.stale),
+    )

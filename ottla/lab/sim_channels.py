@@ -1,0 +1,190 @@
+"""Connects SDK clients to the brokers of a simulated cluster. Messages take the simulated network instead of gRPC.
+
+The clients and the services of the brokers are the real ones. What connects them behaves as gRPC over TCP does: the
+messages of a call arrive in order, and a broken connection ends its calls. When a client cancels a call, the broker
+learns of it only after everything that was sent before. By then the client may have sent the same request to another
+broker.
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any, NamedTuple, cast
+
+import grpc
+import grpc.aio
+
+from ottla.cluster.peers.network import PeerGoneError
+from ottla.concurrency import run_until_first_ends
+from ottla.lab.sim_cluster import SimCluster, SimNode
+from ottla.lab.sim_services import CallEnd, SimCall
+
+CLIENT = 0
+"""The node id of the clients' machine in the simulated network: `network.links.cut(CLIENT, 1)`."""
+REPEATED_AFTER_S = 0.2
+"""TCP retransmits after this time without an acknowledgement."""
+
+Write = Callable[[Any], bytes]
+Read = Callable[[bytes], Any]
+
+CANCELLED = CallEnd(grpc.StatusCode.CANCELLED, "Locally cancelled by application!")
+
+
+class SimChannels:
+    """Implements BrokerChannels for a simulated cluster."""
+
+    def __init__(self, cluster: SimCluster) -> None:
+        self._cluster = cluster
+        self._rng = cluster.stream("gRPC")
+        self._tasks: dict[asyncio.Task[None], None] = {}
+
+    def open(self, address: str) -> grpc.aio.Channel:
+        node = next(each for each in self._cluster.nodes if each.address == address)
+        return cast("grpc.aio.Channel", SimChannel(self, node))
+
+    async def travel(self, source: int, target: int, size: int) -> None:
+        """Wait as long as a message takes to arrive. Raises PeerGoneError when the connection breaks.
+
+        TCP retransmits lost data after pauses that double each time, so delivery may take up to twice as long as the
+        link was cut. Messages on newer connections may arrive earlier.
+        """
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        await self._cluster.network.travel(source, target, size)
+        waited_s = loop.time() - began_s
+        if waited_s > REPEATED_AFTER_S:
+            await asyncio.sleep(self._rng.uniform(0, waited_s))
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Deliver messages in the background, even after the client has closed, as the kernel of its machine does."""
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
+
+
+class Method(NamedTuple):
+    """A service method, as the generated stubs describe it."""
+
+    path: str
+    write: Write
+    read: Read
+
+
+class SimChannel:
+    """The part of grpc.aio.Channel that generated stubs use."""
+
+    def __init__(self, channels: SimChannels, node: SimNode) -> None:
+        self._channels = channels
+        self._node = node
+
+    def unary_unary(
+        self, path: str, request_serializer: Write, response_deserializer: Read, **_: Any
+    ) -> Callable[..., Coroutine[Any, Any, Any]]:
+        """Return a callable for a method with one request and one response."""
+        method = Method(path, request_serializer, response_deserializer)
+
+        async def call(request: object, *, timeout: float | None = None) -> object:
+            stream = SimStream(self._channels, self._node, method, timeout)
+            try:
+                async with asyncio.timeout(timeout):
+                    await stream.write(request)
+                    return await stream.read()
+            except TimeoutError:
+                late = CallEnd(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
+                raise late.error() from None
+            finally:
+                stream.cancel()
+
+        return call
+
+    def stream_stream(
+        self, path: str, request_serializer: Write, response_deserializer: Read, **_: Any
+    ) -> Callable[[], "SimStream"]:
+        """Return a callable for a method with a stream of requests and a stream of responses."""
+        method = Method(path, request_serializer, response_deserializer)
+        return lambda: SimStream(self._channels, self._node, method, None)
+
+    async def close(self) -> None:
+        """Do nothing: clients end their calls before they close the channel."""
+
+
+class SimStream:
+    """The part of grpc.aio.StreamStreamCall that clients use."""
+
+    def __init__(self, channels: SimChannels, node: SimNode, method: Method, limit_s: float | None) -> None:
+        """limit_s: the deadline that the broker is told."""
+        self._channels = channels
+        self._node = node
+        self._method = method
+        self._limit_s = limit_s
+        self._sent: asyncio.Queue[bytes | None] = asyncio.Queue()
+        self._arrived: asyncio.Queue[bytes | CallEnd] = asyncio.Queue()
+        self._end: CallEnd | None = None
+        channels.spawn(self._run())
+
+    async def write(self, request: object) -> None:
+        """Send one request. Raises AioRpcError, or asyncio.InvalidStateError, when the call has ended."""
+        if self._end is not None:
+            if self._end.code is grpc.StatusCode.OK:
+                raise asyncio.InvalidStateError("the call has ended")
+            raise self._end.error()
+        self._sent.put_nowait(self._method.write(request))
+
+    async def read(self) -> object:
+        """Return the next response, or grpc.aio.EOF. Raises AioRpcError, or CancelledError for a cancelled call."""
+        found = await self._arrived.get()
+        if isinstance(found, bytes):
+            return self._method.read(found)
+        self._arrived.put_nowait(found)
+        if found.code is grpc.StatusCode.OK:
+            return grpc.aio.EOF
+        if found is CANCELLED:
+            raise asyncio.CancelledError
+        raise found.error()
+
+    def cancel(self) -> None:
+        """Drop all further responses. The broker learns of it after everything that was sent before."""
+        if self._end is None:
+            while not self._arrived.empty():
+                self._arrived.get_nowait()
+            self._finish(CANCELLED)
+        self._sent.put_nowait(None)
+
+    def _finish(self, end: CallEnd) -> None:
+        if self._end is None:
+            self._end = end
+            self._arrived.put_nowait(end)
+
+    async def _run(self) -> None:
+        """Connect, and carry messages in both directions until the call ends."""
+        node_id = self._node.node_id
+        try:
+            await self._channels.travel(CLIENT, node_id, 0)
+            call = SimCall(self._method.path, self._limit_s)
+            serving = self._node.serve(call)
+            if serving is None:
+                await self._channels.travel(node_id, CLIENT, 0)
+                self._finish(CallEnd(grpc.StatusCode.UNAVAILABLE, "Connection refused"))
+                return
+            try:
+                await run_until_first_ends(self._carry_requests(call), self._carry_answers(call))
+            finally:
+                serving.cancel()
+        except PeerGoneError:
+            self._finish(CallEnd(grpc.StatusCode.UNAVAILABLE, "Connection reset"))
+
+    async def _carry_requests(self, call: SimCall) -> None:
+        while (message := await self._sent.get()) is not None:
+            await self._channels.travel(CLIENT, self._node.node_id, len(message))
+            call.requests.put_nowait(message)
+        await self._channels.travel(CLIENT, self._node.node_id, 0)
+
+    async def _carry_answers(self, call: SimCall) -> None:
+        while True:
+            message = await call.answers.get()
+            if isinstance(message, CallEnd):
+                await self._channels.travel(self._node.node_id, CLIENT, 0)
+                self._finish(message)
+                return
+            await self._channels.travel(self._node.node_id, CLIENT, len(message))
+            if self._end is None:
+                self._arrived.put_nowait(message)

@@ -1,0 +1,307 @@
+"""Whole brokers on a simulated network and simulated disks. They run the same classes as in production."""
+
+import asyncio
+import random
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ottla.cluster.counters import NodeCounters
+from ottla.cluster.node.broker import Broker, BrokerEnvironment
+from ottla.cluster.node.lifecycle import Lifecycle
+from ottla.cluster.replication.disk_guard import RESERVE_BYTES
+from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.node_config import NodeConfig
+from ottla.lab.disk import SimDisk
+from ottla.lab.interception import Interception
+from ottla.lab.known_state import state_of
+from ottla.lab.mortal_disk import MortalDisk
+from ottla.lab.network import SimNetwork, SimPeerNetwork
+from ottla.lab.nodes import ClusterState, FaultUnavailableError
+from ottla.lab.sim_services import SimCall, SimServices
+
+LEAVE_S = 15.0
+DEATH_S = 1.0
+FOUNDING_S = 30.0
+# Disks of different speeds. A slow disk has much unsynced data when the power is cut.
+SYNC_SECONDS = ((0.0002, 0.004), (0.001, 0.03), (0.01, 0.12))
+# From removing followers from the ISR at every short delay to tolerating long ones.
+LAG_MAX_MS = ("200", "1000", "10000")
+
+
+class SimNode:
+    """One node, across all runs of its process."""
+
+    def __init__(self, world: "SimCluster", node_id: int) -> None:
+        self.node_id = node_id
+        self.disk = SimDisk(world.stream(f"disk {node_id}"), sync_seconds=world.sync_seconds)
+        self.broker: Broker | None = None
+        self.life: Lifecycle | None = None
+        self.address = f"node{node_id}:9190"
+        self.voters = tuple(range(1, world.size + 1))
+        self._world = world
+        self._life: MortalDisk | None = None
+        self._network: SimPeerNetwork | None = None
+        self._services: SimServices | None = None
+        self._task: asyncio.Task[None] | None = None
+        self.lives = 0
+        self.clock_off_ms = 0
+        """The error of the machine's wall clock. It may change at any time."""
+
+    @property
+    def alive(self) -> bool:
+        """Return whether the process is running."""
+        return self._task is not None and not self._task.done()
+
+    @property
+    def serves(self) -> bool:
+        """Return whether the node serves clients: the controller has unfenced it."""
+        return self.alive and self.broker is not None and self.broker.lease.unfenced.is_set()
+
+    def start(self) -> None:
+        """Start the process."""
+        assert not self.alive, "the node is already running"
+        self.check_outcome()
+        self.disk.kill()
+        self.lives += 1
+        loop = asyncio.get_running_loop()
+        self._task = loop.create_task(self._live(), name=f"node {self.node_id}")
+
+    def shown_ms(self) -> int:
+        """Return the time that the wall clock of the node's machine shows."""
+        return self._world.wall_ms() + self.clock_off_ms
+
+    async def _live(self) -> None:
+        world, config = self._world, self._world.config(self)
+        life = self._life = MortalDisk(self.disk)
+        address = self.address
+        network = self._network = SimPeerNetwork(
+            world.network, self.node_id, address, lambda: self.broker.lineage if self.broker is not None else ""
+        )
+        self.broker = self._services = None
+        rng = world.stream(f"node {self.node_id} life {self.lives}")
+        host, port = address.split(":")
+        told = {"PEER": Endpoint("PEER", host, int(port))}
+        environment = BrokerEnvironment(life, network, rng, self, NodeCounters())
+        self.broker = await Broker.open(config, environment, told)
+        self.life = Lifecycle(self.broker)
+        await self.life.run()
+
+    def serve(self, call: SimCall) -> asyncio.Task[None] | None:
+        """Answer a client's call until it ends or the process dies. Returns None when the node is not listening."""
+        if self.broker is None or self._network is None or self._life is None:
+            return None
+        if self._services is None:
+            self._services = SimServices(self.broker, self._life)
+        return self._network.spawn(self._services.answer(call))
+
+    async def lose_folder(self) -> None:
+        """Kill the process and replace its disk by an empty one."""
+        await self.cut_power()
+        self.disk = SimDisk(
+            self._world.stream(f"disk {self.node_id} after life {self.lives}"), sync_seconds=self._world.sync_seconds
+        )
+
+    async def leave(self) -> None:
+        """Shut the node down in a controlled way. Kill it when that takes too long."""
+        if self.broker is not None:
+            assert self.life is not None
+            self.life.stop()
+        if self._task is not None:
+            await asyncio.wait([self._task], timeout=LEAVE_S)
+        if self.alive:
+            await self.kill()
+
+    async def kill(self) -> None:
+        """Kill the process. Its machine keeps the written data."""
+        await self._die(self.disk.kill)
+
+    async def cut_power(self) -> None:
+        """Cut the power of the machine. Data that was not yet synced is lost."""
+        await self._die(self.disk.crash)
+
+    async def _die(self, lose: Callable[[], None]) -> None:
+        self.check_outcome()
+        if self._life is not None:
+            self._life.kill()
+        if self._network is not None:
+            self._network.kill()
+        lose()
+        self.broker = None
+        if self._task is not None:
+            self._task.cancel()
+            _, lingering = await asyncio.wait([self._task], timeout=DEATH_S)
+            assert not lingering, f"node {self.node_id} is still running after it was killed"
+            self.outcome()
+            self._task = None
+
+    def check_outcome(self) -> None:
+        """Fail when the node ended by itself for another reason than a bad disk."""
+        error = self.outcome()
+        assert error is None or self.disk.failing is not None, f"node {self.node_id} ended by itself: {error!r}"
+
+    def take_outcome(self) -> str:
+        """Return the error that ended the last run, for a node that was expected to end by itself."""
+        error = self.outcome()
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        self._task = None
+        return str(error)
+
+    def outcome(self) -> BaseException | None:
+        """Return the exception that ended the last run, if there was one."""
+        if self._task is None or not self._task.done() or self._task.cancelled():
+            return None
+        return self._task.exception()
+
+
+class SimCluster:
+    """Implements Nodes with simulated nodes 1 to n. One seed determines all randomness, in a stream for each name."""
+
+    def __init__(self, seed: int, nodes: int = 3, *, lag_time_max_ms: int | None = None, **settings: Any) -> None:
+        self.seed = seed
+        self._settings = settings
+        self.size = nodes
+        self.rng = self.stream("world")
+        self.network = SimNetwork(self.stream("network"))
+        self.sync_seconds = self.rng.choice(SYNC_SECONDS)
+        drawn = int(self.rng.choice(LAG_MAX_MS))
+        self.static = {"replica.lag.time.max.ms": str(lag_time_max_ms or drawn)}
+        self.nodes = [SimNode(self, node_id) for node_id in range(1, nodes + 1)]
+
+    def stream(self, name: str) -> random.Random:
+        """Return the random generator with this name."""
+        return random.Random(f"{self.seed} {name}")
+
+    def address(self, node_id: int) -> str:
+        """Return a node's peer address."""
+        return self.node(node_id).address
+
+    def wall_ms(self) -> int:
+        """Return the wall clock time, which advances with the virtual time."""
+        return 1_700_000_000_000 + int(asyncio.get_running_loop().time() * 1000)
+
+    def config(self, node: SimNode) -> NodeConfig:
+        """Return a node's settings, with the current addresses of the voters."""
+        voters = ",".join(f"{each}@{self.address(each)}" for each in node.voters)
+        return NodeConfig(node_id=node.node_id, controller_quorum_voters=voters, static=self.static, **self._settings)
+
+    def node(self, node_id: int) -> SimNode:
+        """Return the node with this id."""
+        return self.nodes[node_id - 1]
+
+    def start_all(self) -> None:
+        """Start all nodes that are down, without waiting for them."""
+        for node in self.nodes:
+            if not node.alive:
+                node.start()
+
+    def brokers(self) -> list[Broker]:
+        """Return the brokers of live nodes that have opened their disks."""
+        return [node.broker for node in self.nodes if node.alive and node.broker is not None]
+
+    async def found(self) -> None:
+        """Start all nodes, and wait until they have formed a cluster."""
+        self.start_all()
+        await until(self.is_whole, FOUNDING_S, "a cluster in which all nodes vote")
+
+    def is_whole(self) -> bool:
+        """Return whether all nodes are alive and have applied a voter set that contains all of them."""
+        ids = {node.node_id for node in self.nodes}
+        brokers = self.brokers()
+        return len(brokers) == len(ids) and all(
+            broker.driver.node.snapshot_position()[2].voters == ids for broker in brokers
+        )
+
+    async def stop(self) -> None:
+        """Kill all nodes."""
+        await self.kill(*self.ids)
+
+    # Nodes.
+
+    @property
+    def ids(self) -> Sequence[int]:
+        return tuple(node.node_id for node in self.nodes)
+
+    @property
+    def _heard(self) -> frozenset[int]:
+        """Return the live nodes that can reach another node, even if their disks are full."""
+        return self.network.links.heard(node.node_id for node in self.nodes if node.alive)
+
+    @property
+    def reachable(self) -> frozenset[int]:
+        return frozenset(each for each in self._heard if self.node(each).disk.capacity is None)
+
+    @property
+    def without_faults(self) -> frozenset[int]:
+        return self.network.links.without_faults(self.reachable)
+
+    def note(self, text: str) -> None:
+        self.network.note(text)
+
+    async def state(self) -> ClusterState:
+        return state_of([each for each in self.brokers() if each.node_id in self._heard])
+
+    async def kill(self, *nodes: int) -> None:
+        for each in nodes:
+            await self.node(each).kill()
+
+    async def cut_power(self, *nodes: int) -> None:
+        for each in nodes:
+            await self.node(each).cut_power()
+
+    async def start(self, *nodes: int) -> None:
+        for each in nodes:
+            if not self.node(each).alive:
+                self.node(each).start()
+        if len(self.reachable) <= self.size // 2:
+            return
+        # A node that another fault cuts off may not serve clients before that fault has ended.
+        awaited = [self.node(each) for each in nodes if each in self.without_faults]
+        await until(
+            lambda: all(each.serves for each in awaited),
+            FOUNDING_S,
+            f"nodes {', '.join(map(str, nodes))} to serve clients",
+        )
+
+    def pause(self, node: int) -> None:
+        raise FaultUnavailableError(
+            f"node {node} cannot be paused: simulated nodes do not support it; use `ottla.Embedded`"
+        )
+
+    def resume(self, node: int) -> None:
+        """Do nothing: simulated nodes are never paused."""
+
+    def cut(self, source: int, target: int) -> None:
+        self.network.links.cut(source, target)
+
+    def heal(self, source: int, target: int) -> None:
+        self.network.links.heal(source, target)
+
+    def heal_all(self) -> None:
+        """Restore all links between nodes."""
+        self.network.links.heal_all()
+
+    def slow_down(self, source: int, target: int, by_s: float) -> None:
+        self.network.links.slow_down(source, target, by_s)
+
+    def fill_disk(self, node: int) -> None:
+        disk = self.node(node).disk
+        disk.capacity = disk.used_bytes() + RESERVE_BYTES - 1
+
+    def free_disk(self, node: int) -> None:
+        self.node(node).disk.capacity = None
+
+    def intercept(self, interception: Interception) -> None:
+        raise FaultUnavailableError(f"{interception}: simulated nodes have no Kafka listener; use `ottla.Embedded`")
+
+    def let_through(self, interception: Interception) -> None:
+        """Do nothing: no request is ever intercepted."""
+
+
+async def until(condition: Any, timeout_s: float, what: str) -> None:
+    """Wait in virtual time until `condition()` holds. Raises AssertionError, which names `what`."""
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + timeout_s
+    while not condition():
+        assert loop.time() < deadline_s, f"timed out after {timeout_s:g} virtual seconds, waiting for {what}"
+        await asyncio.sleep(0.01)

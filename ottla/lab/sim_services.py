@@ -1,0 +1,116 @@
+"""The gRPC services of a simulated broker, and the calls that they serve."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import grpc
+import grpc.aio
+
+from ottla.cluster.counters import RequestDurations
+from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.server import register_services
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.node.node import grpc_services
+from ottla.cluster.services.log_dirs import LogDirService
+from ottla.cluster.settings.endpoints import PEER
+from ottla.storage.disk import Disk
+
+
+class CallEnd(NamedTuple):
+    """The status of a call, which gRPC sends after the last response."""
+
+    code: grpc.StatusCode
+    details: str = ""
+    trailing_metadata: Sequence[tuple[str, str | bytes]] = ()
+
+    def error(self) -> grpc.aio.AioRpcError:
+        """Return the exception that the client raises."""
+        trailing = grpc.aio.Metadata(*self.trailing_metadata)
+        return grpc.aio.AioRpcError(self.code, grpc.aio.Metadata(), trailing, self.details)
+
+
+class SimCall:
+    """A call on the broker's side. It has the methods of grpc.aio.ServicerContext that the services use.
+
+    requests: messages that have arrived. answers: messages to deliver to the client, and finally a CallEnd.
+    """
+
+    def __init__(self, path: str, limit_s: float | None) -> None:
+        """limit_s: the client's timeout."""
+        self.path = path
+        self.requests: asyncio.Queue[bytes] = asyncio.Queue()
+        self.answers: asyncio.Queue[bytes | CallEnd] = asyncio.Queue()
+        self._ends_s = None if limit_s is None else asyncio.get_running_loop().time() + limit_s
+        self._handler: Any = None
+
+    async def answer(self, handler: Any) -> None:
+        """Serve the call with a gRPC method handler."""
+        self._handler = handler
+        end = CallEnd(grpc.StatusCode.UNAVAILABLE, "Socket closed")
+        try:
+            if handler.request_streaming:
+                await handler.stream_stream(None, self)
+            else:
+                await self.write(await handler.unary_unary(await self.read(), self))
+            end = CallEnd(grpc.StatusCode.OK)
+        except _AbortedError as aborted:
+            end = aborted.end
+        finally:
+            self.answers.put_nowait(end)
+
+    async def read(self) -> object:
+        """Return the next request."""
+        return self._handler.request_deserializer(await self.requests.get())
+
+    async def write(self, message: object) -> None:
+        """Send a response."""
+        self.answers.put_nowait(self._handler.response_serializer(message))
+
+    async def abort(self, code: grpc.StatusCode, details: str, trailing_metadata: Sequence[Any]) -> None:
+        """End the call with an error. Raises AbortError."""
+        raise _AbortedError(CallEnd(code, details, trailing_metadata))
+
+    def peer(self) -> str:
+        """Return the client's address."""
+        return "ipv4:127.0.0.1:50000"
+
+    def time_remaining(self) -> float | None:
+        """Return the seconds until the client's timeout."""
+        return None if self._ends_s is None else self._ends_s - asyncio.get_running_loop().time()
+
+
+class _AbortedError(grpc.aio.AbortError):
+    def __init__(self, end: CallEnd) -> None:
+        super().__init__()
+        self.end = end
+
+
+class _CallDetails(NamedTuple):
+    """The part of grpc.HandlerCallDetails by which a handler finds its method."""
+
+    method: str
+
+
+class SimServices:
+    """All gRPC services of one broker. They register here as they do with a grpc.aio.Server."""
+
+    def __init__(self, broker: Broker, disk: Disk) -> None:
+        self._handlers: list[grpc.GenericRpcHandler] = []
+        log_dir = LogDirService(
+            broker.config.log_dir, broker.replicas.partitions, broker.replicas.stray_logs, disk, broker.authorizer
+        )
+        memory = RequestMemory()
+        # Simulated nodes have one listener. A second one would make registrations longer and change histories.
+        services = grpc_services(broker, PEER, RequestDurations(), log_dir, memory)
+        register_services(self, memory, *services)
+
+    def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
+        """Register the methods of a service."""
+        self._handlers += handlers
+
+    async def answer(self, call: SimCall) -> None:
+        """Serve a call until it ends."""
+        details: Any = _CallDetails(call.path)
+        found = (each.service(details) for each in self._handlers)
+        await call.answer(next(each for each in found if each is not None))

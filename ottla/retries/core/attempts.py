@@ -1,0 +1,67 @@
+"""What is known about the attempts at a record. The retry log stores it, so that it survives the worker."""
+
+from typing import NamedTuple
+
+ABANDONED = "abandoned"
+"""The consumer ended while it had the record."""
+RUNNING = "running"
+"""The handler was called, and its result is not known."""
+ALONE = "alone"
+"""The same, and no other handler was running in the process."""
+OUTAGE = "outage"
+"""The handler failed during an outage."""
+
+CRASHES_TOGETHER = 2
+"""After this many crashes during its attempts, a record is tried alone, to find out whether it is the cause."""
+NOT_YET = -1
+
+
+class Attempts(NamedTuple):
+    """The attempts at one record. Times are in milliseconds since the epoch.
+
+    calls: of the handler so far. due_ms: when the next call is due. how: the state after the last call, see above.
+    excused: calls that do not count, because of an outage or because another record may have crashed the process.
+    failed_ms: the first failure. crashes: how many of the last calls ended with their process. proven: whether most
+    other keys that the handler has tried since the first failure have succeeded. reason: the last failure.
+    """
+
+    calls: int = 0
+    due_ms: int = 0
+    how: str = ""
+    excused: int = 0
+    failed_ms: int = NOT_YET
+    crashes: int = 0
+    proven: bool = False
+    reason: str = ""
+
+    @property
+    def counted(self) -> int:
+        """The number of calls that count towards the limit."""
+        return self.calls - self.excused
+
+    def begun(self, now_ms: int, due_ms: int, *, alone: bool, crashes: int) -> "Attempts":
+        """Return what to store before the handler is called. It applies if the process ends before the handler."""
+        return self._replace(
+            calls=self.calls + 1,
+            due_ms=due_ms,
+            how=ALONE if alone else RUNNING,
+            failed_ms=now_ms if self.failed_ms < 0 else self.failed_ms,
+            crashes=crashes,
+        )
+
+    def failed(self, now_ms: int, reason: str) -> "Attempts":
+        """Return the attempts after the handler has raised an exception."""
+        failed_ms = now_ms if self.failed_ms < 0 else self.failed_ms
+        return self._replace(calls=self.calls + 1, how="", failed_ms=failed_ms, crashes=0, reason=reason)
+
+    def inherited(self) -> "Attempts":
+        """Return the attempts as the next owner of the partition counts them.
+
+        If the last call ended with its process, it counts only if no other record can have been the cause.
+        """
+        if self.how == RUNNING:
+            return self._replace(how="", excused=self.excused + 1)
+        return self._replace(how="") if self.how == ALONE else self
+
+
+UNTRIED = Attempts()

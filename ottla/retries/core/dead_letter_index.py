@@ -1,0 +1,79 @@
+"""An index of a group's dead letters and their status, built from the dead-letter topic."""
+
+from collections.abc import Iterator
+from enum import StrEnum
+from typing import NamedTuple
+
+from ottla.retries.core.dead_letter_records import (
+    DeadLetterDecision,
+    DeadLetterRecord,
+    DeadLetterVerdict,
+    FailureReason,
+    RecordOrigin,
+    SourcePosition,
+)
+
+
+class DeadLetterStatus(StrEnum):
+    """The present status of a dead letter."""
+
+    WAITING = "waiting"
+    REDRIVEN = "redriven"
+    DISCARDED = "discarded"
+
+
+class DeadLetterEntry(NamedTuple):
+    """A dead letter without its value.
+
+    number: its offset in the dead-letter topic. at: the offset of the record that has its value: the dead letter
+    itself, or its last edited version. source: where the group has read the record.
+    """
+
+    number: int
+    origin: RecordOrigin
+    reason: FailureReason
+    key: bytes | None
+    died_ms: int
+    at: int
+    status: DeadLetterStatus
+    source: SourcePosition
+
+
+class DeadLetterIndex:
+    """Reads the dead-letter topic from its start, each record once and in order."""
+
+    def __init__(self) -> None:
+        self._entries: dict[int, DeadLetterEntry] = {}
+        self.read_to = 0
+        """The offset up to which the topic was read."""
+
+    def read(self, number: int, told: DeadLetterRecord | DeadLetterDecision | None) -> None:
+        """Process the next record of the topic."""
+        self.read_to = number + 1
+        if isinstance(told, DeadLetterRecord):
+            reason = told.reason._replace(trace="")
+            self._entries[number] = DeadLetterEntry(
+                *(number, told.origin, reason, told.key, told.died_ms, number, DeadLetterStatus.WAITING, told.source)
+            )
+        elif told is not None:
+            for each in told.about:
+                entry = self._entries.get(each)
+                if entry is not None:
+                    self._entries[each] = _decided(entry, told)
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def entries(self) -> Iterator[DeadLetterEntry]:
+        """Return all dead letters in the order in which they were written."""
+        yield from self._entries.values()
+
+    def entry(self, number: int) -> DeadLetterEntry | None:
+        """Return one dead letter, or None."""
+        return self._entries.get(number)
+
+
+def _decided(entry: DeadLetterEntry, decision: DeadLetterDecision) -> DeadLetterEntry:
+    if decision.verdict is DeadLetterVerdict.EDITED:
+        return entry._replace(at=decision.number, key=decision.key, status=DeadLetterStatus.WAITING)
+    return entry._replace(status=DeadLetterStatus(decision.verdict))

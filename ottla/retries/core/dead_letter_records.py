@@ -1,0 +1,221 @@
+"""The records of a dead-letter topic: the records that were given up, each with its origin and the reason, and the
+decisions that users made about them later.
+
+The headers of a dead letter have the names and formats of Spring Kafka's DeadLetterPublishingRecoverer, so that other
+tools can read them. A dead letter is identified by its offset in the topic, its number. A decision names dead letters
+by their numbers; the last decision about a dead letter counts.
+"""
+
+import struct
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
+from typing import NamedTuple
+
+from ottla.records.record import Header
+
+PREFIX = "kafka_dlt-"
+DECISION = "ottla-dead-letters-decision"
+ABOUT = "ottla-dead-letters-about"
+"""The numbers of dead letters, as text, separated by commas."""
+READ_FROM = "ottla-dead-letters-read-from"
+"""The topic, partition and offset where the group read a record that was a dead letter before, as text."""
+TIMESTAMP = "ottla-dead-letters-timestamp"
+"""The timestamp of an edited record, as text."""
+MESSAGE_MAX, TRACE_MAX = 1_000, 10_000
+_EXCEPTION = ("fqcn", "message", "stacktrace")
+
+
+class RecordOrigin(NamedTuple):
+    """The position of a record when it was given up for the first time, and the group that gave it up. topic_id: ""
+    if unknown.
+    """
+
+    topic: str
+    partition: int
+    offset: int
+    timestamp_ms: int
+    group: str
+    topic_id: str = ""
+
+
+class SourcePosition(NamedTuple):
+    """Where the group that gave up a record has read it. A redriven record goes back to the handlers of this topic."""
+
+    topic: str
+    partition: int
+    offset: int
+
+
+class FailureReason(NamedTuple):
+    """Why a record was given up.
+
+    exception: the qualified name of the exception's class. attempts: how often the handler was called. non_retryable:
+    more attempts would have been useless; this is not stored.
+    """
+
+    exception: str = ""
+    message: str = ""
+    trace: str = ""
+    attempts: int = 0
+    non_retryable: bool = False
+
+    def __str__(self) -> str:
+        """Return the text for a log line."""
+        return f"{self.exception}: {self.message}" if self.exception else self.message
+
+
+class DeadLetterRecord(NamedTuple):
+    """A record that was given up. headers: its original headers. died_ms: when it was given up, since the epoch.
+    read_from: None for a record that the group has read at its origin. A group that handles the dead letters of another
+    one has read them elsewhere.
+    """
+
+    number: int
+    origin: RecordOrigin
+    reason: FailureReason
+    key: bytes | None
+    value: bytes | None
+    headers: tuple[Header, ...]
+    died_ms: int
+    read_from: SourcePosition | None = None
+
+    @property
+    def source(self) -> SourcePosition:
+        """Return where the group has read the record."""
+        return self.read_from or SourcePosition(*self.origin[:3])
+
+    @property
+    def timestamp_ms(self) -> int:
+        """The timestamp of the record in its topic."""
+        return self.origin.timestamp_ms
+
+
+class DeadLetterVerdict(StrEnum):
+    """A user's decision about dead letters."""
+
+    EDITED = "edited"
+    """The key, value and headers of the decision replace those of the dead letter."""
+    REDRIVEN = "redriven"
+    """The handler gets the record again."""
+    DISCARDED = "discarded"
+    """The record is no longer wanted."""
+
+
+class DeadLetterDecision(NamedTuple):
+    """A decision about dead letters. Only EDITED has a key, a value, headers and the record's timestamp, and it is
+    about one dead letter.
+    """
+
+    number: int
+    verdict: DeadLetterVerdict
+    about: tuple[int, ...]
+    key: bytes | None
+    value: bytes | None
+    headers: tuple[Header, ...]
+    decided_ms: int
+    timestamp_ms: int = -1
+
+
+def dead_letter_headers(headers: Sequence[Header], origin: RecordOrigin, reason: FailureReason) -> list[Header]:
+    """Return the headers of a dead letter. A record that was given up before keeps its first origin."""
+    kept = [each for each in headers if not each[0].startswith(PREFIX) and each[0] != READ_FROM]
+    first: list[Header] = []
+    if _origin(dict(headers)) is not None:
+        position = f"{origin.topic} {origin.partition} {origin.offset}".encode()
+        first = [*_first_origin(headers), (READ_FROM, position)]
+    told = {
+        "exception-fqcn": reason.exception,
+        "exception-message": reason.message[:MESSAGE_MAX],
+        "exception-stacktrace": reason.trace[-TRACE_MAX:],
+        "attempts": str(reason.attempts),
+    }
+    return [
+        *kept,
+        *(first or _origin_headers(origin)),
+        *((PREFIX + name, text.encode()) for name, text in told.items() if text),
+    ]
+
+
+def decision_headers(
+    verdict: DeadLetterVerdict, about: Sequence[int], headers: Sequence[Header] = (), timestamp_ms: int = -1
+) -> list[Header]:
+    """Return the headers of a decision about dead letters. headers, timestamp_ms: those of the edited record."""
+    numbers = ",".join(map(str, about)).encode()
+    stamp = [] if timestamp_ms < 0 else [(TIMESTAMP, str(timestamp_ms).encode())]
+    return [(DECISION, verdict.encode()), (ABOUT, numbers), *stamp, *headers]
+
+
+def read(
+    number: int, timestamp_ms: int, key: bytes | None, value: bytes | None, headers: Sequence[Header]
+) -> DeadLetterRecord | DeadLetterDecision | None:
+    """Parse a record of the topic; returns None for a record that was not written by Ottla or Spring Kafka."""
+    found = dict(headers)
+    try:
+        if DECISION in found:
+            kept = tuple(each for each in headers if each[0] not in (DECISION, ABOUT, TIMESTAMP))
+            verdict = DeadLetterVerdict(_text(found, DECISION))
+            about = tuple(map(int, _text(found, ABOUT).split(",")))
+            stamp_ms = int(_text(found, TIMESTAMP) or -1)
+            return DeadLetterDecision(number, verdict, about, key, value, kept, timestamp_ms, stamp_ms)
+        origin = _origin(found)
+        attempts = int(_text(found, f"{PREFIX}attempts") or 0)
+        read_from = _read_from(found)
+    except ValueError:
+        return None
+    if origin is None:
+        return None
+    exception, message, trace = (_text(found, f"{PREFIX}exception-{name}") for name in _EXCEPTION)
+    own = [each for each in headers if not each[0].startswith(PREFIX) and each[0] != READ_FROM]
+    if read_from is not None:
+        # The record had these headers when the group read it.
+        own += _first_origin(headers)
+    reason = FailureReason(exception, message, trace, attempts)
+    return DeadLetterRecord(number, origin, reason, key, value, tuple(own), timestamp_ms, read_from)
+
+
+def _first_origin(headers: Sequence[Header]) -> list[Header]:
+    return [each for each in headers if each[0].startswith(f"{PREFIX}original-")]
+
+
+def _origin(found: Mapping[str, bytes | None]) -> RecordOrigin | None:
+    """Return the origin of a record that was given up; None for another record, or if its headers are damaged."""
+    try:
+        return RecordOrigin(
+            _text(found, f"{PREFIX}original-topic"),
+            _number(">i", found[f"{PREFIX}original-partition"]),
+            _number(">q", found[f"{PREFIX}original-offset"]),
+            _number(">q", found[f"{PREFIX}original-timestamp"]),
+            _text(found, f"{PREFIX}original-consumer-group"),
+            _text(found, f"{PREFIX}original-topic-id"),
+        )
+    except (KeyError, struct.error):
+        return None
+
+
+def _read_from(found: Mapping[str, bytes | None]) -> SourcePosition | None:
+    """Return where the group has read a former dead letter. Raises ValueError for a damaged header."""
+    if READ_FROM not in found:
+        return None
+    topic, partition, offset = _text(found, READ_FROM).split(" ")
+    return SourcePosition(topic, int(partition), int(offset))
+
+
+def _origin_headers(origin: RecordOrigin) -> list[Header]:
+    told = {
+        "topic": origin.topic.encode(),
+        "partition": struct.pack(">i", origin.partition),
+        "offset": struct.pack(">q", origin.offset),
+        "timestamp": struct.pack(">q", origin.timestamp_ms),
+        "consumer-group": origin.group.encode(),
+        "topic-id": origin.topic_id.encode(),
+    }
+    return [(f"{PREFIX}original-{name}", value) for name, value in told.items() if value]
+
+
+def _text(found: Mapping[str, bytes | None], name: str) -> str:
+    return (found.get(name) or b"").decode(errors="replace")
+
+
+def _number(form: str, found: bytes | None) -> int:
+    number: int = struct.unpack(form, found or b"")[0]
+    return number

@@ -1,0 +1,376 @@
+"""Decides for one partition of a group which record runs next, which ones go to the retry log, and what to commit.
+
+The engine is told what has happened and says what to do: `begin` returns calls of the handler, `take` returns what to
+write. One record of each key runs at a time, and only after all earlier records of its key are finished, those in the
+retry log included.
+"""
+
+from collections import deque
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+
+from ottla.retries.core.actions import (
+    CollectDeadLetters,
+    HandlerCall,
+    ResolveRetry,
+    RetryAction,
+    SendToDeadLetters,
+    StoreAttempt,
+    StoreForRetry,
+)
+from ottla.retries.core.attempts import ABANDONED, CRASHES_TOGETHER, OUTAGE, Attempts
+from ottla.retries.core.handler_health import HandlerHealth
+from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, AfterDeadLetter, PendingRecord
+from ottla.retries.core.key_scheduler import HandlerLimits, KeyScheduler
+from ottla.retries.core.pending_records import PendingRecords
+from ottla.retries.core.pending_writes import PendingWrites
+from ottla.retries.core.policy import Failure, Retry
+from ottla.retries.core.process_calls import PartitionCalls
+from ottla.retries.core.record_moves import RecordMoves
+from ottla.retries.core.redrive import Redrive
+from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord
+from ottla.retries.core.retry_log_state import RecordLocation, RetryingRecord, RetryLogState
+from ottla.retries.core.retry_summary import RetrySummary
+from ottla.retries.core.source_progress import SourceProgress
+
+WAITING_MAX = 100_000
+"""The maximum number of unfinished records, each of half a kilobyte; beyond it, the partition stops fetching."""
+
+
+class RetryEngine:
+    """Decides about the records of one partition, starting from the retry log's state and the last commit."""
+
+    def __init__(
+        self,
+        retry: Retry,
+        retry_state: RetryLogState,
+        committed: int,
+        metadata: str,
+        limits: HandlerLimits | None = None,
+        health: HandlerHealth | None = None,
+        calls: PartitionCalls | None = None,
+    ) -> None:
+        """health: shared by all partitions of the handler. calls: those of the process that the handlers run in. None:
+        they run elsewhere, so the end of this process does not make a record suspicious.
+        """
+        self._retry = retry
+        self._retry_state = retry_state
+        self._limits = limits or HandlerLimits()
+        self._health = health or HandlerHealth(retry)
+        self._crashes_count = calls is not None
+        self._records = PendingRecords()
+        self._progress = SourceProgress(committed, metadata)
+        self._writes = PendingWrites()
+        self._attempt_logged: deque[PendingRecord] = deque()
+        crashes_unseen = retry_state.claims_in_vain >= CRASHES_TOGETHER and not retry_state.has_suspects
+        careful = self._limits.window if self._crashes_count and crashes_unseen else 0
+        self._scheduler = KeyScheduler(self._limits, self._health, calls or PartitionCalls(), careful)
+        self._moves = RecordMoves(
+            retry.after_exhaustion, retry_state, self._records, self._progress, self._writes, self._scheduler
+        )
+        self._moves.restore()
+
+    # What to do.
+
+    def begin(self, now_ms: int) -> HandlerCall | None:
+        """Return the next call of the handler, if one may begin now."""
+        if self._attempt_logged:
+            return self._call(self._attempt_logged.popleft())
+        while (item := self._scheduler.next(now_ms)) is not None:
+            if item.tries.crashes and self._is_given_up(item, now_ms):
+                self._scheduler.share(item)
+                self._moves.give_up(item)
+                continue
+            # Of records that are handled one by one, only the last can be the cause of a crash.
+            crashes = max(item.tries.crashes, self._scheduler.is_careful) + 1 if self._crashes_count else 0
+            if not self._scheduler.begin(item, now_ms):
+                return self._call(item)
+            due_ms = now_ms + self._retry.backoff.after(item.tries.calls + 1)
+            self._writes.begin_attempt(item, item.tries.begun(now_ms, due_ms, alone=item.alone, crashes=crashes))
+        return None
+
+    def _call(self, item: PendingRecord) -> HandlerCall:
+        item.called = True
+        if self._limits.together:
+            self._scheduler.first(item.queue)
+        tries = item.tries
+        alone = tries.how == ABANDONED and tries.counted + 1 >= self._retry.attempts
+        # This is what HandlerCall(...) does, in a third of the time.
+        return tuple.__new__(HandlerCall, (item.offset, tries.calls + 1, item.place, alone))
+
+    def take(self) -> list[RetryAction]:
+        """Return what to write, in this order. Each action is returned once."""
+        return self._writes.take()
+
+    @property
+    def has_acts(self) -> bool:
+        """Whether `take` would return actions."""
+        return bool(self._writes.actions)
+
+    def advance_to(self, now_ms: int) -> None:
+        """Advance the time, so that `next_due_ms` is later than `now_ms` even if `begin` was not called."""
+        self._scheduler.advance_to(now_ms)
+
+    @property
+    def next_due_ms(self) -> int:
+        """When `begin` may return a call although nothing else has happened."""
+        return self._scheduler.next_due_ms
+
+    @property
+    def room(self) -> int:
+        """How many more records the engine accepts."""
+        if self._is_full:
+            return 0
+        if self._health.is_outage and (self._scheduler.has_untried or self._health.is_general):
+            # Records are only needed to find out whether other keys succeed.
+            return 0
+        return self._limits.window - self._progress.unfinished
+
+    @property
+    def _is_full(self) -> bool:
+        waiting = len(self._records) >= WAITING_MAX or self._progress.unfinished >= self._limits.window
+        return waiting or self._progress.is_full
+
+    def position(self) -> tuple[int, str]:
+        """Return what to commit: the first unfinished offset, and as metadata the finished records beyond it and what
+        waits for a retry.
+        """
+        return self._progress.position(
+            RetrySummary(self.waiting_for_retry, self._scheduler.next_retry_ms, self.is_outage)
+        )
+
+    @property
+    def first_unfinished(self) -> int:
+        """The first offset that is neither processed nor in the retry log."""
+        return self._progress.first_unfinished
+
+    @property
+    def waiting_for_retry(self) -> int:
+        """The number of records in the retry log. Other threads may read it."""
+        return max(0, len(self._records) - self._progress.unfinished)
+
+    # What has happened.
+
+    def fetched(self, records: Iterable[tuple[int, bytes | None, int]]) -> None:
+        """Add records of the source in their order: offset, key, and when they are due, 0 for at once."""
+        for offset, key, due_ms in records:
+            if not self._progress.fetch(offset):
+                continue
+            if self._retry_state.is_over(offset, key):
+                self._progress.finish(offset)
+                continue
+            item = self._records.add(offset, key)
+            if due_ms:
+                item.tries = Attempts(due_ms=due_ms)
+            tried = self._retry_state.tried.get(offset)
+            if tried is not None:
+                item.tries = tried.inherited()
+                if item.tries.calls >= self._retry.in_memory and not item.queue.in_retry_log:
+                    item.queue.in_retry_log = True
+                    self._moves.settle(item.queue)
+                    continue
+            self._moves.arrive(item)
+
+    def succeeded(self, offset: int) -> None:
+        """Note that the handler returned."""
+        item = self._records[offset]
+        self._scheduler.end(item)
+        if self._health.needs_successes:
+            self._health.succeeded(self._name(item), item.began_ms)
+        items = item.queue.items
+        behind = items[1] if len(items) > 1 else None
+        if item.stage is IN_RETRY_LOG or item.stored is not None:
+            # Without this, the record would be suspected if another one crashes the process before the next commit.
+            self._writes.resolve(item, Resolution.DONE)
+        if item.stage is HERE or (behind is not None and behind.stage is IN_RETRY_LOG):
+            # The next record need not wait until ResolveRetry is written, because its own StoreAttempt is written after
+            # it.
+            self._moves.over(item)
+
+    def failed(self, offset: int, failure: Failure, now_ms: int) -> bool:
+        """Note that the handler raised an exception. Returns whether the record is given up."""
+        item = self._records[offset]
+        self._scheduler.end(item)
+        item.tries = item.tries.failed(now_ms, failure.reason)
+        if failure.after_ms is None and not failure.non_retryable:
+            self._health.failed(self._name(item), item.began_ms, now_ms)
+        if failure.non_retryable or item.unwanted or self._is_given_up(item, now_ms, undecodable=failure.undecodable):
+            self._moves.give_up(item)
+            return True
+        pause_ms = failure.after_ms
+        if pause_ms is None:
+            # Calls that do not count prolong the pause, too, until the handler pauses as a whole.
+            calls = item.tries.counted if self._health.is_outage else item.tries.counted or item.tries.calls
+            pause_ms = self._retry.backoff.after(max(1, calls))
+            if self._health.is_outage:
+                pause_ms = max(pause_ms, self._health.pause_ms)
+                self._scheduler.paused_until_ms = now_ms + pause_ms
+        item.tries = item.tries._replace(due_ms=now_ms + pause_ms)
+        if failure.kept or item.stage is IN_RETRY_LOG or item.stored is not None:
+            self._writes.note_attempts(item)
+        self._wait(item)
+        return False
+
+    def _is_given_up(self, item: PendingRecord, now_ms: int, *, undecodable: bool = False) -> bool:
+        """Return whether a record is given up that has failed, or has crashed its process.
+
+        It is, if it has no attempts left and most other keys that were tried since its first failure have succeeded.
+        If not, the handler itself fails: this is an outage, in which attempts do not count.
+        """
+        tries = item.tries
+        others_succeed = self._health.others_succeed(self._name(item), tries.failed_ms)
+        if others_succeed is not None:
+            item.tries = tries = tries._replace(proven=others_succeed)
+        is_last = tries.counted >= self._retry.attempts
+        if others_succeed is False:
+            # This is an outage that nobody has noticed yet.
+            is_last = tries.calls >= self._retry.attempts
+            item.tries = tries = tries._replace(excused=tries.calls)
+        if tries.proven:
+            return is_last or undecodable
+        if is_last:
+            self._health.begin_outage(now_ms)
+        if not self._health.is_outage:
+            return False
+        item.tries = tries._replace(excused=tries.calls, how=OUTAGE)
+        return tries.calls >= self._retry.attempts and self._health.is_too_long(tries.failed_ms, now_ms)
+
+    def _name(self, item: PendingRecord) -> Hashable:
+        """Return what distinguishes the record's key from those of other partitions."""
+        key = item.queue.key
+        return (id(self), item.offset) if key is None else key
+
+    def await_acknowledgment(self, offset: int, *, has_memory: bool) -> int:
+        """Note that the handler has returned, and settles the record later. Returns how many such records there are if
+        nothing else can be handled before one of them is settled, else 0. has_memory: whether more may be fetched.
+        """
+        scheduler = self._scheduler
+        scheduler.await_acknowledgment(self._records[offset])
+        return scheduler.unacknowledged if scheduler.is_idle and (self._is_full or not has_memory) else 0
+
+    def returned(self, offset: int) -> None:
+        """Note that the caller cancelled the call: it does not count as an attempt."""
+        item = self._records[offset]
+        self._scheduler.end(item)
+        if item.stage is IN_RETRY_LOG or item.stored is not None:
+            self._writes.note_attempts(item)
+        self._wait(item)
+
+    def abandoned(self, offset: int, now_ms: int, *, alone: bool) -> bool:
+        """Note that a consumer ended without a result for the record. Returns whether the record is given up.
+
+        This counts as an attempt. But any record in flight may be the reason why the consumer ended, so a record is
+        given up for this only if it was the only one, which `alone` says; it gets its last attempt alone.
+        """
+        item = self._records[offset]
+        self._scheduler.end(item)
+        tries = item.tries = item.tries._replace(calls=item.tries.calls + 1, how=ABANDONED)
+        if tries.counted >= self._retry.attempts:
+            if alone:
+                self._moves.give_up(item)
+                return True
+            tries = item.tries = tries._replace(excused=tries.excused + 1)
+        if tries.counted + 1 == self._retry.attempts:
+            # Other records go first, since this one may end the next consumer, too.
+            item.tries = tries._replace(due_ms=now_ms + self._retry.backoff.after(tries.calls))
+        self._writes.note_attempts(item)
+        self._wait(item)
+        return False
+
+    def _wait(self, item: PendingRecord) -> None:
+        """Have the record wait until it is due: in memory if that is soon, else in the retry log."""
+        tries = item.tries
+        if tries.failed_ms >= 0 and (
+            tries.calls >= self._retry.in_memory or tries.due_ms - tries.failed_ms > self._retry.in_memory_ms
+        ):
+            item.queue.in_retry_log = True
+        self._moves.settle(item.queue)
+
+    def written(self, act: RetryAction, at: int) -> None:
+        """Note that an action was completed. at: the offset of the record in its topic."""
+        if isinstance(act, CollectDeadLetters):
+            return
+        item = self._records.get(act.offset)
+        if item is None or (isinstance(act, ResolveRetry) and item.dead_letter != act.dead_letter):
+            # The record was finished before the action was written.
+            return
+        match act:
+            case StoreForRetry():
+                self._moves.stored(item, RecordLocation(at))
+            case StoreAttempt():
+                if act.begins:
+                    self._attempt_logged.append(item)
+            case ResolveRetry():
+                if act.how is Resolution.CLOSED:
+                    item.queue.follows = AfterDeadLetter.CLOSED
+                self._moves.over(item)
+            case SendToDeadLetters():
+                self._moves.given_up(item, follows=act.follows)
+
+    def moved(self, offset: int, place: RecordLocation) -> None:
+        """Note that a record was copied within the retry log."""
+        item = self._records.get(offset)
+        if item is not None and item.stage is IN_RETRY_LOG:
+            item.place = place
+
+    def redriven(self, key: bytes | None, wanted: Redrive) -> None:
+        """Apply a record of the retry log that redrives or discards dead letters."""
+        self._moves.redriven(key, wanted)
+
+    def close(self) -> None:
+        """Release memory; the engine is not used afterwards."""
+        self._records.clear()
+
+    # Questions about the present state.
+
+    @property
+    def redriven_dead_letters(self) -> set[int]:
+        """The numbers of dead letters that were redriven; the caller may remove those whose decision is written."""
+        return self._moves.redriven_dead_letters
+
+    def in_retry_log(self) -> Iterator[RetryingRecord]:
+        """Return the records that wait in the retry log, in the order of the source."""
+        return self._records.in_retry_log()
+
+    def counted(self) -> Iterator[RetryLogRecord]:
+        """Return attempts at records that are not in the retry log and whose consumer abandoned them."""
+        return self._records.counted()
+
+    def closed(self) -> Sequence[tuple[bytes, int]]:
+        """Return the keys whose new records go to the dead letters, as in `RetryLogState.closed`."""
+        return self._records.closed()
+
+    def needs(self, offset: int) -> bool:
+        """Return whether a record's data in the source is still needed: to handle it, or to copy it elsewhere."""
+        item = self._records.get(offset)
+        return item is not None and item.stage is not IN_RETRY_LOG
+
+    def is_finished(self, offset: int) -> bool:
+        """Return whether a record was fetched and is finished."""
+        return self._progress.was_fetched(offset) and self._records.get(offset) is None
+
+    def place_of(self, offset: int) -> RecordLocation | None:
+        """Return where the copy of a record in the retry log is now."""
+        return self._records[offset].place
+
+    def due_ms(self, offset: int) -> int:
+        """Return when an unfinished record that has failed is due again."""
+        return self._records[offset].tries.due_ms
+
+    def key_of(self, offset: int) -> bytes | int:
+        """Return the key of an unfinished record, or its offset if it has none."""
+        return self._records[offset].queue.name
+
+    @property
+    def waiting(self) -> int:
+        """The number of unfinished records, in memory and in the retry log."""
+        return len(self._records)
+
+    @property
+    def unacknowledged(self) -> int:
+        """The number of records whose handlers have returned without settling them."""
+        return self._scheduler.unacknowledged
+
+    @property
+    def is_outage(self) -> bool:
+        """Whether the handler fails, and not only its records, so that the partition waits."""
+        return self._health.is_outage and len(self._records) > 0

@@ -1,0 +1,118 @@
+"""Stores in a commit's metadata which records beyond the committed offset are finished.
+
+Handlers of different keys finish in any order, and a group commits one offset: the lowest that is not finished.
+Without this metadata, the records finished beyond it would run again after a crash.
+"""
+
+import base64
+import binascii
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+MAGIC = "ottla1:"
+"""Metadata with another prefix was not written by Ottla and is ignored."""
+
+
+class OffsetRange(NamedTuple):
+    """A range of offsets; `end` is exclusive."""
+
+    start: int
+    end: int
+
+
+class FinishedOffsets:
+    """The set of finished offsets: all below `low`, and ranges beyond it."""
+
+    def __init__(self, low: int, spans: Iterable[OffsetRange] = ()) -> None:
+        self.low = low
+        self._end_of: dict[int, int] = {}
+        self._start_of: dict[int, int] = {}
+        for span in spans:
+            self.add(*span)
+
+    def add(self, start: int, end: int) -> None:
+        """Add offsets from start to end, exclusive. None of them may be finished already."""
+        if start == self.low:
+            self.low = self._end_of.pop(end, end)
+            self._start_of.pop(self.low, None)
+            return
+        before = self._start_of.pop(start, None)
+        if before is not None:
+            start = before
+        after = self._end_of.pop(end, None)
+        if after is not None:
+            end = after
+        self._end_of[start] = end
+        self._start_of[end] = start
+
+    def fill(self, start: int, end: int) -> None:
+        """Add offsets from start to end, exclusive. Some of them may be finished already."""
+        for span in self.spans:
+            if span.start < end and span.end > start:
+                if start < span.start:
+                    self.add(start, span.start)
+                start = max(start, span.end)
+        if start < end:
+            self.add(start, end)
+
+    def __contains__(self, offset: int) -> bool:
+        return offset < self.low or any(a <= offset < b for a, b in self._end_of.items())
+
+    @property
+    def count(self) -> int:
+        """The number of ranges beyond `low`."""
+        return len(self._end_of)
+
+    @property
+    def spans(self) -> Sequence[OffsetRange]:
+        """The ranges beyond `low`, sorted."""
+        return [OffsetRange(start, end) for start, end in sorted(self._end_of.items())]
+
+
+def encode(committed: int, spans: Iterable[OffsetRange], summary: str = "") -> str:
+    """Encode sorted ranges beyond the committed offset, and the text of a `RetrySummary`, as metadata; "" if empty."""
+    numbers = bytearray()
+    at = committed
+    for span in spans:
+        _put(numbers, span.start - at)
+        _put(numbers, span.end - span.start)
+        at = span.end
+    return MAGIC + base64.b64encode(numbers).decode() + summary if numbers or summary else ""
+
+
+def decode(committed: int, metadata: str) -> Sequence[OffsetRange]:
+    """Decode metadata from `encode`. Returns nothing for foreign or damaged metadata: the records then run again."""
+    if not metadata.startswith(MAGIC):
+        return ()
+    try:
+        numbers = _numbers(base64.b64decode(metadata[len(MAGIC) :].partition(";")[0], validate=True))
+    except (binascii.Error, ValueError):
+        return ()
+    found = []
+    at = committed
+    for gap, length in zip(numbers[::2], numbers[1::2], strict=False):
+        if gap <= 0 or length <= 0:
+            return ()
+        found.append(OffsetRange(at + gap, at + gap + length))
+        at = found[-1].end
+    return found
+
+
+def _put(target: bytearray, number: int) -> None:
+    while number > 127:
+        target.append(number & 127 | 128)
+        number >>= 7
+    target.append(number)
+
+
+def _numbers(data: bytes) -> list[int]:
+    found, number, shift = [], 0, 0
+    for byte in data:
+        number |= (byte & 127) << shift
+        shift += 7
+        if byte < 128:
+            found.append(number)
+            number = shift = 0
+    if shift or len(found) % 2:
+        raise ValueError("cut off")
+    return found

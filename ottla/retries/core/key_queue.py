@@ -1,0 +1,92 @@
+"""The unfinished records of one key, in the order in which they are handled."""
+
+from enum import Enum
+
+import msgspec
+
+from ottla.retries.core.attempts import NOT_YET, UNTRIED, Attempts
+from ottla.retries.core.redrive import RedrivenRecord
+from ottla.retries.core.retry_log_records import FROM_SOURCE
+from ottla.retries.core.retry_log_state import RecordLocation
+
+
+class RecordStage(Enum):
+    """Where a record is."""
+
+    HERE = 0
+    LEAVING = 1
+    """The record is being copied to the retry log."""
+    IN_RETRY_LOG = 2
+
+
+HERE, LEAVING, IN_RETRY_LOG = RecordStage
+# In Python 3.11, `RecordStage.HERE` takes nine times as long as a global variable, and each record needs it ten times.
+
+
+class AfterDeadLetter(Enum):
+    """How a dead letter affects later records of its key, if it does."""
+
+    CLOSED = 1
+    """Later records also go to the dead letters."""
+    OPENING = 2
+    """The dead letters are being redriven, and the key waits until all of them are known."""
+
+
+class PendingRecord(msgspec.Struct, eq=False):
+    """A record that is not finished.
+
+    runs: it is being handled. called: its handler was called. unacknowledged: the handler has returned and settles the
+    record later, so it occupies no slot. leaves: the record that resolves it is being written.
+    """
+
+    offset: int
+    queue: "KeyQueue"
+    stage: RecordStage = HERE
+    place: RecordLocation | None = None
+    dead_letter: int = FROM_SOURCE
+    tries: Attempts = UNTRIED
+    stored: Attempts | None = None
+    """What the retry log says while the handler runs, if it was written before."""
+    began_ms: int = 0
+    runs: bool = False
+    called: bool = False
+    unacknowledged: bool = False
+    alone: bool = False
+    leaves: bool = False
+    given_up: bool = False
+    unwanted: bool = False
+    """A user has given it up while it was running."""
+    again: RedrivenRecord | None = None
+    """The dead letter to redrive once the record has left."""
+
+    @property
+    def moves(self) -> bool:
+        """Whether the record runs or is being written."""
+        return self.runs or self.leaves or self.stage is LEAVING
+
+
+class KeyQueue(msgspec.Struct, eq=False):
+    """A queue of unfinished records. name: the key, or the offset of a record without one. in_retry_log: new records go
+    to the retry log, too.
+    """
+
+    name: bytes | int
+    items: list[PendingRecord] = []
+    """Most keys have one record. For these, a list takes a fraction of the time and memory of a deque."""
+    in_retry_log: bool = False
+    follows: AfterDeadLetter | None = None
+    read_to: int = NOT_YET
+    """The offset up to which the redriven dead letters were read."""
+
+    @property
+    def key(self) -> bytes | None:
+        """The key, or None for a record without one."""
+        return self.name if isinstance(self.name, bytes) else None
+
+    def insert(self, item: PendingRecord) -> None:
+        """Insert a record by its offset, but after records that run or are being written."""
+        items = self.items
+        index = 0
+        while index < len(items) and (items[index].runs or items[index].leaves or items[index].offset < item.offset):
+            index += 1
+        items.insert(index, item)

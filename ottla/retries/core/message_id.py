@@ -1,0 +1,60 @@
+"""What identifies a message for good: retries, dead letters and the outbox may write it to a log again."""
+
+import re
+import struct
+from collections.abc import Mapping, Sequence
+from hashlib import sha256
+
+from ottla.records.record import Header
+from ottla.retries.core.dead_letter_records import PREFIX, RecordOrigin
+
+OUTBOX_ID = "ottla-outbox-id"
+"""The header with the unique id of a record from an outbox, which may send it twice."""
+RETRY_ORIGIN, DEAD_LETTER_ORIGIN = "kafka_original-", f"{PREFIX}original-"
+"""The beginnings of the headers in which a copy says where the message was before."""
+COPIES = re.compile(r"-retry(-\d+)?|-dlt|\.DLT")
+"""What Spring Kafka and Ottla append to a topic's name for its retry topics and dead letters."""
+READABLE = re.compile(rb"[\w.:-]{1,64}")
+
+
+def message_id(position: RecordOrigin, headers: Sequence[Header]) -> str:
+    """Return the id of the message that was read at a position. It begins with the topic that the message was first
+    written to, so that a message which is forwarded to another topic gets another id.
+    """
+    # A retry topic's record may become a dead letter, and a dead-letter topic may have retry topics.
+    for prefix in (RETRY_ORIGIN, DEAD_LETTER_ORIGIN, RETRY_ORIGIN):
+        position = _before(position, headers, prefix)
+    outbox_id = next((value for name, value in reversed(headers) if name == OUTBOX_ID), None)
+    if outbox_id:
+        told = outbox_id.decode() if READABLE.fullmatch(outbox_id) else sha256(outbox_id).hexdigest()
+        return f"{position.topic}/{told}"
+    topic, partition, offset, timestamp_ms, _, topic_id = position
+    return f"{topic}/{partition}/{offset}/{timestamp_ms}/{topic_id}"
+
+
+def _before(position: RecordOrigin, headers: Sequence[Header], prefix: str) -> RecordOrigin:
+    """Return where a copy was before. Programs that forward a record often keep its headers, so they count only in
+    topics for copies.
+    """
+    # The first header of a name is the oldest.
+    told = {name.removeprefix(prefix): value or b"" for name, value in reversed(headers) if name.startswith(prefix)}
+    topic = told.get("topic", b"").decode(errors="replace")
+    if not topic or not _has_copies_of(position.topic, topic):
+        return position
+    try:
+        return _origin(topic, told)
+    except (KeyError, struct.error):
+        return position
+
+
+def _has_copies_of(topic: str, origin: str) -> bool:
+    return topic.endswith(".dead-letters") or (
+        topic.startswith(origin) and COPIES.fullmatch(topic, len(origin)) is not None
+    )
+
+
+def _origin(topic: str, told: Mapping[str, bytes]) -> RecordOrigin:
+    (partition,) = struct.unpack(">i", told["partition"])
+    (offset,) = struct.unpack(">q", told["offset"])
+    (timestamp_ms,) = struct.unpack(">q", told["timestamp"])
+    return RecordOrigin(topic, partition, offset, timestamp_ms, "", told.get("topic-id", b"").decode(errors="replace"))

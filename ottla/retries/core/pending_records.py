@@ -1,0 +1,101 @@
+"""The unfinished records of a partition, by offset and by key."""
+
+from collections.abc import Iterator, Sequence
+
+from ottla.retries.core.attempts import ABANDONED
+from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, KeyQueue, PendingRecord
+from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, attempt_mark
+from ottla.retries.core.retry_log_state import RetryingRecord
+
+
+class PendingRecords:
+    """Finds records by their offset, and the queue of each key. A record without a key has its own queue."""
+
+    def __init__(self) -> None:
+        self._items: dict[int, PendingRecord] = {}
+        self._queues: dict[bytes | int, KeyQueue] = {}
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def __getitem__(self, offset: int) -> PendingRecord:
+        return self._items[offset]
+
+    def get(self, offset: int) -> PendingRecord | None:
+        """Return an unfinished record."""
+        return self._items.get(offset)
+
+    def queue(self, name: bytes | int) -> KeyQueue:
+        """Return the queue of a key, or a new one. name: as in `KeyQueue`."""
+        queue = self._queues.get(name)
+        if queue is None:
+            queue = self._queues[name] = KeyQueue(name)
+        return queue
+
+    def known_queue(self, name: bytes | int) -> KeyQueue | None:
+        """Return the queue of a key, if it has one."""
+        return self._queues.get(name)
+
+    def queues(self) -> Iterator[KeyQueue]:
+        """Return all queues."""
+        yield from self._queues.values()
+
+    def add(self, offset: int, key: bytes | None) -> PendingRecord:
+        """Add a record behind the others of its key."""
+        name = offset if key is None else key
+        queue = self._queues.get(name)
+        if queue is None:
+            queue = self.queue(name)
+        item = self._items[offset] = PendingRecord(offset, queue)
+        queue.items.append(item)
+        return item
+
+    def insert(self, offset: int, key: bytes | None) -> PendingRecord:
+        """Add a record to its key by its offset."""
+        queue = self.queue(offset if key is None else key)
+        item = self._items[offset] = PendingRecord(offset, queue)
+        queue.insert(item)
+        return item
+
+    def remove(self, item: PendingRecord) -> None:
+        """Remove a finished record."""
+        items = item.queue.items
+        if items[0] is item:
+            del items[0]
+        else:
+            items.remove(item)
+        del self._items[item.offset]
+
+    def drop_if_unused(self, queue: KeyQueue) -> None:
+        """Forget a key without records, unless a dead letter still affects it."""
+        if not queue.items and queue.follows is None:
+            del self._queues[queue.name]
+
+    def clear(self) -> None:
+        """Release memory; the records are not used afterwards. Queues and their items refer to each other."""
+        for queue in self._queues.values():
+            queue.items.clear()
+
+    # What the retry log must contain.
+
+    def in_retry_log(self) -> Iterator[RetryingRecord]:
+        """Return the records that wait in the retry log, in the order of the source."""
+        for offset, item in sorted(self._items.items()):
+            if item.stage is IN_RETRY_LOG and item.place is not None:
+                mark = attempt_mark(RetryRecordType.IN_RETRY_LOG, offset, item.dead_letter, item.stored or item.tries)
+                yield RetryingRecord(item.queue.key, mark, item.place)
+
+    def counted(self) -> Iterator[RetryLogRecord]:
+        """Return the attempts at records that are not in the retry log, if their consumer or process has ended."""
+        for offset, item in sorted(self._items.items()):
+            tries = item.stored or item.tries
+            if item.stage is HERE and (tries.crashes or tries.how == ABANDONED):
+                yield attempt_mark(RetryRecordType.ATTEMPT, offset, item.dead_letter, tries)
+
+    def closed(self) -> Sequence[tuple[bytes, int]]:
+        """Return the keys whose new records go to the dead letters, as in `RetryLogState.closed`."""
+        return [
+            (queue.key, queue.read_to)
+            for queue in self._queues.values()
+            if queue.follows is not None and queue.key is not None
+        ]

@@ -1,0 +1,107 @@
+"""The retry policy: when a record is tried again, and when it is given up."""
+
+from enum import StrEnum
+from typing import NamedTuple
+
+from ottla.durations import Duration, milliseconds
+from ottla.errors import ErrorCode, OttlaError
+
+
+class RetryError(OttlaError, ValueError):
+    """Invalid retry settings."""
+
+    code = ErrorCode.INVALID_CONFIG
+
+
+class AfterExhaustion(StrEnum):
+    """Determines what happens to a key after one of its records was given up."""
+
+    SKIP = "skip"
+    """The record goes to the dead letters, and the key continues."""
+    FOLLOW = "follow"
+    """Later records of the key also go to the dead letters, untried, until these are redriven or discarded."""
+    BLOCK = "block"
+    """The key waits until a user redrives or discards the dead letter."""
+
+
+class Exponential:
+    """Exponential backoff with a limit: `Exponential("200ms", "1m")`."""
+
+    def __init__(self, first: Duration = "1s", most: Duration = "1m", factor: float = 2.0) -> None:
+        """Raises DurationError, and RetryError if the delays would decrease."""
+        self.first_ms = milliseconds(first, "Exponential(first)")
+        self.most_ms = milliseconds(most, "Exponential(most)")
+        self.factor = factor
+        if factor < 1 or self.most_ms < self.first_ms:
+            raise RetryError(f"Exponential({first!r}, {most!r}, {factor:g}) would have decreasing delays")
+
+    def __repr__(self) -> str:
+        return f"Exponential({self.first_ms}ms, {self.most_ms}ms, {self.factor:g})"
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Exponential) and vars(self) == vars(other)
+
+    __hash__ = None  # type: ignore[assignment]
+
+    def after(self, attempts: int) -> int:
+        """Return the delay in milliseconds after this many failures."""
+        # Larger exponents overflow a float.
+        steps = min(attempts - 1, 64)
+        return int(min(self.first_ms * self.factor**steps, self.most_ms))
+
+
+class Retry:
+    """Configures how often a record is tried, how long to wait between attempts, and what happens after the last."""
+
+    def __init__(
+        self,
+        attempts: int = 10,
+        backoff: Exponential | None = None,
+        *,
+        after_exhaustion: AfterExhaustion | str = AfterExhaustion.SKIP,
+        non_retryable: type[BaseException] | tuple[type[BaseException], ...] = (),
+        outage_timeout: Duration = "24h",
+        in_memory: int = 3,
+        in_memory_for: Duration = "5s",
+    ) -> None:
+        """attempts: the total number of calls of the handler. non_retryable: exceptions after which a record is given
+        up at once. after_exhaustion: "skip", "follow" or "block", see AfterExhaustion. outage_timeout: a record without
+        attempts left is only given up if most other keys that were tried since have succeeded. Otherwise this is an
+        outage, and it is given up after this time. "0s": it is always given up after its last attempt. in_memory,
+        in_memory_for: the number and duration of the attempts before a record is copied to the retry log. Raises
+        RetryError and DurationError.
+        """
+        self.attempts = attempts
+        self.backoff = backoff or Exponential()
+        self.non_retryable = non_retryable if isinstance(non_retryable, tuple) else (non_retryable,)
+        self.outage_timeout_ms = milliseconds(outage_timeout, "Retry(outage_timeout)")
+        self.in_memory = in_memory
+        self.in_memory_ms = milliseconds(in_memory_for, "Retry(in_memory_for)")
+        if attempts < 1 or in_memory < 1:
+            raise RetryError(f"Retry(attempts={attempts}, in_memory={in_memory}): at least one attempt is required")
+        try:
+            self.after_exhaustion = AfterExhaustion(after_exhaustion)
+        except ValueError:
+            raise RetryError(
+                f"Retry(after_exhaustion={after_exhaustion!r}) must be one of {', '.join(AfterExhaustion)}"
+            ) from None
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Retry) and vars(self) == vars(other)
+
+    __hash__ = None  # type: ignore[assignment]
+
+
+class Failure(NamedTuple):
+    """How a call failed.
+
+    non_retryable: the record is given up at once. after_ms: the delay that the handler asked for. kept: log the
+    attempt, so that it also counts after the partition has moved to another member. undecodable: more attempts are
+    useless, unless this is an outage: a deployment may be unable to decode any record. reason: for users.
+    """
+
+    non_retryable: bool = False
+    after_ms: int | None = None
+    kept: bool = False
+    undecodable: bool = False
+    reason: str = ""

@@ -1,0 +1,134 @@
+"""The records of a retry log. Their content is in the headers, as text, so that any Kafka tool can show it.
+
+Partition i of the log belongs to partition i of the source. Each record except a claim names the claim that it was
+written under, and counts only if that is the latest claim before it: so the log itself fences a member that has lost
+the partition.
+"""
+
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
+from typing import NamedTuple
+
+from ottla.records.record import Header
+from ottla.retries.core.attempts import NOT_YET, Attempts
+
+PREFIX = "ottla-retry-"
+FROM_SOURCE = -1
+"""Stands for the number of a dead letter if the record came from the source and was not given up since."""
+
+
+class RetryRecordType(StrEnum):
+    """The types of retry log records."""
+
+    CLAIM = "claim"
+    """A member owns the source's partition from now on. `offset` is the group's committed offset. `source` is the
+    topic's id: a topic that was deleted and recreated has other records at the same offsets.
+    """
+    LEFT = "left"
+    """The owner has left properly."""
+    IN_RETRY_LOG = "retry"
+    """A record of the source waits here, and so does its key."""
+    ATTEMPT = "attempt"
+    """A call of the record's handler. This is written before the call, because it may end the process, and after it."""
+    RESOLVED = "resolved"
+    """The record no longer waits."""
+    REDRIVE = "redrive"
+    """Dead letters of a key are redriven: see `ottla.retries.core.redrive`."""
+
+
+class Resolution(StrEnum):
+    """How a record was resolved."""
+
+    DONE = "done"
+    DEAD = "dead"
+    """The record went to the dead letters."""
+    ORPHANED = "orphaned"
+    """The record went to the dead letters because its topic was deleted."""
+    CLOSED = "closed"
+    """The record went to the dead letters, and later records of its key follow it."""
+
+
+class RetryLogRecord(NamedTuple):
+    """The content of a retry log record.
+
+    claim: the offset of the claim that it was written under, -1 in a claim. offset: that of the record in the source.
+    dead_letter: the dead letter that was redriven. The fields from `excused` on are only written if they differ from
+    their defaults; they and `attempts`, `due_ms` and `how` are those of `Attempts`.
+    """
+
+    kind: RetryRecordType
+    claim: int = -1
+    offset: int = -1
+    dead_letter: int = FROM_SOURCE
+    attempts: int = 0
+    due_ms: int = 0
+    how: str = ""
+    source: str = ""
+    excused: int = 0
+    failed_ms: int = NOT_YET
+    crashes: int = 0
+    proven: int = 0
+    reason: str = ""
+
+    @property
+    def tries(self) -> Attempts:
+        """The attempts at the record."""
+        return Attempts(
+            *(self.attempts, self.due_ms, self.how, self.excused),
+            *(self.failed_ms, self.crashes, bool(self.proven), self.reason),
+        )
+
+    def headers(self) -> list[Header]:
+        """Return the headers that go before those of the source's record."""
+        told = {name: value for name, value in self._asdict().items() if value != OPTIONAL.get(name)}
+        return [(PREFIX + name, str(value).encode(errors="replace")) for name, value in told.items()]
+
+
+OPTIONAL = {
+    name: RetryLogRecord._field_defaults[name] for name in ("excused", "failed_ms", "crashes", "proven", "reason")
+}
+
+
+def attempt_mark(kind: RetryRecordType, offset: int, dead_letter: int, tries: Attempts) -> RetryLogRecord:
+    """Return a record of the retry log that describes the attempts at a record of the source."""
+    return RetryLogRecord(
+        *(kind, -1, offset, dead_letter, tries.calls, tries.due_ms, tries.how),
+        excused=tries.excused,
+        failed_ms=tries.failed_ms,
+        crashes=tries.crashes,
+        proven=int(tries.proven),
+        reason=tries.reason,
+    )
+
+
+def read(headers: Sequence[Header]) -> RetryLogRecord | None:
+    """Parse the headers; returns None if the record was not written by Ottla."""
+    found = {name.removeprefix(PREFIX): value for name, value in headers if name.startswith(PREFIX)}
+    try:
+        return _mark({name: (value or b"").decode() for name, value in found.items()})
+    except (ValueError, KeyError):
+        # A user may have written to the log by hand.
+        return None
+
+
+def _mark(found: Mapping[str, str]) -> RetryLogRecord:
+    return RetryLogRecord(
+        RetryRecordType(found["kind"]),
+        int(found["claim"]),
+        int(found["offset"]),
+        int(found["dead_letter"]),
+        int(found["attempts"]),
+        int(found["due_ms"]),
+        found["how"],
+        found["source"],
+        int(found.get("excused", 0)),
+        int(found.get("failed_ms", NOT_YET)),
+        int(found.get("crashes", 0)),
+        int(found.get("proven", 0)),
+        found.get("reason", ""),
+    )
+
+
+def without_retry_headers(headers: Sequence[Header]) -> list[Header]:
+    """Return the headers that the record had in the source."""
+    return [each for each in headers if not each[0].startswith(PREFIX)]

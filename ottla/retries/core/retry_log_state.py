@@ -1,0 +1,163 @@
+"""The state of one partition's retry log: which records wait, in which order, and which claim is valid."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from ottla.retries.core import redrive
+from ottla.retries.core.attempts import ALONE, NOT_YET, RUNNING, Attempts
+from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType
+
+
+class RecordLocation(NamedTuple):
+    """Where a copy of a record is: in the retry log, or in the dead-letter topic."""
+
+    at: int
+    among_dead_letters: bool = False
+
+
+class RetryingRecord:
+    """A record of the source that waits in the retry log."""
+
+    __slots__ = ("dead_letter", "key", "offset", "place", "tries", "unwanted")
+
+    def __init__(self, key: bytes | None, mark: RetryLogRecord, place: RecordLocation) -> None:
+        self.offset = mark.offset
+        self.key = key
+        self.dead_letter = mark.dead_letter
+        self.place = place
+        self.tries = mark.tries
+        self.unwanted = False
+        """Whether a user has given it up."""
+
+
+class RetryLogState:
+    """Reads the log from its start, each record once and in order."""
+
+    def __init__(self) -> None:
+        self.claim = -1
+        """The offset of the latest claim: its writer owns the partition."""
+        self.claims_in_vain = 0
+        """How many owners in a row have claimed the partition without making progress or leaving properly."""
+        self.tried: dict[int, Attempts] = {}
+        """The attempts at records that are not in the retry log, by offset: their handlers may have ended a process."""
+        self.closed: dict[bytes, int] = {}
+        """Keys whose new records go to the dead letters (`AfterExhaustion.FOLLOW`). The value is the offset up to which
+        redriven dead letters were read, else NOT_YET.
+        """
+        self.redriven_dead_letters: set[int] = set()
+        """The numbers of dead letters that were redriven."""
+        self.orphans: dict[int, RetryingRecord] = {}
+        """Records that waited in the retry log when their topic was deleted, by offset."""
+        self._source = ""
+        self._claimed_at = -1
+        self._waiting: dict[int, RetryingRecord] = {}
+        # All records of the source that were ever copied here, resolved ones included.
+        self._stored_for_retry: set[int] = set()
+        self._last_of: dict[bytes, int] = {}
+
+    def read(self, at: int, key: bytes | None, mark: RetryLogRecord, value: bytes | None = None) -> None:
+        """Apply the next record. at: its offset. Records that a member wrote after it had lost the partition are
+        ignored.
+        """
+        if mark.kind is RetryRecordType.CLAIM:
+            in_vain = mark.offset == self._claimed_at
+            self.claims_in_vain = self.claims_in_vain + 1 if in_vain else 0
+            self.claim, self._claimed_at = at, mark.offset
+            if mark.source != self._source:
+                self._begin_anew(mark.source)
+            return
+        if mark.claim != self.claim:
+            return
+        match mark.kind:
+            case RetryRecordType.LEFT:
+                self._claimed_at = -1
+            case RetryRecordType.IN_RETRY_LOG:
+                self._store_for_retry(at, key, mark)
+            case RetryRecordType.ATTEMPT:
+                self._attempt(mark)
+            case RetryRecordType.RESOLVED:
+                self._resolve(key, mark)
+            case RetryRecordType.REDRIVE:
+                self._redrive(key, redrive.read(value))
+
+    def _begin_anew(self, source: str) -> None:
+        self._source = source
+        self.orphans |= self._waiting
+        for each in (self._waiting, self._stored_for_retry, self._last_of, self.tried, self.closed):
+            each.clear()
+
+    def _store_for_retry(self, at: int, key: bytes | None, mark: RetryLogRecord) -> None:
+        waiting = self._waiting.get(mark.offset)
+        if waiting is None and mark.offset in self._stored_for_retry:
+            return
+        if waiting is None or waiting.dead_letter == mark.dead_letter:
+            # The second copy was made so that the first can be deleted.
+            self._waiting[mark.offset] = RetryingRecord(key, mark, RecordLocation(at))
+        self.left_source(mark.offset, key)
+
+    def left_source(self, offset: int, key: bytes | None) -> None:
+        """Note that the group need not read a record of the source again."""
+        self._stored_for_retry.add(offset)
+        if key is not None:
+            self._last_of[key] = max(offset, self._last_of.get(key, -1))
+
+    def _attempt(self, mark: RetryLogRecord) -> None:
+        waiting = self._waiting.get(mark.offset)
+        if waiting is None:
+            if mark.offset not in self._stored_for_retry:
+                self.tried[mark.offset] = mark.tries
+        elif waiting.dead_letter == mark.dead_letter:
+            waiting.tries = mark.tries
+
+    def _resolve(self, key: bytes | None, mark: RetryLogRecord) -> None:
+        if mark.how == Resolution.ORPHANED:
+            self.orphans.pop(mark.offset, None)
+            return
+        waiting = self._waiting.get(mark.offset)
+        if waiting is not None and waiting.dead_letter == mark.dead_letter:
+            del self._waiting[mark.offset]
+        self.tried.pop(mark.offset, None)
+        if mark.how != Resolution.DONE:
+            self.left_source(mark.offset, key)
+        if mark.how == Resolution.CLOSED and key is not None:
+            self.closed[key] = NOT_YET
+
+    def _redrive(self, key: bytes | None, wanted: redrive.Redrive) -> None:
+        for offset, dead_letter, at in wanted.back:
+            if dead_letter not in self.redriven_dead_letters:
+                self.redriven_dead_letters.add(dead_letter)
+                mark = RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=offset, dead_letter=dead_letter)
+                self._waiting[offset] = RetryingRecord(key, mark, RecordLocation(at, among_dead_letters=True))
+                self.left_source(offset, key)
+        for offset, dead_letter in wanted.dropped:
+            waiting = self._waiting.get(offset)
+            if waiting is not None and waiting.dead_letter < dead_letter:
+                del self._waiting[offset]
+        for waiting in filter(None, map(self._waiting.get, wanted.retry_now)):
+            waiting.tries = waiting.tries._replace(due_ms=0)
+        for waiting in filter(None, map(self._waiting.get, wanted.given_up)):
+            waiting.unwanted = True
+        if key in self.closed:
+            if wanted.opened:
+                del self.closed[key]
+            elif self.closed[key] == NOT_YET:
+                self.closed[key] = wanted.read_to
+
+    @property
+    def has_suspects(self) -> bool:
+        """Whether the last owner ended while it handled records that are known here."""
+        tries = (*self.tried.values(), *(each.tries for each in self._waiting.values()))
+        return any(each.how in (RUNNING, ALONE) for each in tries)
+
+    def waiting(self) -> Iterator[RetryingRecord]:
+        """Return the waiting records in the order of the source, which is the order within each key."""
+        for offset in sorted(self._waiting):
+            yield self._waiting[offset]
+
+    def is_over(self, offset: int, key: bytes | None) -> bool:
+        """Return whether a record that is fetched again is finished or already waits here.
+
+        A key moves to the retry log as a whole: all records before its last one in the log are in the log, too, or were
+        finished before.
+        """
+        return offset in self._stored_for_retry or (key is not None and offset < self._last_of.get(key, -1))

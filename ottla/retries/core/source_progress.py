@@ -1,0 +1,55 @@
+"""How far the records of the source are fetched and finished."""
+
+from ottla.retries.core.finished_offsets import FinishedOffsets, decode, encode
+from ottla.retries.core.retry_summary import RetrySummary
+
+SPANS_MAX = 300
+"""The maximum number of ranges of finished records beyond the committed offset; they fit into a commit's metadata."""
+
+
+class SourceProgress:
+    """Counts the records that were fetched from the source, and decides which offset may be committed."""
+
+    def __init__(self, committed: int, metadata: str) -> None:
+        """committed, metadata: the last commit, as `position` returned it."""
+        before = decode(committed, metadata)
+        self._finished = FinishedOffsets(committed, before)
+        self._known_to = before[-1].end if before else committed
+        self._next = committed
+        self.unfinished = 0
+        """The number of fetched records that the group would have to read again after a crash."""
+
+    def fetch(self, offset: int) -> bool:
+        """Note that the next record was fetched. Returns False if it was finished before the last commit."""
+        if offset > self._next:
+            # Offsets are missing after compaction, and where the log has control records.
+            self._finished.fill(self._next, offset)
+        self._next = offset + 1
+        if offset < self._known_to and offset in self._finished:
+            return False
+        self.unfinished += 1
+        return True
+
+    def finish(self, offset: int) -> None:
+        """Note that the group need not read a fetched record again."""
+        self.unfinished -= 1
+        self._finished.add(offset, offset + 1)
+
+    @property
+    def first_unfinished(self) -> int:
+        """The first offset that the group would read again after a crash."""
+        return self._finished.low
+
+    def was_fetched(self, offset: int) -> bool:
+        """Return whether the offset is before the next one to fetch."""
+        return offset < self._next
+
+    @property
+    def is_full(self) -> bool:
+        """Whether a commit could not list more finished records."""
+        return self._finished.count >= SPANS_MAX
+
+    def position(self, summary: RetrySummary) -> tuple[int, str]:
+        """Return what to commit: the first unfinished offset, and as metadata the finished records beyond it."""
+        finished = self._finished
+        return finished.low, encode(finished.low, finished.spans if finished.count else (), summary.text())

@@ -1,0 +1,105 @@
+"""The topic of a group's dead letters."""
+
+from collections.abc import Awaitable, Sequence
+from typing import NamedTuple
+
+from ottla.records.record import Record
+from ottla.retries import topic_names
+from ottla.retries.core.dead_letter_records import (
+    DeadLetterDecision,
+    DeadLetterRecord,
+    DeadLetterVerdict,
+    FailureReason,
+    RecordOrigin,
+    dead_letter_headers,
+    decision_headers,
+    read,
+)
+from ottla.retries.core.redrive import RedrivenRecord
+from ottla.retries.ports import Logs, NewRecord, RecordGoneError
+from ottla.retries.record_lookup import RecordLookup
+
+ABOUT_MAX = 10_000
+"""The maximum number of dead letters that one record decides about."""
+
+
+class SourcePartition(NamedTuple):
+    """A partition, as read by a group."""
+
+    group: str
+    topic: str
+    partition: int
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.partition}"
+
+    def origin(self, record: Record, topic_id: str) -> RecordOrigin:
+        """Return the position of a record of this partition. topic_id: "" if unknown."""
+        return RecordOrigin(self.topic, self.partition, record.offset, record.timestamp_ms, self.group, topic_id)
+
+
+class DeadLetterTopic:
+    """Writes and reads dead letters, with their origin and reason, and the decisions about them."""
+
+    def __init__(self, logs: Logs, group: str) -> None:
+        self._logs = logs
+        self.topic = topic_names.dead_letters(group)
+        self._copies = RecordLookup(logs, self.topic, 0)
+
+    async def send_to_dead_letters(
+        self, source: SourcePartition, record: Record, reason: FailureReason, topic_id: str
+    ) -> Awaitable[int]:
+        """Begin to write a dead letter. The result is its number, once all in-sync replicas have it. topic_id: that of
+        the source, "" if unknown.
+        """
+        headers = dead_letter_headers(record.headers, source.origin(record, topic_id), reason)
+        return await self._logs.send(self.topic, 0, NewRecord(record.key, record.value, headers))
+
+    async def decide(self, verdict: DeadLetterVerdict, about: Sequence[int]) -> None:
+        """Write a decision about dead letters; returns when all in-sync replicas have it."""
+        for start in range(0, len(about), ABOUT_MAX):
+            headers = decision_headers(verdict, about[start : start + ABOUT_MAX])
+            await (await self._logs.send(self.topic, 0, NewRecord(None, None, headers)))
+
+    async def record(self, at: int) -> Record:
+        """Return a dead letter, or an edited version of it, as it was in the source except for its offset. Raises
+        RecordGoneError.
+        """
+        found = await self._copies.record(at)
+        told = read(*found)
+        return found if told is None else found._replace(headers=told.headers, timestamp_ms=told.timestamp_ms)
+
+    async def dead_letter(self, number: int) -> DeadLetterRecord:
+        """Return a dead letter with its origin and reason. Raises RecordGoneError."""
+        told = read(*await self._copies.record(number))
+        if not isinstance(told, DeadLetterRecord):
+            raise RecordGoneError(f"{self.topic} has no dead letter at {number}")
+        return told
+
+    async def of_key(self, source: SourcePartition, key: bytes, start: int) -> tuple[list[RedrivenRecord], int]:
+        """Return the undecided dead letters of a key from the offset `start` on, and the offset up to which they were
+        read.
+        """
+        found: dict[int, RedrivenRecord] = {}
+        at = start
+        while records := await self._logs.read(self.topic, 0, at):
+            for record in records:
+                at = record.offset + 1
+                told = read(*record)
+                if isinstance(told, DeadLetterDecision):
+                    _apply(told, found)
+                elif isinstance(told, DeadLetterRecord) and told.key == key and _is_of(told, source):
+                    number = told.number
+                    found[number] = RedrivenRecord(told.source.offset, number, number)
+        return list(found.values()), at
+
+
+def _apply(decision: DeadLetterDecision, found: dict[int, RedrivenRecord]) -> None:
+    for number in decision.about:
+        dead_letter = found.pop(number, None)
+        if dead_letter is not None and decision.verdict is DeadLetterVerdict.EDITED:
+            found[number] = dead_letter._replace(at=decision.number)
+
+
+def _is_of(dead_letter: DeadLetterRecord, source: SourcePartition) -> bool:
+    return dead_letter.source[:2] == (source.topic, source.partition)

@@ -1,0 +1,97 @@
+"""Decides which errors an outage causes, how long to wait before the next attempt, and when to log it."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+
+import grpc
+
+from ottla.concurrency import cancelled_by_us
+from ottla.errors import ErrorCode, OttlaError
+
+log = logging.getLogger("ottla")
+
+FIRST_S, MOST_S = 0.1, 5.0
+SAID_EVERY_S = 60.0
+OVER_S = 30.0
+"""After this long without a failure, the next one counts as a new outage."""
+
+LASTING = frozenset(
+    (
+        ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+        ErrorCode.GROUP_AUTHORIZATION_FAILED,
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
+        ErrorCode.INVALID_GROUP_ID,
+        ErrorCode.INVALID_REGULAR_EXPRESSION,
+        ErrorCode.INVALID_REQUEST,
+        ErrorCode.INVALID_SESSION_TIMEOUT,
+        ErrorCode.INVALID_TOPIC_EXCEPTION,
+        ErrorCode.UNSUPPORTED_VERSION,
+    )
+)
+"""The errors of a cluster that remain until somebody changes the program or its rights."""
+
+
+def is_outage(error: BaseException) -> bool:
+    """Return whether the cluster may have caused an error, so that the same call can succeed later.
+
+    All others end an app: bugs, a wrong definition, missing rights, and the cancellation of this task. Call it where
+    the error was caught.
+    """
+    if isinstance(error, BaseExceptionGroup):
+        return all(is_outage(each) for each in error.exceptions)
+    if isinstance(error, asyncio.CancelledError):
+        # gRPC raises it when a connection is closed.
+        return not cancelled_by_us()
+    if isinstance(error, OttlaError):
+        return error.code not in LASTING
+    return isinstance(error, OSError | grpc.RpcError)
+
+
+class Outage:
+    """Logs an outage at intervals, and increases the delay after each failed attempt up to a limit."""
+
+    def __init__(self, what: str) -> None:
+        """what: what is impossible during the outage; it begins the log message."""
+        self._what = what
+        self._pause_s = FIRST_S
+        self._failed_s = self._said_s = float("-inf")
+
+    def failed(self, error: BaseException, now_s: float) -> float:
+        """Note a failed attempt. Returns how many seconds to wait."""
+        if now_s - self._failed_s > OVER_S:
+            self._pause_s, self._said_s = FIRST_S, float("-inf")
+        if now_s - self._said_s >= SAID_EVERY_S:
+            self._said_s = now_s
+            # SQLAlchemy's errors continue with the statement and a link.
+            reason = str(error).partition("\n")[0] or repr(error)
+            log.warning("%s; retrying: %s", self._what, reason)
+        pause_s = self._pause_s
+        self._failed_s = now_s + pause_s
+        self._pause_s = min(2 * pause_s, MOST_S)
+        return pause_s
+
+
+async def through_outages(
+    what: str, work: Callable[[], Awaitable[None]], stopping: asyncio.Event | None = None
+) -> None:
+    """Do some work, again after each outage until it succeeds or `stopping` is set. Raises all other errors.
+
+    what: what is impossible during the outage, for the log.
+    """
+    outage, stopping = Outage(what), stopping or asyncio.Event()
+    while not stopping.is_set():
+        try:
+            await work()
+        except BaseException as error:
+            if not is_outage(error):
+                raise
+            pause_s = outage.failed(error, asyncio.get_running_loop().time())
+        else:
+            return
+        try:
+            async with asyncio.timeout(pause_s):
+                await stopping.wait()
+        except TimeoutError:
+            continue

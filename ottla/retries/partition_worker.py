@@ -1,0 +1,287 @@
+"""Works on a partition that is assigned to a group member: claims it, feeds it and has its records handled."""
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager
+from typing import Protocol
+
+from ottla.concurrency import cancelled_by_us, run_until_first_ends
+from ottla.errors import OttlaError
+from ottla.records.record import Record
+from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
+from ottla.retries.dispatcher import Dispatcher, DispatchSettings, PartitionState
+from ottla.retries.outage import Outage, is_outage
+from ottla.retries.ports import DueClock, Logs
+
+log = logging.getLogger("ottla")
+
+PAUSE_S, PAUSE_MAX_S = 0.1, 5.0
+DRAIN_S = 10.0
+"""How long handlers may take to finish when the partition moves to another member, unless the owner sets a limit."""
+SETTLE_S = 20.0
+"""How long it may take to store the results when the partition moves to another member."""
+LEAVE_TIMEOUT_S = 5.0
+
+
+class Executor(Protocol):
+    """Handles the records that a dispatcher hands out."""
+
+    failed: "asyncio.Future[None]"
+
+    @property
+    def busy(self) -> int:
+        """The number of records that are being handled."""
+        ...
+
+    def wake(self) -> None:
+        """Check whether there is something to do."""
+        ...
+
+    async def drain(self, max_wait_s: float) -> None:
+        """Begin nothing more, and wait until the running handlers have finished."""
+        ...
+
+
+class PartitionOwner(Protocol):
+    """The group member that owns the partition, as far as the worker needs it."""
+
+    @property
+    def member_id(self) -> str:
+        """The member id that the group's coordinator assigned."""
+        ...
+
+    def turn(self) -> AbstractAsyncContextManager[None]:
+        """Return a context in which to claim the partition; it limits how many are claimed at once."""
+        ...
+
+    async def start_position(self) -> tuple[tuple[int, str], bool]:
+        """Return the group's start position, and whether it is committed."""
+        ...
+
+    async def topic_id(self) -> str:
+        """Return the topic's id, which changes when the topic is deleted and recreated."""
+        ...
+
+    async def commit(self, position: tuple[int, str]) -> None:
+        """Commit a position for the group. Raises OttlaError when another member owns the partition."""
+        ...
+
+    def open(self, dispatcher: Dispatcher, offset: int) -> Executor:
+        """Feed the dispatcher from an offset on, and return an executor that handles its records."""
+        ...
+
+    def close(self) -> None:
+        """Stop feeding the partition."""
+        ...
+
+
+class PartitionWorker:
+    """Works on one partition from `run` until `leave`."""
+
+    def __init__(
+        self,
+        source: SourcePartition,
+        settings: DispatchSettings,
+        holder: PartitionOwner,
+        logs: Logs,
+        dead_letters: DeadLetterTopic,
+        clock: DueClock,
+        drain_s: float = DRAIN_S,
+    ) -> None:
+        """drain_s: how long running handlers may take to finish when they have to stop."""
+        self.source = source
+        self._settings = settings
+        self._owner = holder
+        self._logs = logs
+        self._dead_letters = dead_letters
+        self._clock = clock
+        self._drain_s = drain_s
+        self._dispatcher: Dispatcher | None = None
+        self._former: Dispatcher | None = None
+        """The last one, while the partition is not claimed."""
+        self._executor: Executor | None = None
+        self._leaving = asyncio.Event()
+        self._claims = 0
+        self._committed = (-1, "")
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the partition is claimed, so that it can be fed."""
+        return self._dispatcher is not None
+
+    @property
+    def room(self) -> int:
+        """How many more records the worker accepts."""
+        return self._dispatcher.room if self._dispatcher is not None else 0
+
+    @property
+    def held_bytes(self) -> int:
+        """The memory that the partition's records take."""
+        return self._dispatcher.bytes_here if self._dispatcher is not None else 0
+
+    def limit_memory(self, *, has_memory: bool) -> None:
+        """Set whether the partition may hold more records."""
+        if self._dispatcher is not None:
+            self._dispatcher.has_memory = has_memory
+
+    @property
+    def busy(self) -> int:
+        """The number of records that are being handled."""
+        return self._executor.busy if self._executor is not None else 0
+
+    @property
+    def state(self) -> PartitionState | None:
+        """The partition's state, None while it is not claimed. Other threads may read it."""
+        dispatcher = self._dispatcher
+        return None if dispatcher is None else dispatcher.state
+
+    def feed(self, records: Sequence[Record]) -> None:
+        """Add the next records of the partition."""
+        if self._dispatcher is not None:
+            self._dispatcher.feed(records)
+
+    async def commit(self, position: tuple[int, str]) -> bool:
+        """Commit a position. Returns False if it was refused, because another member owns the partition by now."""
+        if position == self._committed:
+            return True
+        try:
+            await self._owner.commit(position)
+        except BaseException as error:
+            if not _may_pass(error):
+                raise
+            # Another member owns the partition, or will soon, or the cluster does not respond.
+            log.info("%s: not committed: %s", self.source, error)
+            return False
+        self._committed = position
+        return True
+
+    def position(self) -> tuple[int, str] | None:
+        """Return the position to commit; None when nothing has changed."""
+        if self._dispatcher is None:
+            return None
+        position = self._dispatcher.position
+        return None if position == self._committed else position
+
+    def committed(self, position: tuple[int, str]) -> None:
+        """Note that the group has committed a position."""
+        self._committed = position
+
+    async def run(self) -> None:
+        """Work until `leave` is called. After an error of the cluster the partition is claimed again. Running handlers
+        finish first.
+        """
+        loop, outage = asyncio.get_running_loop(), Outage(f"{self.source} cannot be processed")
+        while not self._leaving.is_set():
+            pause_s = PAUSE_S
+            try:
+                await self._serve()
+            except BaseException as error:
+                if not _may_pass(error):
+                    raise
+                pause_s = outage.failed(error, loop.time())
+            await self._until_leaving(pause_s)
+            # A fenced member may have lost the partition without knowing it; the coordinator knows.
+            while not self._leaving.is_set() and not await self._is_ours():
+                pause_s = min(2 * pause_s, PAUSE_MAX_S)
+                await self._until_leaving(pause_s)
+
+    async def leave(self, max_wait_s: float | None = None) -> bool:
+        """Let the running handlers finish, and commit the position. Returns whether it was committed.
+
+        max_wait_s: 0 if the partition is lost, so that no handler may continue. This also ends an earlier call.
+        """
+        self._leaving.set()
+        dispatcher = self._dispatcher or self._former
+        if self._executor is not None:
+            await self._executor.drain(self._drain_s if max_wait_s is None else max_wait_s)
+        if dispatcher is None:
+            return False
+        try:
+            async with asyncio.timeout(SETTLE_S):
+                settled = await dispatcher.settle()
+                kept = await self.commit(dispatcher.position) and settled
+        except TimeoutError:
+            log.warning("%s: the cluster does not respond, so some records will be handled again", self.source)
+            return False
+        if kept:
+            try:
+                async with asyncio.timeout(LEAVE_TIMEOUT_S):
+                    await dispatcher.leave()
+            except BaseException as error:
+                if not _may_pass(error):
+                    raise
+                # When the whole cluster shuts down, no broker accepts the record. Nothing is lost by that.
+                log.info("%s: left without a record in the retry log: %s", self.source, error)
+        return kept
+
+    async def _is_ours(self) -> bool:
+        """Return whether the coordinator still accepts commits from this member."""
+        # What has finished is committed before the next claim, so that it is not handled again.
+        position = self._committed if self._former is None else self._former.position
+        committed, self._committed = self._committed, (-1, "")
+        if await self.commit(position):
+            return True
+        self._committed = committed
+        return False
+
+    async def _until_leaving(self, limit_s: float) -> None:
+        try:
+            async with asyncio.timeout(limit_s):
+                await self._leaving.wait()
+        except TimeoutError:
+            return
+
+    async def _serve(self) -> None:
+        async with self._owner.turn():
+            found = await self._claim()
+        if found is None:
+            return
+        dispatcher, offset = found
+        hands = self._owner.open(dispatcher, offset)
+        self._dispatcher, self._executor, self._former = dispatcher, hands, None
+        max_wait_s = self._drain_s
+        try:
+            await run_until_first_ends(dispatcher.run(), self._wake(dispatcher, hands), _raise(hands))
+        except asyncio.CancelledError:
+            if cancelled_by_us():
+                # A caller that wants the handlers to finish has called `leave` before.
+                max_wait_s = 0
+            raise
+        finally:
+            # It refers to this object. Without the reference cycle, a node frees the memory of its records at once.
+            self._dispatcher, self._former = None, dispatcher if max_wait_s else None
+            await hands.drain(max_wait_s)
+            self._executor = None
+            if not self._leaving.is_set():
+                self._owner.close()
+
+    async def _claim(self) -> tuple[Dispatcher, int] | None:
+        """Claim the partition. Returns its dispatcher and the first offset; None if another member owns it already."""
+        position, committed = await self._owner.start_position()
+        if committed:
+            self._committed = position
+        elif not await self.commit(position):
+            # Without this commit, a member that begins at the log end and dies before it has handled anything would
+            # skip the records that have arrived since.
+            return None
+        self._claims += 1
+        topic_id = await self._owner.topic_id()
+        dispatcher = Dispatcher(self.source, self._settings, self._logs, self._dead_letters, self, self._clock)
+        await dispatcher.claim(position, f"{self._owner.member_id}/{self._claims}", topic_id)
+        return dispatcher, position[0]
+
+    async def _wake(self, dispatcher: Dispatcher, hands: Executor) -> None:
+        hands.wake()
+        while True:
+            await dispatcher.wait()
+            hands.wake()
+
+
+def _may_pass(error: BaseException) -> bool:
+    """Return whether the work may succeed later. Missing rights for one partition must not end the work on others."""
+    return isinstance(error, OttlaError) or is_outage(error)
+
+
+async def _raise(hands: Executor) -> None:
+    await hands.failed

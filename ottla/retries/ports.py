@@ -1,0 +1,95 @@
+"""The interfaces that a dispatcher uses: topics, a group that commits offsets, and a clock."""
+
+import asyncio
+from collections.abc import Awaitable, Sequence
+from typing import NamedTuple, Protocol
+
+from ottla.errors import ErrorCode, OttlaError
+from ottla.records.record import Header, Record
+
+
+class RecordGoneError(OttlaError):
+    """The record at an offset was deleted."""
+
+    code = ErrorCode.OFFSET_OUT_OF_RANGE
+
+
+class FencedError(OttlaError):
+    """Another member has claimed the partition."""
+
+    code = ErrorCode.FENCED_INSTANCE_ID
+
+
+class NewRecord(NamedTuple):
+    """A record to append. timestamp_ms: that of the record that it is a copy of, None for now."""
+
+    key: bytes | None
+    value: bytes | None
+    headers: Sequence[Header]
+    timestamp_ms: int | None = None
+
+
+class LogReader(Protocol):
+    """Reads a partition continuously."""
+
+    async def read(self) -> Sequence[Record]:
+        """Wait for the next records and return them."""
+        ...
+
+    def close(self) -> None:
+        """Stop reading."""
+        ...
+
+
+class Logs(Protocol):
+    """Access to topics. An append is complete when all in-sync replicas have the record."""
+
+    async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
+        """Begin to append a record; a partition's records have the order of the calls. The awaitable returns the
+        offset.
+        """
+        ...
+
+    async def read(self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20) -> Sequence[Record]:
+        """Read from an offset on, at least one record; none at the end. Raises RecordGoneError."""
+        ...
+
+    async def start(self, topic: str, partition: int) -> int:
+        """Return the log start offset."""
+        ...
+
+    async def end(self, topic: str, partition: int) -> int:
+        """Return the log end offset."""
+        ...
+
+    def follow(self, topic: str, partition: int, start: int | None = None) -> LogReader:
+        """Read a partition from an offset on, or from its first record. Only one reader per partition is allowed
+        here.
+        """
+        ...
+
+    async def delete_before(self, topic: str, partition: int, offset: int) -> None:
+        """Delete the records before an offset."""
+        ...
+
+
+class OffsetCommits(Protocol):
+    """Commits a group's offsets in the partition of a dispatcher."""
+
+    async def commit(self, position: tuple[int, str]) -> bool:
+        """Commit an offset and its metadata. Returns False if it was refused, because another member owns the partition
+        by now.
+        """
+        ...
+
+
+class DueClock(Protocol):
+    """The clock for due times. It is the wall clock, since a later owner of the partition uses the same times."""
+
+    def now_ms(self) -> int:
+        """Return milliseconds since the epoch."""
+        ...
+
+    async def wait(self, event: asyncio.Event, until_ms: int) -> None:
+        """Wait until the event is set or the time has come."""
+        ...

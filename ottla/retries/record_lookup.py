@@ -1,0 +1,49 @@
+"""Lookup of single records by offset."""
+
+from collections import OrderedDict
+
+from ottla.records.record import Record
+from ottla.retries.ports import Logs, RecordGoneError
+
+KEPT_BYTES = 4 << 20
+READ_BYTES = 256 << 10
+RECORD_BYTES, HEADER_BYTES = 300, 150
+"""The memory per record and per header, in addition to their content."""
+
+
+class RecordLookup:
+    """Finds records by their offsets, and caches them: a record is often retried several times, and those after it are
+    usually needed next.
+    """
+
+    def __init__(self, logs: Logs, topic: str, partition: int) -> None:
+        self._logs = logs
+        self._topic = topic
+        self._partition = partition
+        self._kept: OrderedDict[int, Record] = OrderedDict()
+        self._bytes = 0
+
+    async def record(self, offset: int) -> Record:
+        """Return the record at an offset. Raises RecordGoneError."""
+        found = self._kept.get(offset)
+        if found is not None:
+            self._kept.move_to_end(offset)
+            return found
+        records = await self._logs.read(self._topic, self._partition, offset, READ_BYTES)
+        if not records or records[0].offset != offset:
+            raise RecordGoneError(f"{self._topic}-{self._partition} has no record at offset {offset} any more")
+        for each in records:
+            if each.offset not in self._kept:
+                self._kept[each.offset] = each
+                self._bytes += size_of(each)
+        while self._bytes > KEPT_BYTES:
+            self._bytes -= size_of(self._kept.popitem(last=False)[1])
+        return records[0]
+
+
+def size_of(record: Record) -> int:
+    """Return a record's size in memory, in bytes."""
+    size = RECORD_BYTES + len(record.key or b"") + len(record.value or b"")
+    for name, value in record.headers:
+        size += HEADER_BYTES + len(name) + len(value or b"")
+    return size

@@ -1,0 +1,121 @@
+"""The retry log of one partition."""
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable
+
+from ottla.records.record import Record
+from ottla.retries.core.redrive import Redrive
+from ottla.retries.core.redrive import read as read_redrive
+from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, read, without_retry_headers
+from ottla.retries.core.retry_log_state import RetryLogState
+from ottla.retries.ports import FencedError, Logs, NewRecord
+from ottla.retries.record_lookup import RecordLookup
+
+
+class RetryLog:
+    """Belongs to the owner of the source's partition from `claim` on, until another member claims it."""
+
+    def __init__(self, logs: Logs, topic: str, partition: int) -> None:
+        self._logs = logs
+        self._topic = topic
+        self._partition = partition
+        self._copies = RecordLookup(logs, topic, partition)
+        self._tail = logs.follow(topic, partition)
+        self._seen: deque[Record] = deque()
+        self._seen_to = -1
+        self._progress = asyncio.Event()
+        self._claimed_at = self._claim_seen = -1
+        self._member = self._source = ""
+        self.length = 0
+        """The number of records in the log, or somewhat more."""
+
+    def __repr__(self) -> str:
+        return f"{self._topic}-{self._partition}"
+
+    async def claim(self, committed: int, member: str, source: str) -> RetryLogState:
+        """Take the partition over, and read what earlier owners have written.
+
+        committed: the group's offset. member: a unique name. source: the topic's id.
+        """
+        self._member, self._source = member, source
+        await self._new_claim(committed)
+        retry_state = RetryLogState()
+        while retry_state.claim < self._claimed_at:
+            if not self._seen:
+                self._seen.extend(await self._tail.read())
+            record = self._seen.popleft()
+            mark = read(record.headers)
+            if mark is not None:
+                retry_state.read(record.offset, record.key, mark, record.value)
+            self.length += 1
+        self._claim_seen = self._claimed_at
+        return retry_state
+
+    async def claim_anew(self, committed: int) -> None:
+        """Write a new claim, so that the log is valid without the records before it. Returns when the task that waits
+        for `redriven` has seen everything written before.
+        """
+        await (await self.send(RetryLogRecord(RetryRecordType.LEFT)))
+        await self._new_claim(committed)
+        await self.until_seen(self._claimed_at)
+
+    async def _new_claim(self, committed: int) -> None:
+        mark = RetryLogRecord(RetryRecordType.CLAIM, offset=committed, how=self._member, source=self._source)
+        sent = await self._logs.send(self._topic, self._partition, NewRecord(None, None, mark.headers()))
+        self._claimed_at = await sent
+
+    async def send(
+        self,
+        mark: RetryLogRecord,
+        record: Record | None = None,
+        *,
+        key: bytes | None = None,
+        value: bytes | None = None,
+    ) -> Awaitable[int]:
+        """Begin to append under our claim. record: its key, value and headers are copied."""
+        self.length += 1
+        headers = mark._replace(claim=self._claimed_at, how=mark.how or self._member).headers()
+        new = NewRecord(key, value, headers)
+        if record is not None:
+            new = NewRecord(record.key, record.value, [*headers, *record.headers], record.timestamp_ms)
+        return await self._logs.send(self._topic, self._partition, new)
+
+    async def record(self, at: int) -> Record:
+        """Return a record that waits here, as it was in the source except for its offset. Raises RecordGoneError."""
+        found = await self._copies.record(at)
+        return found._replace(headers=tuple(without_retry_headers(found.headers)))
+
+    async def redriven(self) -> tuple[bytes | None, Redrive]:
+        """Wait for the next dead letters that a user redrives, and return them with their key. Raises FencedError."""
+        while True:
+            while self._seen:
+                record = self._seen.popleft()
+                mark = read(record.headers)
+                if mark is not None and mark.how != self._member:
+                    if mark.kind is RetryRecordType.CLAIM:
+                        raise FencedError(f"{self!r} was claimed by {mark.how}")
+                    if mark.kind is RetryRecordType.REDRIVE and mark.claim == self._claim_seen:
+                        # The record counts as seen when the next one is asked for.
+                        return record.key, read_redrive(record.value)
+                elif mark is not None and mark.kind is RetryRecordType.CLAIM:
+                    self._claim_seen = record.offset
+                self._seen_to = record.offset
+                self._progress.set()
+            self._seen.extend(await self._tail.read())
+
+    async def until_seen(self, offset: int) -> None:
+        """Wait until the task that waits for `redriven` has seen a record: it was then written before any other
+        member's claim.
+        """
+        while self._seen_to < offset:
+            self._progress.clear()
+            await self._progress.wait()
+
+    async def clean(self) -> None:
+        """Delete the records before our latest claim."""
+        await self._logs.delete_before(self._topic, self._partition, self._claimed_at)
+
+    def close(self) -> None:
+        """Stop reading the log."""
+        self._tail.close()

@@ -1,0 +1,122 @@
+"""Stray logs: partition logs that the metadata no longer contain although they were not deleted (`-stray` in Kafka).
+
+They are closed and not written to. They stay until an operator deletes them.
+"""
+
+import asyncio
+from typing import NamedTuple
+
+from ottla.errors import ErrorCode, OttlaError
+from ottla.storage.log_config import LogConfig
+from ottla.storage.log_directory import STRAY_SUFFIX, LogDirectory, LogIdentity, LogKey
+from ottla.storage.partition_log import PartitionLog
+
+READ_BYTES = 1 << 20
+
+
+class NoStrayLogError(OttlaError):
+    """This node has no stray log of that name."""
+
+    code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+
+class StrayLog(NamedTuple):
+    """A stray log. error: why it cannot be read; its offsets and size are then 0."""
+
+    folder: str
+    identity: LogIdentity
+    start_offset: int = 0
+    end_offset: int = 0
+    latest_epoch: int = -1
+    size_bytes: int = 0
+    error: str = ""
+
+
+class StrayLogs:
+    """The stray logs of one data folder."""
+
+    def __init__(self, directory: LogDirectory) -> None:
+        self._directory = directory
+        self._disk = directory.disk
+        self._known: dict[str, StrayLog] | None = None
+        self._looking = asyncio.Lock()
+
+    async def all(self) -> list[StrayLog]:
+        """Return all stray logs, by their folders."""
+        async with self._looking:
+            return list((await self._all()).values())
+
+    async def _all(self) -> dict[str, StrayLog]:
+        """Return all stray logs by folder. Those from earlier runs of this node are read once."""
+        if self._known is None:
+            names = [name for name in self._disk.list("") if name.endswith(STRAY_SUFFIX)]
+            found = [await self._look(name) for name in names]
+            self._known = {each.folder: each for each in found if each is not None}
+        return self._known
+
+    async def _look(self, folder: str) -> StrayLog | None:
+        """Describe the stray log in a folder; returns None if the folder does not say which partition it is."""
+        try:
+            identity = self._directory.identity_of(folder)
+        except OttlaError as error:
+            return StrayLog(folder, LogIdentity("", "", -1), error=str(error))
+        if identity is None:
+            return None
+        try:
+            log = await self._opened(folder)
+        except OttlaError as error:
+            return StrayLog(folder, identity, error=str(error))
+        try:
+            return _described(folder, identity, log)
+        finally:
+            await log.close(clean=False)
+
+    async def _opened(self, folder: str) -> PartitionLog:
+        return await self._disk.work(lambda: PartitionLog.open(self._disk, folder, LogConfig(), clean=False, now_ms=0))
+
+    async def add(self, topic_id: str, partition: int) -> StrayLog | None:
+        """Turn a log that is in use into a stray log. Returns None if there is no such log. Raises LogOfflineError."""
+        async with self._looking:
+            known = await self._all()
+            log = self._directory.get(topic_id, partition)
+            if log is None:
+                return None
+            identity = self._directory.identities[LogKey(topic_id, partition)]
+            folder = await self._directory.set_aside(topic_id, partition)
+            assert folder is not None, identity
+            known[folder] = _described(folder, identity, log)
+            return known[folder]
+
+    async def delete(self, folder: str) -> StrayLog:
+        """Delete a stray log permanently and return its description. Raises NoStrayLogError, LogOfflineError."""
+        async with self._looking:
+            found = await self._find(folder)
+            await self._directory.delete_stray(folder, found.identity)
+            del (await self._all())[folder]
+            return found
+
+    async def read(self, folder: str, offset: int) -> bytes:
+        """Read record batches from the one that contains `offset` on, about a mebibyte; none at the end.
+
+        Raises NoStrayLogError, and the errors of opening and reading a log.
+        """
+        async with self._looking:
+            await self._find(folder)
+            log = await self._opened(folder)
+            try:
+                start = max(offset, log.log_start_offset)
+                if start >= log.log_end_offset:
+                    return b""
+                return bytes(log.read(start, READ_BYTES, end_offset=log.log_end_offset))
+            finally:
+                await log.close(clean=False)
+
+    async def _find(self, folder: str) -> StrayLog:
+        found = (await self._all()).get(folder)
+        if found is None:
+            raise NoStrayLogError(f"there is no stray log {folder!r} on this node; `ottla stray-logs list` lists them")
+        return found
+
+
+def _described(folder: str, identity: LogIdentity, log: PartitionLog) -> StrayLog:
+    return StrayLog(folder, identity, log.log_start_offset, log.log_end_offset, log.latest_epoch, log.size_bytes)

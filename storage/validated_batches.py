@@ -1,0 +1,133 @@
+"""Validation of batches without the log that they are for, so that a thread can do it before the append."""
+
+from typing import NamedTuple, get_args
+
+from ottla.records.batch import (
+    COMPRESSION_MASK,
+    HEADER_BYTES,
+    BatchHeader,
+    batch_size,
+    compression_and_count,
+    iter_validated,
+    parse_header,
+    seal,
+)
+from ottla.records.buffer import Buffer
+from ottla.records.compression import BEGINNINGS, Compression, codec, compress, decompress, unpacks_to_more
+from ottla.records.errors import CorruptBatchError
+from ottla.storage.batch_rules import DecodingRules, undecodable, validated
+from ottla.storage.log_config import CompressionType, LogConfig
+
+PRODUCER = "producer"
+_WANTED = {
+    name: Compression.NONE if name == "uncompressed" else Compression[name.upper()]
+    for name in get_args(CompressionType)
+    if name != PRODUCER
+}
+
+AT_ONCE_BYTES = 16 << 10
+AT_ONCE_RECORDS = 1000
+AT_ONCE_UNPACKED_BYTES = 128 << 10
+AT_ONCE_BATCHES = 500
+"""Larger batches are validated in a thread if they must be decompressed or compressed."""
+
+
+class ValidatedBatches(NamedTuple):
+    """Batches that were validated for a log with this `config`: a private copy, and (position, header) of each batch in
+    it.
+    """
+
+    data: bytearray
+    batches: list[tuple[int, BatchHeader]]
+    config: LogConfig
+
+
+def validate_batches(batches: Buffer | ValidatedBatches, config: LogConfig, now_ms: int) -> ValidatedBatches:
+    """Do all validation that does not need the log; returns the input if it was validated for the same settings.
+
+    Raises the errors of `recompressed` and `batch_rules.validated`.
+    """
+    if isinstance(batches, ValidatedBatches):
+        if batches.config == config:
+            return batches
+        batches = batches.data
+    data = recompressed(bytearray(batches), config.compression_type)
+    return ValidatedBatches(data, validated(data, config, now_ms), config)
+
+
+def may_take_long(batches: Buffer) -> bool:
+    """Return whether `validate_batches` could block the event loop with any settings. This is a cheap check that is
+    nearly always False.
+    """
+    size = len(batches)
+    if size <= HEADER_BYTES:
+        return False
+    if size > AT_ONCE_BYTES or batch_size(batches) != size:
+        return True
+    compression, count = compression_and_count(batches)
+    return compression != Compression.NONE or count > AT_ONCE_RECORDS
+
+
+def takes_long(batches: Buffer, config: LogConfig, now_ms: int) -> bool:
+    """Return whether `validate_batches` would block the event loop with these settings, so that it should run in a
+    thread.
+    """
+    doubts = DecodingRules(config, now_ms)
+    wanted = None if config.compression_type == PRODUCER else _WANTED[config.compression_type]
+    position, count = 0, 0
+    while len(batches) - position > HEADER_BYTES:
+        try:
+            header = parse_header(batches, position)
+        except CorruptBatchError:
+            # Validation fails at this batch and does not reach the rest.
+            return False
+        begin, position = position, position + header.size
+        count += 1
+        packs = wanted not in (None, header.compression)
+        if count > AT_ONCE_BATCHES:
+            return True
+        if (packs or doubts.about(header)) and (count > 1 or _is_large(batches, begin, header, packs=packs)):
+            return True
+    return False
+
+
+def _is_large(batches: Buffer, position: int, header: BatchHeader, *, packs: bool) -> bool:
+    """Return whether decoding a batch takes long. A few compressed bytes may become megabytes."""
+    if header.records_count > AT_ONCE_RECORDS:
+        return True
+    kind = header.attributes & COMPRESSION_MASK
+    if kind not in BEGINNINGS:
+        return packs and header.size > AT_ONCE_BYTES
+    packed = memoryview(batches)[position + HEADER_BYTES : position + header.size]
+    return header.size > AT_ONCE_BYTES or unpacks_to_more(Compression(kind), packed, AT_ONCE_UNPACKED_BYTES)
+
+
+def recompressed(data: bytearray, wanted: CompressionType) -> bytearray:
+    """Return `data` with every batch in the topic's codec (`compression.type`); unchanged if all have it.
+
+    This costs time in every append, so by default a topic keeps the producers' codec. Raises CorruptBatchError,
+    InvalidRecordError, UnsupportedCompressionError.
+    """
+    if wanted == PRODUCER:
+        return data
+    kind = _WANTED[wanted]
+    batches = list(iter_validated(data))
+    if all(header.compression == kind or header.is_control for _, header in batches):
+        return data
+    out = bytearray()
+    for position, header in batches:
+        if header.compression == kind or header.is_control:
+            out += data[position : position + header.size]
+        else:
+            out += _packed(data, position, header, kind)
+    return out
+
+
+def _packed(data: bytearray, position: int, header: BatchHeader, kind: Compression) -> bytes:
+    packed = memoryview(data)[position + HEADER_BYTES : position + header.size]
+    try:
+        records = decompress(codec(header.compression), packed)
+    except CorruptBatchError as error:
+        raise undecodable(error) from error
+    attributes = header.attributes & ~COMPRESSION_MASK | kind
+    return seal(header._replace(attributes=attributes), compress(kind, records))

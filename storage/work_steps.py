@@ -1,0 +1,115 @@
+"""Runs long work in small steps, so that it does not block the event loop.
+
+Such work is a generator: each `yield` ends a step, and the returned value is the result. `run_steps` runs all steps
+without a pause where that blocks nothing (in a worker thread, during a start); `run_steps_in_turn` yields to the
+event loop after every step.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Generator
+from contextlib import AsyncExitStack
+from typing import Protocol, TypeVar
+from weakref import WeakKeyDictionary
+
+from ottla.cpu_threads import cpu_thread_slot
+
+T = TypeVar("T")
+
+
+class Job(Protocol):
+    """Work that cannot be divided into steps. It may run in a thread; else it runs when its result is needed."""
+
+    def run(self) -> None:
+        """Do the work."""
+
+
+Steps = Generator[None, None, T]
+WithJobs = Generator[Job | None, None, T]
+"""Steps for `run_steps_in_turn`, which runs the jobs that they yield in a thread."""
+
+BATCHES_PER_STEP = 256
+"""The number of batch headers read in one step: well below a millisecond."""
+RECORDS_PER_STEP = 1000
+"""The number of records decoded in one step: about two milliseconds. A batch of a few hundred bytes may have
+a million.
+"""
+
+
+class _LoopRounds:
+    """Allows one step of long work in each iteration of an event loop. Otherwise twenty pieces of such work, each in
+    small steps, would block the loop for twenty steps at a time.
+    """
+
+    def __init__(self) -> None:
+        self._is_taken = False
+        self._waiting: deque[asyncio.Future[None]] = deque()
+
+    async def next(self) -> None:
+        """Wait for an iteration of the loop in which no other long work runs."""
+        loop = asyncio.get_running_loop()
+        if not self._is_taken:
+            self._is_taken = True
+            loop.call_soon(self._give)
+            await asyncio.sleep(0)
+            return
+        turn = loop.create_future()
+        self._waiting.append(turn)
+        await turn
+
+    def _give(self) -> None:
+        while self._waiting:
+            turn = self._waiting.popleft()
+            if not turn.done():
+                turn.set_result(None)
+                asyncio.get_running_loop().call_soon(self._give)
+                return
+        self._is_taken = False
+
+
+_rounds: WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopRounds] = WeakKeyDictionary()
+
+
+def _of_this_loop() -> _LoopRounds:
+    loop = asyncio.get_running_loop()
+    rounds = _rounds.get(loop)
+    if rounds is None:
+        rounds = _rounds[loop] = _LoopRounds()
+    return rounds
+
+
+async def yield_to_loop() -> None:
+    """Yield to the event loop. Call this after some milliseconds of work that is not finished."""
+    await _of_this_loop().next()
+
+
+def run_steps(steps: Steps[T]) -> T:
+    """Run all steps without a pause and return the result. Raises the errors of the work."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            return end.value  # type: ignore[no-any-return]
+
+
+async def run_steps_in_turn(steps: WithJobs[T], still_good: Callable[[], bool]) -> T | None:
+    """Run the steps, yielding to the event loop in between. Returns the result, or None once `still_good` says that the
+    data of the work has changed. Raises the errors of the work.
+    """
+    async with AsyncExitStack() as held:
+        has_turn = False
+        while True:
+            try:
+                job = next(steps)
+            except StopIteration as end:
+                return end.value  # type: ignore[no-any-return]
+            if job is None:
+                await yield_to_loop()
+            else:
+                if not has_turn:
+                    await held.enter_async_context(cpu_thread_slot())
+                    has_turn = True
+                await asyncio.to_thread(job.run)
+            if not still_good():
+                steps.close()
+                return None

@@ -1,0 +1,57 @@
+"""Which time a broker goes by (row 48)."""
+
+from ottla.cluster.clocks.corrected_time import ACCEPTED_MS, CorrectedTime
+from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
+
+NOON_MS = 1_700_000_000_000
+DAY_MS = 24 * 3_600_000
+
+
+def test_its_own_while_most_agree_and_theirs_otherwise() -> None:
+    time = CorrectedTime()
+    assert time.read(NOON_MS, 0) == NOON_MS
+    assert not time.agrees, "nobody has been asked"
+    time.compared(NOON_MS + 1000, NOON_MS, 0, alone=False)
+    assert (time.read(NOON_MS + 5, 5), time.agrees) == (NOON_MS + 5, True)
+    assert (time.read(NOON_MS + DAY_MS + 10, 10), time.agrees) == (NOON_MS + 1010, False)
+    assert (time.read(NOON_MS - DAY_MS + 15, 15), time.agrees) == (NOON_MS + 1015, False)
+    time.compared(NOON_MS + DAY_MS, NOON_MS + DAY_MS, 20, alone=False)
+    assert (time.read(NOON_MS + DAY_MS, 20), time.agrees) == (NOON_MS + DAY_MS, True)
+
+
+def test_where_clocks_differ_it_goes_on_from_where_it_was() -> None:
+    time = CorrectedTime()
+    time.compared(NOON_MS, NOON_MS, 0, alone=False)
+    time.compared(-1, NOON_MS + DAY_MS, 100, alone=False)
+    assert (time.read(NOON_MS + DAY_MS, 100), time.agrees) == (NOON_MS + 100, False)
+    time.compared(-1, NOON_MS + 200, 200, alone=False)
+    assert (time.read(NOON_MS + 200, 200), time.agrees) == (NOON_MS + 200, False)
+
+
+def test_alone_it_believes_a_new_time_after_a_while() -> None:
+    """Else a machine whose clock was set right after its start would never delete anything."""
+    time = CorrectedTime()
+    time.compared(-1, NOON_MS, 0, alone=True)
+    assert time.agrees
+    for now_ms in (1, ACCEPTED_MS):
+        assert time.read(NOON_MS + DAY_MS + now_ms, now_ms) == NOON_MS + DAY_MS + now_ms
+        assert not time.agrees
+    later_ms = ACCEPTED_MS + 1
+    assert time.read(NOON_MS + DAY_MS + later_ms, later_ms) == NOON_MS + DAY_MS + later_ms
+    assert time.agrees
+
+
+def test_alone_it_goes_on_when_its_clock_is_set_back() -> None:
+    """For a while: what was noted by the earlier time would be taken for old."""
+    time = CorrectedTime()
+    time.compared(-1, NOON_MS, 0, alone=True)
+    assert (time.read(NOON_MS - DAY_MS + 5, 5), time.agrees) == (NOON_MS + 5, False)
+    assert (time.read(NOON_MS + 10, 10), time.agrees) == (NOON_MS + 10, True)
+
+
+def test_a_clock_that_is_slewed_is_followed() -> None:
+    time = CorrectedTime()
+    time.compared(-1, NOON_MS, 0, alone=True)
+    for minute in range(1, 100):
+        now_ms, shown_ms = 60_000 * minute, NOON_MS + 60_000 * minute + minute * DIFFERS_MS // 2
+        assert (time.read(shown_ms, now_ms), time.agrees) == (shown_ms, True)

@@ -1,0 +1,79 @@
+"""Waits that end at common times."""
+
+import asyncio
+from collections import Counter
+
+from ottla.cluster.event_loop.coarse_timers import AT_A_TICK, TICK_S, CoarseTimers
+from ottla.lab.loop import simulate
+
+
+class Sleeper:
+    """Notes when it was woken."""
+
+    def __init__(self, ended: list[tuple[float, "Sleeper"]], until_s: float = 0.0) -> None:
+        self.until_s = until_s
+        self._ended = ended
+
+    def time_is_up(self) -> None:
+        self._ended.append((asyncio.get_running_loop().time(), self))
+
+
+def test_nobody_is_woken_too_early_or_much_too_late() -> None:
+    async def run() -> None:
+        now_s, ended = asyncio.get_running_loop().time, list[tuple[float, Sleeper]]()
+        timetable = CoarseTimers()
+        for number in range(500):
+            wait_s = (number * 7919 % 500) / 1000
+            timetable.add(Sleeper(ended, now_s() + wait_s), now_s(), wait_s)
+            if number % 10 == 0:
+                await asyncio.sleep(0.0013)
+        await asyncio.sleep(1)
+        assert len(ended) == 500
+        assert all(0 <= when - each.until_s <= 1.1 * TICK_S for when, each in ended)
+
+    simulate(run())
+
+
+def test_of_many_that_are_due_together_some_end_at_a_time() -> None:
+    """Thousands kept the quorum's heartbeats waiting."""
+
+    async def run() -> None:
+        ended: list[tuple[float, Sleeper]] = []
+        timetable = CoarseTimers()
+        for _ in range(10 * AT_A_TICK + 1):
+            timetable.add(Sleeper(ended), asyncio.get_running_loop().time(), 0.5)
+        await asyncio.sleep(1)
+        at_once = Counter(when for when, _ in ended)
+        assert sorted(at_once.values()) == [1, *[AT_A_TICK] * 10]
+
+    simulate(run())
+
+
+def test_who_is_taken_out_is_left_alone() -> None:
+    async def run() -> None:
+        ended: list[tuple[float, Sleeper]] = []
+        timetable, stays, goes = CoarseTimers(), Sleeper(ended), Sleeper(ended)
+        timetable.add(stays, 0.0, 0.1)
+        del timetable.add(goes, 0.0, 0.1)[goes]
+        await asyncio.sleep(1)
+        assert [each for _, each in ended] == [stays]
+
+    simulate(run())
+
+
+def test_who_fails_keeps_nobody_else_waiting() -> None:
+    class Fails(Sleeper):
+        def time_is_up(self) -> None:
+            raise ValueError
+
+    async def run() -> None:
+        complaints = list[object]()
+        asyncio.get_running_loop().set_exception_handler(lambda _, each: complaints.append(each))
+        ended: list[tuple[float, Sleeper]] = []
+        timetable = CoarseTimers()
+        timetable.add(Sleeper(ended), 0.0, 0.1)
+        timetable.add(Fails(ended), 0.0, 0.1)
+        await asyncio.sleep(1)
+        assert len(ended) == len(complaints) == 1
+
+    simulate(run())

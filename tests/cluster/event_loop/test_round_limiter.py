@@ -1,0 +1,44 @@
+"""Many at the same moment: a few in each round of the loop."""
+
+import asyncio
+from collections import Counter
+
+from ottla.cluster.event_loop.round_limiter import A_ROUND, RoundLimiter
+from ottla.lab.loop import simulate
+
+
+def test_few_begin_in_a_round_in_the_order_in_which_they_asked() -> None:
+    async def run() -> list[tuple[int, int]]:
+        turns, began, rounds = RoundLimiter(), list[tuple[int, int]](), 0
+
+        def count() -> None:
+            nonlocal rounds
+            rounds += 1
+            asyncio.get_running_loop().call_soon(count)
+
+        count()
+        for number in range(100):
+            turns.ask(lambda number=number: began.append((rounds, number)))  # type: ignore[misc]
+        for _ in range(100):
+            await asyncio.sleep(0)
+        return began
+
+    began = simulate(run())
+    assert [number for _, number in began] == list(range(100))
+    assert max(Counter(when for when, _ in began).values()) <= A_ROUND
+
+
+def test_who_asks_when_nobody_else_does_begins_at_once() -> None:
+    async def run() -> None:
+        turns, began = RoundLimiter(), 0
+
+        def begin() -> None:
+            nonlocal began
+            began += 1
+
+        for number in range(3 * A_ROUND):
+            turns.ask(begin)
+            assert began == number + 1
+            await asyncio.sleep(0)
+
+    simulate(run())

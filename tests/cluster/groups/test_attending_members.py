@@ -1,0 +1,116 @@
+"""When the coordinator calls members that keep a call open to it."""
+
+import asyncio
+from collections.abc import Coroutine
+from contextlib import ExitStack
+from typing import Any
+
+from ottla.cluster.groups.attending_members import CALM_MAX_WAIT_S, AttendingMembers
+from tests.cluster.groups.consumer.harness import G, Harness, all_of, parts
+
+
+class Calls:
+    """A group whose members `attend`, and the time of an event loop that passes at once."""
+
+    def __init__(self) -> None:
+        self.harness = Harness({"t": 2})
+        self.members = AttendingMembers()
+        self.events: dict[str, asyncio.Event] = {}
+        self._open = ExitStack()
+
+    def attend(self, member_id: str) -> None:
+        """Open a member's call."""
+        coordinator = self.harness.coordinator
+        attending = self.members.attending(coordinator, G, member_id)
+        self.events[member_id] = self._open.enter_context(attending)
+
+    def changed(self) -> None:
+        """Something was kept."""
+        self.members.group_changed(self.harness.coordinator, G)
+
+    async def called(self) -> set[str]:
+        """Members that were called since the last time, as soon as there are some."""
+        waiting = [asyncio.create_task(each.wait()) for each in self.events.values()]
+        await asyncio.wait(waiting, timeout=10, return_when=asyncio.FIRST_COMPLETED)
+        for each in waiting:
+            each.cancel()
+        return self.called_now()
+
+    def called_now(self) -> set[str]:
+        """The same, without waiting."""
+        found = {name for name, event in self.events.items() if event.is_set()}
+        for name in found:
+            self.events[name].clear()
+        return found
+
+
+def run(work: Coroutine[Any, Any, None]) -> None:
+    asyncio.run(work)
+
+
+def test_members_are_called_when_they_have_to_let_go_and_when_partitions_are_free() -> None:
+    async def work() -> None:
+        calls = Calls()
+        harness = calls.harness
+        harness.join("m1")
+        harness.join("m2")
+        calls.attend("m1")
+        calls.attend("m2")
+        assert await calls.called() == {"m1"}, "m2 cannot do anything yet"
+        answer = harness.beat("m1", 1, all_of(t=2))
+        calls.members.heard(harness.coordinator, G, "m1")
+        harness.beat("m1", answer.member_epoch, parts(("t", 0)))
+        calls.changed()
+        assert await calls.called() == {"m2"}
+
+    run(work())
+
+
+def test_a_member_is_called_once_until_it_is_heard() -> None:
+    async def work() -> None:
+        calls = Calls()
+        calls.harness.join("m1")
+        calls.harness.join("m2")
+        calls.attend("m1")
+        assert await calls.called() == {"m1"}
+        calls.changed()
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        assert not calls.called_now()
+        # Its heartbeat was decided upon before the change.
+        calls.members.heard(calls.harness.coordinator, G, "m1")
+        assert await calls.called() == {"m1"}
+
+    run(work())
+
+
+def test_members_that_start_together_are_waited_for() -> None:
+    """Each of them would move partitions that the next one moves again."""
+
+    async def work() -> None:
+        calls = Calls()
+        calls.harness.join("m0")
+        calls.attend("m0")
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        number = 0
+        while not calls.called_now():
+            number += 1
+            calls.harness.join(f"m{number}")
+            calls.changed()
+            await asyncio.sleep(0.01)
+        assert loop.time() - began_s >= CALM_MAX_WAIT_S, "they still come"
+        assert number > 2
+
+    run(work())
+
+
+def test_the_calls_of_members_that_are_gone_are_forgotten() -> None:
+    async def work() -> None:
+        calls = Calls()
+        calls.harness.join("m1")
+        with calls.members.attending(calls.harness.coordinator, G, "m1"):
+            assert calls.members._groups
+        assert not calls.members._groups
+
+    run(work())

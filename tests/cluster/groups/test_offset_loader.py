@@ -1,0 +1,45 @@
+"""Of a thousand commits of a position the last one counts, whatever it looks like."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ottla.cluster.groups.classic.records import GroupMetadataKey
+from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
+from ottla.cluster.groups.offsets import CommittedOffsets
+from ottla.cluster.groups.records import OffsetCommitKey, OffsetCommitValue, decode_record, encode_key, encode_value
+
+KEYS = st.builds(
+    OffsetCommitKey,
+    group=st.sampled_from(["g", "gruppe-ü", ""]),
+    topic=st.sampled_from(["t", "u" * 249]),
+    partition=st.integers(0, 2),
+)
+VALUES = st.none() | st.builds(
+    OffsetCommitValue,
+    offset=st.integers(-1, 2**63 - 1),
+    leader_epoch=st.integers(-1, 2**31 - 1),
+    metadata=st.text(max_size=5),
+    commit_timestamp=st.integers(0, 2**62),
+    # Of an older version, which knows no leader epoch.
+    expire_timestamp=st.sampled_from([-1, -1, 5]),
+)
+
+
+@given(st.lists(st.tuples(KEYS, VALUES), max_size=40))
+def test_what_is_loaded_is_what_each_record_in_its_turn_would_make(
+    records: list[tuple[OffsetCommitKey, OffsetCommitValue | None]],
+) -> None:
+    kept, one_by_one, loaded = OffsetLoader(), CommittedOffsets(), CommittedOffsets()
+    for key, value in records:
+        data = encode_key(key), encode_value(value)
+        kept.take(*data)
+        found = decode_record(*data)
+        assert found is not None
+        one_by_one.replay(*found)  # type: ignore[arg-type]
+    assert list(kept.replay(loaded)) == []
+    assert loaded._groups == one_by_one._groups
+
+
+def test_groups_are_no_positions() -> None:
+    assert is_position(encode_key(OffsetCommitKey(group="g")))
+    assert not is_position(encode_key(GroupMetadataKey(group="g")))

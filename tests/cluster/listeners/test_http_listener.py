@@ -1,0 +1,199 @@
+"""The HTTP door over real sockets: what it answers, and what it does not put up with."""
+
+import asyncio
+import random
+import socket
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import pytest
+
+from ottla.cluster.listeners.http import connection, server
+from ottla.cluster.listeners.http.hosts import AllowedHosts
+from ottla.cluster.listeners.http.router import HttpPage, HttpRequest, HttpResponse, HttpRouter, json
+from ottla.cluster.listeners.http.server import HttpListener
+from ottla.cluster.settings.endpoints import Endpoint
+from tests.timeouts import LIMIT_S
+
+GET = b"GET /page?a=1 HTTP/1.1\r\nHost: localhost\r\n\r\n"
+
+
+class Echo:
+    async def get(self, request: HttpRequest, /) -> HttpResponse:
+        return HttpResponse(200, "text/plain", [request.path.encode(), b"?", request.query.encode()])
+
+
+class Broken:
+    async def get(self, _request: HttpRequest, /) -> HttpResponse:
+        raise KeyError("a bug")
+
+
+async def with_listener(use: Callable[[int], Awaitable[None]], host: str = "127.0.0.1", **more: HttpPage) -> None:
+    listener = HttpListener(Endpoint("HTTP", host, 0))
+    pages: dict[str, HttpPage] = {"/page": Echo(), "/broken": Broken()}
+    pages |= {f"/{name}": each for name, each in more.items()}
+    async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
+        serving = tasks.create_task(listener.run(HttpRouter(AllowedHosts([]), pages)))
+        await listener.opened.wait()
+        await use(listener.port)
+        serving.cancel()
+
+
+async def answers(port: int, sent: bytes) -> bytes:
+    """All that comes until the other end closes."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(sent)
+    try:
+        return await reader.read()
+    finally:
+        writer.close()
+
+
+async def one(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
+    """One answer with a length: its first line and its body."""
+    head = await reader.readuntil(b"\r\n\r\n")
+    length = int(head.lower().partition(b"content-length: ")[2].partition(b"\r\n")[0])
+    return head.partition(b"\r\n")[0], await reader.readexactly(length)
+
+
+def test_several_questions_over_one_connection() -> None:
+    async def use(port: int) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        for _ in range(3):
+            writer.write(GET)
+            assert await one(reader) == (b"HTTP/1.1 200 OK", b"/page?a=1")
+        writer.write(GET + GET)
+        assert await one(reader) == await one(reader)
+        writer.close()
+
+    asyncio.run(with_listener(use))
+
+
+def test_a_probe_without_any_header_is_answered_and_let_go() -> None:
+    """What `/dev/tcp` of bash sends."""
+
+    async def use(port: int) -> None:
+        got = await answers(port, b"GET /page HTTP/1.0\r\n\r\n")
+        assert got.startswith(b"HTTP/1.1 200 OK\r\n")
+        assert got.endswith(b"\r\n\r\n/page?")
+
+    asyncio.run(with_listener(use))
+
+
+@pytest.mark.parametrize(
+    ("sent", "status"),
+    [
+        (b"GET /page HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n", 421),
+        (b"GET /nowhere HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n", 404),
+        (b"POST /page HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n123456789", 405),
+        (b"GET /page HTTP/1.1\r\nHost: a\r\nContent-Length: 999999\r\n\r\n", 200),
+        (b"GET /broken HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n", 500),
+        (b"GET /page HTTP/1.1\r\n\r\n", 400),
+        (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03 TLS, that is\r\n\r\n", 400),
+        (b"GET /page HTTP/1.1\r\nHost: a\r\nX: " + b"x" * (20 << 10), 431),
+    ],
+)
+def test_what_is_not_served_ends_with_its_status(sent: bytes, status: int) -> None:
+    async def use(port: int) -> None:
+        assert (await answers(port, sent)).startswith(b"HTTP/1.1 %d " % status)
+
+    asyncio.run(with_listener(use))
+
+
+def test_an_address_in_brackets_can_be_bound() -> None:
+    if not socket.has_dualstack_ipv6():
+        pytest.skip("this machine has no IPv6")
+
+    async def use(port: int) -> None:
+        reader, writer = await asyncio.open_connection("::1", port)
+        writer.write(b"GET /page HTTP/1.1\r\nHost: [::1]\r\n\r\n")
+        assert await one(reader) == (b"HTTP/1.1 200 OK", b"/page?")
+        writer.close()
+
+    asyncio.run(with_listener(use, host="[::1]"))
+
+
+def test_head_has_no_body() -> None:
+    async def use(port: int) -> None:
+        got = await answers(port, b"HEAD /page HTTP/1.0\r\n\r\n")
+        assert b"Content-Length: 6\r\n" in got
+        assert got.endswith(b"\r\n\r\n")
+
+    asyncio.run(with_listener(use))
+
+
+def test_a_bug_costs_one_connection_and_not_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def use(port: int) -> None:
+        with monkeypatch.context() as broken:
+            broken.setattr(connection, "formatdate", lambda **_: 1 / 0)
+            assert await answers(port, b"GET /page HTTP/1.0\r\n\r\n") == b""
+        assert b"200 OK" in await answers(port, b"GET /page HTTP/1.0\r\n\r\n")
+
+    asyncio.run(with_listener(use))
+
+
+def test_strangers_bytes_end_their_connection_and_nothing_else(
+    caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Pieces of right requests in a wrong order, cut anywhere."""
+    rng = random.Random(7)
+    pieces = [
+        b"GET", b"HEAD", b" ", b"/page", b" HTTP/1.1", b" HTTP/1.0", b"\r\n", b"\r\n\r\n", b"Host: a",
+        b"Content-Length: ", b"5", b"Transfer-Encoding: chunked", b"Connection: close", b"Upgrade: websocket",
+        b"Expect: 100-continue", b"\0", b"\xff", GET, GET[:-2], b"POST /page HTTP/1.1\r\nHost: a\r\n",
+    ]  # fmt: skip
+
+    async def use(port: int) -> None:
+        for _ in range(300):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(b"".join(rng.choices(pieces, k=rng.randint(1, 12))))
+            writer.write_eof()
+            with suppress(ConnectionError):
+                await reader.read()
+            writer.close()
+        assert b"200 OK" in await answers(port, b"GET /page HTTP/1.0\r\n\r\n")
+
+    asyncio.run(with_listener(use))
+    assert "Traceback" not in capsys.readouterr().out + caplog.text
+
+
+def test_who_says_nothing_is_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connection, "FIRST_REQUEST_S", 0.05)
+
+    async def use(port: int) -> None:
+        assert await answers(port, b"GET /pa") == b""
+
+    asyncio.run(with_listener(use))
+
+
+def test_a_crowd_of_silent_connections_does_not_hide_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "CONNECTIONS_MAX", 3)
+
+    async def use(port: int) -> None:
+        silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(10)]
+        assert b"200 OK" in await answers(port, b"GET /page HTTP/1.0\r\n\r\n")
+        for _, writer in silent:
+            writer.close()
+
+    asyncio.run(with_listener(use))
+
+
+def test_who_is_being_answered_is_not_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "CONNECTIONS_MAX", 1)
+    here, go_on = asyncio.Event(), asyncio.Event()
+
+    class Slow:
+        async def get(self, _request: HttpRequest, /) -> HttpResponse:
+            here.set()
+            await go_on.wait()
+            return json(200, "slow")
+
+    async def use(port: int) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            first = tasks.create_task(answers(port, b"GET /slow HTTP/1.0\r\n\r\n"))
+            await here.wait()
+            assert await answers(port, b"") == b""
+            go_on.set()
+        assert first.result().endswith(b'"slow"\n')
+
+    asyncio.run(with_listener(use, slow=Slow()))

@@ -1,0 +1,286 @@
+"""Polls that find nothing: answered without being looked into, and never at the cost of news."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack
+
+from ottla.cluster.errors import UnknownTopicOrPartitionError
+from ottla.cluster.event_loop.round_limiter import A_ROUND
+from ottla.cluster.listeners.kafka.server import KafkaListener
+from ottla.cluster.replication.partition import Partition
+from ottla.errors import ErrorCode
+from ottla.kraft.metadata.client_quotas import CLIENT_ID, CONSUMER_BYTE_RATE, entity
+from ottla.kraft.metadata.records import QuotaEntity
+from ottla.wire.codec import decode, encode
+from ottla.wire.headers import RequestHeader
+from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from tests.cluster.listeners.test_kafka_connection import answers, connected, framed, heartbeat, with_listener
+from tests.cluster.replication.replicas import append, lead
+from tests.cluster.services.test_fetch import leading
+
+VERSION = 7
+SOON_MS = 1
+LONG_S = 600.0
+"""Nobody waits for its end."""
+
+
+class Consumer:
+    """Asks one partition, as clients without sessions do unless told otherwise."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader, self._writer = reader, writer
+        self._number = 0
+
+    def ask(
+        self, offset: int = 0, wait_ms: int = SOON_MS, *, session: tuple[int, int] = (0, -1), named: bool = True
+    ) -> None:
+        """Without waiting for the answer."""
+        self._number += 1
+        wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
+        request = FetchRequest(
+            max_wait_ms=wait_ms,
+            min_bytes=1,
+            max_bytes=1 << 20,
+            session_id=session[0],
+            session_epoch=session[1],
+            topics=(FetchTopic(topic="t", partitions=(wanted,)),) if named else (),
+        )
+        body = bytes(encode(request, VERSION, False))
+        self._writer.write(framed(1, VERSION, self._number, body, flexible=False))
+
+    async def answer(self) -> FetchResponse:
+        """To the last question."""
+        ((number, body),) = await answers(self._reader, 1)
+        assert number == self._number
+        return decode(FetchResponse, VERSION, False, memoryview(body))
+
+    async def poll(
+        self, offset: int = 0, wait_ms: int = SOON_MS, *, session: tuple[int, int] = (0, -1), named: bool = True
+    ) -> FetchResponse:
+        """Ask, and wait."""
+        self.ask(offset, wait_ms, session=session, named=named)
+        return await self.answer()
+
+
+class Looks:
+    """Counts the requests that are looked into."""
+
+    def __init__(self, listener: KafkaListener) -> None:
+        self.count = 0
+        self._listener = listener
+        self._header = listener.dispatcher.header
+        listener.dispatcher.header = self._counted  # type: ignore[method-assign]
+
+    def _counted(self, frame: memoryview) -> RequestHeader:
+        self.count += 1
+        return self._header(frame)
+
+    def wait_long(self) -> None:
+        """From the next poll on."""
+        (connection,) = self._listener._connections
+        assert connection.quiet is not None
+        connection.quiet.wait_s = LONG_S
+
+
+def run(
+    partition: Partition,
+    use: Callable[[Consumer, Looks], Awaitable[None]],
+    lookup: Callable[[str, int], Partition] | None = None,
+    quotas: Mapping[QuotaEntity, Mapping[str, float]] | None = None,
+) -> None:
+    async def at_listener(listener: KafkaListener) -> None:
+        async with connected(listener) as streams:
+            await use(Consumer(*streams), Looks(listener))
+
+    asyncio.run(with_listener(at_listener, lookup=lookup or (lambda *_: partition), limits_of_clients=quotas))
+
+
+async def until_it_waits(partition: Partition) -> None:
+    while not len(partition.on_commit):  # noqa: ASYNC110 - nothing tells it
+        await asyncio.sleep(0)
+
+
+def records(found: FetchResponse) -> int:
+    return len(found.responses[0].partitions[0].records or b"")
+
+
+def error(found: FetchResponse) -> int:
+    return found.responses[0].partitions[0].error_code
+
+
+def test_the_same_question_gets_the_same_answer_and_is_not_looked_into() -> None:
+    async def use(consumer: Consumer, looks: Looks) -> None:
+        first = await consumer.poll(1)
+        for _ in range(5):
+            assert await consumer.poll(1) == first
+        assert looks.count == 1
+        assert first.responses[0].partitions[0].high_watermark == 1
+        assert not len(partition.on_commit)
+
+    partition = leading(0, 10)
+    run(partition, use)
+
+
+def test_a_record_that_comes_while_a_poll_waits_ends_the_wait() -> None:
+    async def use(consumer: Consumer, looks: Looks) -> None:
+        await consumer.poll(1)
+        looks.wait_long()
+        consumer.ask(1)
+        await until_it_waits(partition)
+        assert looks.count == 1
+        append(partition, b"news")
+        assert records(await consumer.answer())
+        assert not len(partition.on_commit)
+        assert not records(await consumer.poll(2))
+
+    partition = leading(0, 10)
+    run(partition, use)
+
+
+def test_a_poll_that_news_has_ended_is_not_answered_again_when_its_time_is_up() -> None:
+    async def use(consumer: Consumer, _looks: Looks) -> None:
+        await consumer.poll(1, 50)
+        consumer.ask(1, 50)
+        await until_it_waits(partition)
+        append(partition, b"news")
+        assert records(await consumer.answer())
+        assert not records(await consumer.poll(2, 200))
+
+    partition = leading(0, 10)
+    run(partition, use)
+
+
+def test_what_came_between_two_polls_is_told_by_the_second() -> None:
+    async def use(consumer: Consumer, looks: Looks) -> None:
+        await consumer.poll(1)
+        looks.wait_long()
+        append(partition, b"news")
+        assert records(await consumer.poll(1))
+
+    partition = leading(0, 10)
+    run(partition, use)
+
+
+def test_who_reads_elsewhere_is_answered_for_that_place() -> None:
+    async def use(consumer: Consumer, looks: Looks) -> None:
+        await consumer.poll(1)
+        looks.wait_long()
+        assert records(await consumer.poll(0))
+        assert error(await consumer.poll(7)) == ErrorCode.OFFSET_OUT_OF_RANGE
+
+    run(leading(0, 10), use)
+
+
+def test_a_lost_leadership_is_told_before_and_during_the_wait() -> None:
+    async def use(consumer: Consumer, looks: Looks) -> None:
+        await consumer.poll(1)
+        looks.wait_long()
+        partition.become_follower(2, 2)
+        assert error(await consumer.poll(1)) == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        lead(partition, 3, isr=(1,), min_isr=1)
+        await consumer.poll(1)
+        looks.wait_long()
+        consumer.ask(1)
+        await until_it_waits(partition)
+        partition.become_follower(2, 4)
+        assert error(await consumer.answer()) == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+    partition = leading(0, 10)
+    run(partition, use)
+
+
+def test_a_partition_that_is_gone_or_another_is_noticed() -> None:
+    places = [leading(0, 10)]
+
+    def lookup(topic: str, index: int) -> Partition:
+        if not places:
+            raise UnknownTopicOrPartitionError(f"there is no {topic}-{index}")
+        return places[0]
+
+    async def use(consumer: Consumer, looks: Looks) -> None:
+        await consumer.poll(1)
+        looks.wait_long()
+        places[0] = leading(0, 10, 10)
+        assert records(await consumer.poll(1))
+        await consumer.poll(2)
+        looks.wait_long()
+        places.clear()
+        assert error(await consumer.poll(2)) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+    run(places[0], use, lookup)
+
+
+def test_a_session_goes_on_from_epoch_to_epoch() -> None:
+    """Java's clients name their partitions once (KIP-227)."""
+
+    async def use(consumer: Consumer, looks: Looks) -> None:
+        session = (await consumer.poll(1, session=(0, 0))).session_id
+        for epoch in range(1, 6):
+            found = await consumer.poll(session=(session, epoch), named=False)
+            assert (found.error_code, found.session_id, found.responses) == (0, session, ())
+        assert looks.count == 2
+        found = await consumer.poll(session=(session, 5), named=False)
+        assert found.error_code == ErrorCode.INVALID_FETCH_SESSION_EPOCH
+        looks_before = looks.count
+        append(partition, b"news")
+        assert records(await consumer.poll(session=(session, 6), named=False))
+        assert looks.count == looks_before + 1
+
+    partition = leading(0, 10)
+    run(partition, use)
+
+
+def test_what_a_session_wants_from_now_on_is_answered() -> None:
+    async def use(consumer: Consumer, looks: Looks) -> None:
+        session = (await consumer.poll(1, session=(0, 0))).session_id
+        await consumer.poll(session=(session, 1), named=False)
+        looks.wait_long()
+        assert records(await consumer.poll(0, session=(session, 2)))
+        assert records(await consumer.poll(session=(session, 3), named=False))
+
+    run(leading(0, 10), use)
+
+
+def test_where_there_are_quotas_every_poll_is_looked_into() -> None:
+    async def use(consumer: Consumer, looks: Looks) -> None:
+        for count in (1, 2, 3):
+            await consumer.poll(1)
+            assert looks.count == count
+
+    run(leading(0, 10), use, quotas={entity({CLIENT_ID: None}): {CONSUMER_BYTE_RATE: 1e9}})
+
+
+def test_what_is_sent_behind_a_poll_is_answered_behind_it() -> None:
+    async def at_listener(listener: KafkaListener) -> None:
+        async with connected(listener) as (reader, writer):
+            consumer = Consumer(reader, writer)
+            await consumer.poll(1)
+            consumer.ask(1, 1)
+            writer.write(heartbeat(77))
+            assert [number for number, _ in await answers(reader, 2)] == [2, 77]
+
+    partition = leading(0, 10)
+    asyncio.run(with_listener(at_listener, lookup=lambda *_: partition))
+
+
+def test_of_many_that_one_record_wakes_few_are_looked_into_in_a_round_of_the_loop() -> None:
+    async def at_listener(listener: KafkaListener) -> None:
+        async with AsyncExitStack() as stack:
+            many = [Consumer(*await stack.enter_async_context(connected(listener))) for _ in range(3 * A_ROUND)]
+            for each in many:
+                await each.poll(1)
+            for connection in listener._connections:
+                assert connection.quiet is not None
+                connection.quiet.wait_s = LONG_S
+            for each in many:
+                each.ask(1)
+            while len(partition.on_commit) < len(many):  # noqa: ASYNC110 - nothing tells it
+                await asyncio.sleep(0)
+            looks = Looks(listener)
+            append(partition, b"news")
+            assert looks.count == A_ROUND
+            for each in many:
+                assert records(await each.answer())
+
+    partition = leading(0, 10)
+    asyncio.run(with_listener(at_listener, lookup=lambda *_: partition))

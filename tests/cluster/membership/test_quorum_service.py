@@ -1,0 +1,155 @@
+"""Operators' requests are carried out by the quorum's leader and by nobody else, and handed on once."""
+
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from ottla.cluster.failover.controller_locator import ControllerLocator
+from ottla.cluster.membership.admission import JoinQuorum, VoterError
+from ottla.cluster.membership.join_decision import NodeIntroduction
+from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.peers.network import INTRODUCE, Peer, PeerGoneError
+from ottla.cluster.peers.rpc import PeerRpc
+from ottla.cluster.security.authorizer import AllowAll
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.raft.membership import ChangeKind, Member, Membership, MembershipChange
+from ottla.kraft.raft.progress import ReplicationState
+from ottla.kraft.raft.ready import Role
+from ottla.kraft.raft.status import FollowerStatus, RaftStatus
+from ottla.lab.loop import simulate
+from tests.callers import ANYBODY
+from tests.clocks import SetClock
+
+MEMBERS = (
+    Member(1, "node1:9190"),
+    Member(2, "node2:9190"),
+    Member(3, "node3:9190"),
+    Member(4, "node4:9190", voter=False, directory_id=b"4"),
+)
+MATCH = {2: 90, 3: 95, 4: 99}
+LEADING = RaftStatus(
+    node_id=1,
+    role=Role.LEADER,
+    term=5,
+    leader_id=1,
+    commit_index=95,
+    applied_index=95,
+    persisted_index=100,
+    first_index=1,
+    last_index=100,
+    snapshot_index=0,
+    members=MEMBERS,
+    transfer_target=None,
+    followers=tuple(
+        FollowerStatus(node_id, match, ReplicationState.REPLICATE, last_contact_ms=1)
+        for node_id, match in MATCH.items()
+    ),
+)
+
+
+class Node:
+    """Node 1, its driver, and the calls that it makes to others: they say who they are and answer nothing else."""
+
+    def __init__(self, status: RaftStatus) -> None:
+        self._status = status
+        self.changes: list[MembershipChange] = []
+        self.transfers: list[int] = []
+        self.calls: list[int] = []
+        node: Any = self
+        driver: Any = SimpleNamespace(node=status)
+        locator = ControllerLocator(driver, node)
+        self.handler = QuorumService(self, node, PeerRpc(1, node, node), locator, SetClock(), AllowAll())
+
+    def find(self, node_id: int) -> Peer:
+        """See AddressBook."""
+        return Peer(node_id, f"node{node_id}:9190")
+
+    def status(self) -> RaftStatus:
+        """The driver's."""
+        return self._status
+
+    async def propose_membership(self, change: MembershipChange) -> int:
+        """The driver's."""
+        self.changes.append(change)
+        members = change.applied_to(Membership(self._status.members)).members
+        self._status = replace(self._status, members=members)
+        return 1
+
+    async def transfer_leadership(self, target: int) -> None:
+        """The driver's."""
+        self.transfers.append(target)
+
+    async def call(self, peer: Peer, method: str, _request: bytes, _timeout_s: float, _traffic: object = None) -> bytes:
+        """The network's."""
+        if method == INTRODUCE:
+            directory_id = b"%d" % peer.node_id
+            return msgspec.msgpack.encode(NodeIntroduction(peer.node_id, directory_id, "c", is_new=True, voters=()))
+        self.calls.append(peer.node_id)
+        raise PeerGoneError("nobody answers")
+
+    def serve(self, request: JoinQuorum) -> ErrorCode | None:
+        """What a peer that sends this is refused with."""
+        try:
+            simulate(self.handler.handle_rpc(request))
+        except OttlaError as refusal:
+            return refusal.code
+        return None
+
+
+def test_the_leader_admits_a_node_and_takes_its_new_address() -> None:
+    node = Node(LEADING)
+    assert node.serve(JoinQuorum(5, "node5:9190", directory_id=b"5")) is None
+    assert node.serve(JoinQuorum(4, "elsewhere:9190", directory_id=b"4")) is None
+    assert node.serve(JoinQuorum(4, "elsewhere:9190", directory_id=b"4")) is None
+    assert [(each.kind, each.node_id) for each in node.changes] == [(ChangeKind.ADD_LEARNER, 5), (ChangeKind.UPDATE, 4)]
+
+
+def test_who_does_not_lead_changes_nothing() -> None:
+    """R9: a change must be appended by the leader of a term that knows what is committed."""
+    node = Node(replace(LEADING, role=Role.FOLLOWER, leader_id=2, followers=()))
+    assert node.serve(JoinQuorum(5, "node5:9190", directory_id=b"5", forwarded=True)) == ErrorCode.NOT_CONTROLLER
+    assert node.changes == []
+
+
+def test_a_question_is_handed_on_once() -> None:
+    """Two nodes that take each other for the leader would ask each other for ever."""
+    node = Node(replace(LEADING, role=Role.FOLLOWER, leader_id=2, followers=()))
+    assert node.serve(JoinQuorum(5, "node5:9190", directory_id=b"5")) == ErrorCode.BROKER_NOT_AVAILABLE
+    assert node.calls == [2]
+    node.serve(JoinQuorum(5, "node5:9190", directory_id=b"5", forwarded=True))
+    assert node.calls == [2]
+
+
+@pytest.mark.parametrize("target", [4, 9])
+def test_leadership_goes_to_voters_only(target: int) -> None:
+    node = Node(LEADING)
+    with pytest.raises(VoterError, match=f"node {target} is not a voter"):
+        simulate(node.handler.transfer(ANYBODY, target))
+    assert node.transfers == []
+
+
+def test_leadership_goes_to_the_voter_furthest_ahead() -> None:
+    node = Node(LEADING)
+    assert simulate(node.handler.transfer(ANYBODY, -1)) == 3
+    assert simulate(node.handler.transfer(ANYBODY, 1)) == 1
+    assert node.transfers == [3]
+
+
+def test_only_members_become_voters_or_are_removed() -> None:
+    node = Node(LEADING)
+    for change in (node.handler.add, node.handler.remove):
+        with pytest.raises(OttlaError, match="node 9 is not a member"):
+            simulate(change(ANYBODY, 9))
+    simulate(node.handler.add(ANYBODY, 4))
+    simulate(node.handler.remove(ANYBODY, 3))
+    assert [(each.kind, each.node_id) for each in node.changes] == [(ChangeKind.PROMOTE, 4), (ChangeKind.REMOVE, 3)]
+
+
+def test_a_silent_leader_leaves_what_is_known_here() -> None:
+    node = Node(replace(LEADING, role=Role.FOLLOWER, leader_id=2, followers=()))
+    described = simulate(node.handler.describe(ANYBODY))
+    assert (described.node_id, described.leader_id) == (1, 2)
+    assert {each.node_id: each.match_index for each in described.replicas} == {1: 100, 2: -1, 3: -1, 4: -1}

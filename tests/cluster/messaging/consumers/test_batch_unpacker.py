@@ -1,0 +1,59 @@
+"""Nothing that was read is left out when batches are taken apart."""
+
+import asyncio
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.messaging.consumers import batch_unpacker
+from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
+from ottla.node_log import get_logger
+from ottla.records.compression import Compression
+from ottla.records.record import encode_batch
+
+AT_ONCE, BATCHES_AT_ONCE = 5, 3
+
+
+def batches(sizes: list[int], compression: Compression = Compression.NONE) -> bytes:
+    """One after the other, from offset 0 on."""
+    found, offset = b"", 0
+    for size in sizes:
+        records = [(0, None, b"%d" % (offset + each), ()) for each in range(size)]
+        found += encode_batch(records, compression=compression, base_offset=offset)
+        offset += size
+    return found
+
+
+async def unpacked(data: bytes, offset: int) -> list[list[int]]:
+    """The offsets, as they come together."""
+    taking, found = BatchUnpacker(data, offset, "t-0", RepeatedLines(get_logger("test"))), []
+    while records := await taking.next():
+        assert all(each.value == b"%d" % each.offset for each in records)
+        found.append([each.offset for each in records])
+    return found
+
+
+@given(
+    st.lists(st.integers(1, 12), max_size=12), st.integers(0, 40), st.sampled_from((Compression.NONE, Compression.GZIP))
+)
+def test_all_from_an_offset_on_come_in_their_order(sizes: list[int], offset: int, compression: Compression) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(batch_unpacker, "AT_ONCE", AT_ONCE)
+        patch.setattr(batch_unpacker, "BATCHES_AT_ONCE", BATCHES_AT_ONCE)
+        found = asyncio.run(unpacked(batches(sizes, compression), offset))
+    assert [each for some in found for each in some] == list(range(offset, sum(sizes)))
+    assert all(len(some) <= AT_ONCE for some in found)
+
+
+def test_small_batches_come_together() -> None:
+    found = asyncio.run(unpacked(batches([1] * 120), 0))
+    assert len(found) == 3
+
+
+def test_a_batch_that_cannot_be_read_keeps_no_others_back() -> None:
+    first, second, third = (bytearray(batches([3])) for _ in range(3))
+    second[-1] ^= 1
+    found = asyncio.run(unpacked(bytes(first + second + third), 0))
+    assert found == [[0, 1, 2, 0, 1, 2]]

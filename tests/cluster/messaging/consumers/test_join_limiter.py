@@ -1,0 +1,60 @@
+"""A few pass at a time, and nobody keeps the others back for long."""
+
+import asyncio
+
+import pytest
+
+from ottla.cluster.messaging.consumers.join_limiter import AT_ONCE, LONGEST_S, JoinLimiter
+from ottla.lab.loop import simulate
+
+
+async def passing(join_limiter: JoinLimiter, seconds: float, done: list[float]) -> None:
+    """Somebody who takes so long."""
+    async with join_limiter.turn():
+        await asyncio.sleep(seconds)
+    done.append(asyncio.get_running_loop().time())
+
+
+def test_a_few_pass_at_a_time() -> None:
+    async def run() -> list[float]:
+        join_limiter, done = JoinLimiter(), list[float]()
+        began_s = asyncio.get_running_loop().time()
+        await asyncio.gather(*(passing(join_limiter, 0.1, done) for _ in range(3 * AT_ONCE)))
+        return [each - began_s for each in done]
+
+    took = simulate(run())
+    assert took == pytest.approx([0.1] * AT_ONCE + [0.2] * AT_ONCE + [0.3] * AT_ONCE, abs=0.01)
+
+
+def test_who_gets_no_answer_keeps_others_back_for_a_moment_only() -> None:
+    async def run() -> tuple[float, float]:
+        join_limiter, done, loop = JoinLimiter(), list[float](), asyncio.get_running_loop()
+        hanging = [loop.create_task(passing(join_limiter, 3600, [])) for _ in range(AT_ONCE)]
+        await asyncio.sleep(0)
+        began_s = loop.time()
+        await passing(join_limiter, 0.0, done)
+        first_s = loop.time() - began_s
+        for each in hanging:
+            each.cancel()
+        await asyncio.wait(hanging)
+        # Each place is given back once: there are no more than there were.
+        began_s = loop.time()
+        await asyncio.gather(*(passing(join_limiter, 0.1, done) for _ in range(2 * AT_ONCE)))
+        return first_s, loop.time() - began_s
+
+    first_s, both_s = simulate(run())
+    assert first_s == pytest.approx(LONGEST_S, abs=0.01)
+    assert both_s == pytest.approx(0.2, abs=0.01)
+
+
+def test_who_has_no_time_is_told_so() -> None:
+    async def run() -> None:
+        join_limiter, loop = JoinLimiter(), asyncio.get_running_loop()
+        busy = [loop.create_task(passing(join_limiter, 0.3, [])) for _ in range(AT_ONCE)]
+        await asyncio.sleep(0)
+        with pytest.raises(TimeoutError):
+            async with join_limiter.turn(max_wait_s=0.1):
+                pass
+        await asyncio.wait(busy)
+
+    simulate(run())

@@ -1,0 +1,45 @@
+"""What a member that a node has for its client tells its coordinator, and takes from it."""
+
+from uuid import UUID
+
+from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription, MemberPartition, MemberProtocol
+from ottla.wire.messages.consumer_group_heartbeat import (
+    Assignment,
+    ConsumerGroupHeartbeatResponse,
+    ResponseTopicPartitions,
+)
+
+TOPIC = UUID(int=1)
+WANTED = GroupSubscription("g", ("t",), "", None, 60_000)
+
+
+def answer(epoch: int, *partitions: int) -> ConsumerGroupHeartbeatResponse:
+    """The member shall have these."""
+    topics = (ResponseTopicPartitions(topic_id=TOPIC, partitions=partitions),)
+    return ConsumerGroupHeartbeatResponse(member_epoch=epoch, assignment=Assignment(topic_partitions=topics))
+
+
+def test_every_heartbeat_says_everything_so_that_a_lost_answer_is_given_again() -> None:
+    """A coordinator leaves out of its answer what it has told before, unless it is asked for everything."""
+    member = MemberProtocol("m", WANTED)
+    member.answered(member.request(), answer(3, 0))
+    asked = member.request()
+    assert (asked.member_epoch, asked.subscribed_topic_names) == (3, ("t",))
+    assert asked.rebalance_timeout_ms == WANTED.rebalance_timeout_ms
+    assert asked.topic_partitions is not None
+    assert [(each.topic_id, each.partitions) for each in asked.topic_partitions] == [(TOPIC, (0,))]
+
+
+def test_a_partition_is_let_go_before_others_hear_of_it() -> None:
+    member = MemberProtocol("m", WANTED)
+    assert member.answered(member.request(), answer(1, 0, 1)).begin == {
+        MemberPartition(TOPIC, 0),
+        MemberPartition(TOPIC, 1),
+    }
+    change = member.answered(member.request(), answer(2, 1))
+    assert not change.begin
+    assert change.end == {MemberPartition(TOPIC, 0)}
+    assert not member.has_news, "it still reads it"
+    assert not any(member.answered(member.request(), answer(2, 1)))
+    member.ended(change.end)
+    assert member.has_news

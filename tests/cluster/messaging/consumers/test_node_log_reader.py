@@ -1,0 +1,131 @@
+"""A partition that is read on and on, and is cut or made anew meanwhile."""
+
+import asyncio
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from ottla.callbacks import Callbacks
+from ottla.cluster.event_loop.coarse_timers import CoarseTimers
+from ottla.cluster.messaging.consumers.node_log_reader import WAIT_S, LogTruncatedError, NodeLogReader
+from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, LeaderAnswer, ReadBatches
+from ottla.cluster.services.fetch import Fetched, FetchPosition
+from ottla.errors import ErrorCode, OttlaError
+from ottla.lab.loop import simulate
+
+
+class OutOfRangeError(OttlaError):
+    """Nothing lies at an offset."""
+
+    code = ErrorCode.OFFSET_OUT_OF_RANGE
+
+
+class Leaders:
+    """A partition without records."""
+
+    def __init__(self, start: int, end: int) -> None:
+        self.asked: list[int] = []
+        self._start, self._end = start, end
+
+    async def ask(self, question: GetOffsetRange | ReadBatches) -> LeaderAnswer:
+        """See LeaderCalls."""
+        if isinstance(question, GetOffsetRange):
+            return LeaderAnswer(start=self._start, end=self._end)
+        self.asked.append(question.offset)
+        if question.offset == self._start:
+            raise InterruptedError
+        raise OutOfRangeError
+
+
+def tail(leaders: Leaders, start: int) -> NodeLogReader:
+    """Of a partition that this node has no replica of."""
+    image = SimpleNamespace(partition=lambda *_: None)
+    node: Any = SimpleNamespace(leaders=leaders, admin=SimpleNamespace(image=image), lines=None)
+    return NodeLogReader(node, "t", 0, start)
+
+
+def test_records_that_were_deleted_are_passed_over() -> None:
+    leaders = Leaders(5, 9)
+    with pytest.raises(InterruptedError):
+        simulate(tail(leaders, 2).read())
+    assert leaders.asked == [2, 5]
+
+
+def test_nobody_reads_again_from_a_log_that_was_cut() -> None:
+    """Its offsets have other records now, while those before may still be out."""
+    with pytest.raises(LogTruncatedError, match="ends at 3, and 7 was next"):
+        simulate(tail(Leaders(0, 3), 7).read())
+
+
+class Replica:
+    """This node's. It has what the test appends."""
+
+    def __init__(self) -> None:
+        self.on_commit: Callbacks[()] = Callbacks()
+        self.high_watermark = 0
+        self.reads = 0
+
+    def append(self, *, told: bool) -> None:
+        """A record. told: whether anybody hears of it."""
+        self.high_watermark += 1
+        if told:
+            self.on_commit.run()
+
+
+class Node:
+    """Has a replica, which is in sync at first."""
+
+    def __init__(self) -> None:
+        self.replica = Replica()
+        self.isr = [1]
+        self.timetable = CoarseTimers()
+        self.lines = None
+        self.incarnation = SimpleNamespace(node_id=1)
+        self.admin = SimpleNamespace(image=SimpleNamespace(partition=lambda *_: self))
+        self.leaders = SimpleNamespace(ask=self.ask)
+        self.fetch = SimpleNamespace(partition=lambda *_: self.replica, read=self.read)
+
+    def read(self, _caller: object, request: FetchPosition, *_: object, **_kwargs: object) -> Fetched:
+        """See FetchHandler."""
+        self.replica.reads += 1
+        if request.offset < self.replica.high_watermark:
+            raise InterruptedError
+        return Fetched("t", 0, None, self.replica.high_watermark, next_offset=request.offset)
+
+    async def ask(self, _question: ReadBatches) -> LeaderAnswer:
+        """See LeaderCalls."""
+        raise LookupError
+
+
+def ends_after_s(change: Callable[[Node], None], error: type[Exception]) -> float:
+    """How long after a change, which came after a minute without any, a tail has noticed."""
+
+    async def run() -> float:
+        node: Any = Node()
+        loop = asyncio.get_running_loop()
+        reading = asyncio.ensure_future(NodeLogReader(node, "t", 0, 0).read())
+        await asyncio.sleep(60)
+        assert node.replica.reads == 1, "a tail that has read everything sleeps"
+        changed_s = loop.time()
+        change(node)
+        with pytest.raises(error):
+            await reading
+        assert not node.replica.on_commit
+        return loop.time() - changed_s
+
+    return simulate(run())
+
+
+def test_a_tail_sleeps_until_its_replica_has_news() -> None:
+    assert ends_after_s(lambda node: node.replica.append(told=True), InterruptedError) == 0
+
+
+def test_a_tail_asks_the_leader_soon_when_its_replica_falls_behind() -> None:
+    assert 0 < ends_after_s(lambda node: node.isr.clear(), LookupError) <= WAIT_S + 0.1
+
+
+def test_news_that_nobody_tells_are_seen_soon() -> None:
+    silently = ends_after_s(lambda node: node.replica.append(told=False), InterruptedError)
+    assert 0 < silently <= WAIT_S + 0.1

@@ -1,0 +1,66 @@
+"""Commits of a hosted consumer's offsets, and the acknowledgements that they confirm."""
+
+import asyncio
+from collections.abc import Sequence
+from types import SimpleNamespace
+from typing import Any
+
+from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
+from ottla.lab.loop import simulate
+from tests.callers import ANYBODY
+
+
+class Worker:
+    """A worker whose first record is finished."""
+
+    source = ("g", "t", 0)
+
+    def position(self) -> tuple[int, str]:
+        """See PartitionWorker."""
+        return 1, ""
+
+    def committed(self, position: tuple[int, str]) -> None:
+        """See PartitionWorker."""
+        assert position == (1, "")
+
+
+class InFlight:
+    """A partition with one acknowledgement."""
+
+    def __init__(self) -> None:
+        self._acks = ["ack"]
+
+    def settled(self) -> list[str]:
+        """See InFlightRecords."""
+        found, self._acks = self._acks, []
+        return found
+
+    async def until_written(self) -> bool:
+        """See InFlightRecords."""
+        return True
+
+
+def test_an_acknowledgement_is_confirmed_after_its_offset_is_committed() -> None:
+    async def run() -> None:
+        outcomes_before: list[Any] = []
+
+        async def commit(*_: object) -> Sequence[int]:
+            outcomes_before.append(committer.take_outcomes())
+            return [0]
+
+        groups: Any = SimpleNamespace(commit=commit)
+        member: Any = SimpleNamespace(ref=None)
+        worker = Worker()
+        in_flight = InFlight()
+        consumer: Any = SimpleNamespace(open_workers=lambda: [(worker, in_flight)])
+        news = asyncio.Event()
+        committer = OffsetCommitter(groups, ANYBODY, "g", member, news)
+        committer.change()
+        news.clear()
+        running = asyncio.get_running_loop().create_task(committer.run(consumer))
+        await news.wait()
+        running.cancel()
+        assert outcomes_before == [([], [])]
+        assert committer.take_outcomes() == (["ack"], [])
+
+    simulate(run())

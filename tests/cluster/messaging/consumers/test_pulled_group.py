@@ -1,0 +1,46 @@
+"""A group that is pulled from, without its consumer."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from ottla.cluster.messaging.consumers import pulled_group
+from ottla.cluster.messaging.consumers.pulled_group import PulledGroup
+
+
+class Leaver:
+    """A consumer that needs a moment to leave its group."""
+
+    def __init__(self) -> None:
+        self.news = asyncio.Event()
+        self.is_leaving = self.has_ended = False
+        self.commits = self
+
+    def leave(self, max_wait_s: float) -> None:
+        """See Consumer."""
+        assert not self.is_leaving, "it leaves already"
+        assert max_wait_s == 0
+        self.is_leaving = True
+        self.news.set()
+        asyncio.get_running_loop().call_later(0.01, self._end)
+
+    def _end(self) -> None:
+        self.has_ended = True
+        self.news.set()
+
+    def take_outcomes(self) -> tuple[list[str], list[str]]:
+        """See Consumer."""
+        return [], []
+
+
+def test_who_is_idle_leaves_once_and_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pulled_group, "IDLE_S", 0.0)
+
+    async def run() -> None:
+        consumer: Any = Leaver()
+        group = PulledGroup(consumer, ["orders"])
+        await group.run()
+        assert group.is_over
+
+    asyncio.run(run())

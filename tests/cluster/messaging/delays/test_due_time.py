@@ -1,0 +1,51 @@
+"""When records are due: bounds of what clients say."""
+
+import pytest
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from ottla.cluster.listeners.grpc.due import due_of
+from ottla.cluster.messaging.delays.due_time import LONGEST_DELAY_MS, DueTime
+from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.v1 import messaging_pb2 as pb
+
+NOW_MS = 1_700_000_000_000
+
+
+def due(**when: object) -> DueTime | None:
+    return due_of(pb.PublishRequest(**when), NOW_MS)  # type: ignore[arg-type]
+
+
+def at(ms: int, nanos: int = 0) -> Timestamp:
+    return Timestamp(seconds=ms // 1000, nanos=ms % 1000 * 1_000_000 + nanos)
+
+
+def test_a_time_or_a_delay_says_when() -> None:
+    assert due() is None
+    assert due(delay_ms=1) == (NOW_MS + 1, 1)
+    assert due(deliver_at=at(NOW_MS + 7)) == (NOW_MS + 7, None)
+
+
+def test_nobody_sees_a_record_before_its_time() -> None:
+    """Not by a part of a millisecond either."""
+    assert due(deliver_at=at(NOW_MS + 7, nanos=1)) == (NOW_MS + 8, None)
+
+
+@pytest.mark.parametrize("past_ms", [NOW_MS, NOW_MS - 1, 0, -(10**14)])
+def test_a_time_that_is_over_is_now(past_ms: int) -> None:
+    assert due(deliver_at=at(past_ms)) is None
+
+
+@pytest.mark.parametrize(
+    ("when", "reason"),
+    [
+        ({"delay_ms": 1, "deliver_at": at(NOW_MS)}, "use only one"),
+        ({"delay_ms": -1}, "leave it out"),
+        ({"deliver_at": at(NOW_MS + LONGEST_DELAY_MS + 1)}, "366 days at most"),
+        ({"deliver_at": Timestamp(seconds=2**63 - 1)}, "366 days at most"),
+        ({"deliver_at": Timestamp(seconds=1, nanos=-1)}, "nanos"),
+        ({"deliver_at": Timestamp(seconds=1, nanos=10**9)}, "nanos"),
+    ],
+)
+def test_what_cannot_be_meant_is_refused(when: dict[str, object], reason: str) -> None:
+    with pytest.raises(InvalidRequestError, match=reason):
+        due(**when)

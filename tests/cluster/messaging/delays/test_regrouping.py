@@ -1,0 +1,42 @@
+"""Kept batches of a topic that has got more partitions since."""
+
+from uuid import UUID
+
+from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue
+from ottla.cluster.messaging.delays.regrouping import regrouped
+from ottla.records.batch import parse_header
+from ottla.records.key_partition import partition_for_key
+from ottla.records.record import BatchBuilder
+from ottla.records.stream import decode_batches
+
+REQUEST = 2**62 + 5
+KEYS = [None, b"a", b"b", b"c", b"d", b"a"]
+
+
+def kept(keys: list[bytes | None]) -> DelayValue:
+    builder = BatchBuilder()
+    for number, key in enumerate(keys):
+        builder.append(7 + number, key, b"%d" % number, [("h", None)])
+    batch = builder.build(producer_id=REQUEST, producer_epoch=0, base_sequence=0)
+    return DelayValue(100, UUID(int=1), 1, batch)
+
+
+def test_each_key_goes_where_it_belongs_now_and_everything_else_stays() -> None:
+    parts = regrouped(DelayKey(DelayTarget("t", 0), REQUEST), kept(KEYS), 3)
+    found = []
+    for name, part in parts:
+        assert (part.due_ms, part.partitions, name.request) == (100, 3, REQUEST)
+        header = parse_header(part.batch)
+        assert (header.producer_id, header.base_sequence) == (REQUEST, 0)
+        for record in decode_batches(part.batch):
+            wanted = 0 if record.key is None else partition_for_key(record.key, 3)
+            assert name.where == ("t", wanted)
+            found.append((record.value, record.timestamp_ms, record.headers))
+    assert sorted(found) == [(b"%d" % each, 7 + each, (("h", None),)) for each in range(6)]
+
+
+def test_what_may_stay_is_not_touched() -> None:
+    name, old = DelayKey(DelayTarget("t", 0), REQUEST), kept([None])
+    ((same, batch),) = regrouped(name, old, 3)
+    assert same is name
+    assert batch is old

@@ -1,0 +1,176 @@
+"""The state machine of delayed records: what is due when, and what its log makes of it."""
+
+from collections.abc import Iterable
+from uuid import UUID
+
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.coordination.step import CoordinatorReply, CoordinatorStep, PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayTarget, DelayValue
+from ottla.cluster.messaging.delays.requests import FinishDelay, RepartitionDelay, StoreDelay
+from ottla.cluster.messaging.delays.state_machine import FORGET_AGAIN_MS, KNOWN_MS, DelayStateMachine
+from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
+
+WHERE = DelayTarget("t", 0)
+TOPIC_ID = UUID(int=1)
+NOW = Timestamps(1000, 1_000_000)
+MOST = 100
+
+
+class Alarm:
+    """Counts how often it went."""
+
+    def __init__(self) -> None:
+        self.rung = 0
+
+    def set(self) -> None:
+        self.rung += 1
+
+
+class Log:
+    """A machine and the log that it is kept in, as a shard does it."""
+
+    def __init__(self) -> None:
+        self.records: list[DelayRecord] = []
+        self.alarm = Alarm()
+        self.machine = DelayStateMachine(self.alarm)
+        self.machine.loaded(NOW)
+
+    def keep(self, step: CoordinatorStep[DelayRecord]) -> None:
+        self.machine.next_at(len(self.records))
+        self.records += step.records
+        self.machine.replay(step.records)
+
+    def take(self, request: int, due_ms: int, delay_ms: int | None = None) -> CoordinatorStep[DelayRecord]:
+        kept = DelayValue(due_ms, TOPIC_ID, 1, b"batch")
+        step = StoreDelay(DelayKey(WHERE, request), kept, delay_ms).decide(self.machine, PendingReply(1), NOW)
+        self.keep(step)
+        return step
+
+    def deliver(self, names: Iterable[str]) -> None:
+        for step in FinishDelay(str(WHERE), list(names)).steps(self.machine, NOW):
+            self.keep(step)
+
+    def again(self, wall_ms: int = NOW.wall_ms) -> DelayStateMachine:
+        """What the next coordinator finds."""
+        machine = DelayStateMachine(Alarm())
+        for offset, record in enumerate(self.records):
+            machine.next_at(offset)
+            machine.read(*record.encoded(), NOW)
+        assert list(machine.read_all()) == []
+        machine.loaded(Timestamps(0, wall_ms))
+        return machine
+
+
+def due(machine: DelayStateMachine, wall_ms: int) -> list[int]:
+    """The requests that are due."""
+    return [DelayKey.parse(each.name).request for each in machine.due(wall_ms, MOST)]
+
+
+def test_what_is_due_comes_by_time_and_then_as_it_came() -> None:
+    log = Log()
+    for request, due_ms in ((5, 300), (4, 200), (3, 300), (2, 300), (1, 400)):
+        log.take(request, due_ms)
+    assert due(log.machine, 199) == []
+    assert log.machine.first_due_ms == 200
+    assert due(log.machine, 300) == [4, 5, 3, 2]
+    assert due(log.machine, 300) == []
+    assert due(log.again(), 400) == [4, 5, 3, 2, 1]
+
+
+def test_a_request_that_comes_again_is_kept_once() -> None:
+    log = Log()
+    assert log.take(1, 200).records
+    assert log.take(1, 900) == CoordinatorStep[DelayRecord](answers=[CoordinatorReply(PendingReply(1), None)])
+    assert due(log.machine, 1000) == [1]
+
+
+def test_one_that_came_again_while_it_was_being_kept_is_due_once() -> None:
+    log = Log()
+    first, second = (
+        StoreDelay(DelayKey(WHERE, 1), DelayValue(due_ms, TOPIC_ID, 1, b""), None).decide(
+            log.machine, PendingReply(1), NOW
+        )
+        for due_ms in (200, 201)
+    )
+    log.keep(first)
+    log.keep(second)
+    assert due(log.machine, 1000) == [1]
+
+
+def test_a_delay_counts_from_when_the_coordinator_takes_it() -> None:
+    log = Log()
+    log.take(1, 5, delay_ms=70)
+    assert log.machine.first_due_ms == NOW.wall_ms + 70
+
+
+def test_the_alarm_goes_when_something_is_due_earlier_than_was_known() -> None:
+    log = Log()
+    heard = []
+    for request, due_ms in enumerate((300, 400, 300, 200)):
+        before = log.alarm.rung
+        log.take(request, due_ms)
+        heard.append(log.alarm.rung > before)
+    assert heard == [True, False, False, True]
+
+
+def test_what_was_delivered_is_forgotten_also_by_the_next_coordinator() -> None:
+    log = Log()
+    log.take(1, 200)
+    log.take(2, 200)
+    (one, _) = log.machine.due(200, MOST)
+    log.deliver([one.name])
+    assert list(log.machine.waiting) == [str(DelayKey(WHERE, 2))]
+    assert due(log.again(), 200) == [2]
+
+
+def test_a_log_that_takes_nothing_is_told_again_what_was_delivered() -> None:
+    log = Log()
+    log.take(1, 200)
+    name = str(DelayKey(WHERE, 1))
+    (step,) = FinishDelay(str(WHERE), [name]).steps(log.machine, NOW)
+    assert step.lost is not None
+    assert step.lost(CoordinatorNotAvailableError("too few replicas")) == CoordinatorStep()
+    assert name in log.machine.waiting
+    agadelay_ms = log.machine.next_deadline_ms(str(WHERE))
+    assert agadelay_ms == NOW.now_ms + FORGET_AGAIN_MS
+    assert log.machine.expire(str(WHERE), Timestamps(agadelay_ms - 1, 0)) == CoordinatorStep()
+    log.keep(log.machine.expire(str(WHERE), Timestamps(agadelay_ms, 0)))
+    assert not log.machine.waiting
+    assert log.machine.next_deadline_ms(str(WHERE)) is None
+
+
+def test_what_an_earlier_coordinator_may_have_begun_goes_where_it_was_going() -> None:
+    """Its clock may have been ahead. What it cannot have begun is free to go where its key belongs by then."""
+    log = Log()
+    log.take(1, NOW.wall_ms - 1)
+    log.take(2, NOW.wall_ms + DIFFERS_MS)
+    log.take(3, NOW.wall_ms + DIFFERS_MS + 1)
+    late_ms = NOW.wall_ms + 2 * DIFFERS_MS
+    assert [each.known_until_ms for each in log.machine.due(late_ms, MOST)] == [0] * 3
+    first, second, third = log.again().due(late_ms, MOST)
+    assert first.known_until_ms == first.due_ms + KNOWN_MS
+    assert second.known_until_ms == second.due_ms + KNOWN_MS
+    assert third.known_until_ms == 0
+
+
+def test_a_batch_becomes_several_as_a_whole() -> None:
+    log = Log()
+    log.take(1, 200)
+    old, other = DelayKey(WHERE, 1), DelayKey(DelayTarget("t", 1), 1)
+    parts = [(name, DelayValue(200, TOPIC_ID, 2, b"")) for name in (old, other)]
+    step = RepartitionDelay(old, parts).decide(log.machine, PendingReply(1), NOW)
+    assert not any(each.stands_alone for each in step.records)
+    log.keep(step)
+    assert set(log.machine.waiting) == set(log.again().waiting) == {str(old), str(other)}
+    assert due(log.machine, 200) == [1, 1]
+
+
+def test_what_is_read_lies_where_the_log_has_it() -> None:
+    log = Log()
+    log.take(1, 200)
+    log.take(2, 200)
+    log.deliver([str(DelayKey(WHERE, 1))])
+    log.take(3, 100)
+    for machine in (log.machine, log.again()):
+        assert [each.offset for each in machine.due(200, MOST)] == [3, 1]

@@ -1,0 +1,130 @@
+"""What a leader does with requests that any node was given to publish."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.failover.log_settings import TopicSettings
+from ottla.cluster.messaging.publishing.publish_service import (
+    CommittedBatches,
+    PublishBatches,
+    PublishLeader,
+    PublishService,
+)
+from ottla.cluster.peers.rpc import PeerRpc
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.services.produce import ProduceService
+from ottla.errors import ErrorCode
+from ottla.kraft.metadata.effective_config import topic_resource
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.lab.loop import simulate
+from ottla.storage.errors import BatchTooLargeError
+from ottla.storage.producers.request_ids import id_of
+from tests.callers import ANYBODY
+from tests.clocks import SetClock
+from tests.cluster.replication.replicas import flush, lead, replica
+from tests.cluster.served import Served
+from tests.storage.batches import batch, values_of
+
+
+def leading() -> Partition:
+    partition = replica(1)
+    lead(partition, 1, isr=(1,), min_isr=1)
+    return partition
+
+
+def sent(*names: str) -> PublishBatches:
+    """A request for each name, which is its only record, too."""
+    batches = [batch(each.encode(), producer_id=id_of(each), base_sequence=0) for each in names]
+    return PublishBatches(ANYBODY, "t", 0, 100, batches)
+
+
+def test_nothing_is_appended_behind_what_has_to_come_again() -> None:
+    """The leadership came back between two requests: the second would lie before the first for ever."""
+    partition, refusals = leading(), [NotLeaderOrFollowerError("not yet")]
+
+    def find(_topic: str, _index: int) -> Partition:
+        if refusals:
+            raise refusals.pop()
+        return partition
+
+    leader = PublishLeader(ProduceService(Served(find), SetClock()))
+    first = simulate(leader.handle_rpc(sent("one", "two")))
+    assert first.offsets == []
+    assert first.refusal is not None
+    assert (first.refusal.code, first.refusal.retriable) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, True)
+    assert values_of(partition.log) == []
+
+
+def test_another_request_with_a_used_id_is_refused_and_what_lies_there_stays() -> None:
+    async def run() -> None:
+        partition = leading()
+        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()))
+        first, other = (
+            PublishBatches(ANYBODY, "t", 0, 100, [batch(value, producer_id=id_of("used"), base_sequence=0)])
+            for value in (b"one", b"two")
+        )
+        partition.on_append.add(lambda: flush(partition))
+        assert await leader.handle_rpc(first) == await leader.handle_rpc(first) == CommittedBatches([0])
+        refused = (await leader.handle_rpc(other)).refusal
+        assert refused is not None
+        assert (refused.code, refused.retriable) == (ErrorCode.INVALID_RECORD, False)
+        assert "its own id" in refused.message
+        assert values_of(partition.log) == [b"one"]
+
+    simulate(run())
+
+
+def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
+    """Appended is not kept: who is told an offset too early may lose the record with the leader."""
+
+    async def run() -> None:
+        partition = leading()
+        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()))
+        async with asyncio.TaskGroup() as tasks:
+            both = [tasks.create_task(leader.handle_rpc(sent("one"))) for _ in range(2)]
+            await asyncio.sleep(0.01)
+            assert not any(each.done() for each in both)
+            flush(partition)
+        assert [each.result() for each in both] == [CommittedBatches([0])] * 2
+        assert values_of(partition.log) == [b"one"]
+
+    simulate(run())
+
+
+def test_what_is_not_committed_in_time_has_no_offset_and_may_come_again() -> None:
+    partition = leading()
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()))
+    found = simulate(leader.handle_rpc(sent("one", "two")))
+    assert found.offsets == []
+    assert found.refusal is not None
+    assert found.refusal.retriable
+
+
+def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent() -> None:
+    """By whichever node has received them, unless the limit was raised a moment ago."""
+
+    class Admin:
+        """Knows of the change when it has asked the controller."""
+
+        image = MetadataImage()
+        asked = 0
+
+        async def catch_up(self) -> bool:
+            self.asked += 1
+            configs = {topic_resource("t"): {"max.message.bytes": "3000000"}}
+            self.image = MetadataImage(configs=configs)
+            return True
+
+    admin: Any = Admin()
+    nobody: Any = None
+    peers = PeerRpc(1, nobody, nobody)
+    handler = PublishService(1, nobody, admin, peers, nobody, TopicSettings(1, {}))
+    simulate(handler.check_size("t", bytes(1000)))
+    assert admin.asked == 0
+    simulate(handler.check_size("t", bytes(2_000_000)))
+    assert admin.asked == 1
+    with pytest.raises(BatchTooLargeError, match=r"4000000 bytes.* is 3000000"):
+        simulate(handler.check_size("t", bytes(4_000_000)))

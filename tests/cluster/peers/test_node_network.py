@@ -1,0 +1,169 @@
+"""What goes over plain TCP between two nodes, and what happens where it cannot."""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import NoReturn
+
+import pytest
+import structlog
+
+from ottla.cluster.peers.network import AcceptedStream, Peer, PeerGoneError, PeerRefusedError, PeerRequestTooLargeError
+from ottla.cluster.peers.node_network import NodeNetwork
+from ottla.cluster.peers.request_stream import REQUEST_BYTES_MAX
+from ottla.cluster.peers.tcp_streams import TcpStream, TcpStreams
+from ottla.local.ports import free_base_port
+from tests.timeouts import LIMIT_S
+
+HOST = "127.0.0.1"
+
+
+class Echo:
+    """Sends everything back, and notes how it came."""
+
+    def __init__(self) -> None:
+        self.kinds: dict[str, type] = {}
+        self.addresses: dict[str, str] = {}
+
+    async def call(self, _source: int, method: str, request: bytes) -> bytes:
+        if method == "Never":
+            await asyncio.get_running_loop().create_future()
+        return request
+
+    async def stream(self, method: str, stream: AcceptedStream) -> None:
+        self.kinds[method] = type(stream)
+        self.addresses[method] = stream.peer_address
+        try:
+            while True:
+                await stream.send(await stream.receive())
+        except PeerGoneError:
+            return
+
+
+async def echoed(network: NodeNetwork, peer: Peer, method: str) -> bytes:
+    async with network.open_stream(peer, method) as stream:
+        await stream.send(b"x")
+        return await stream.receive()
+
+
+@asynccontextmanager
+async def two_nodes(service: Echo) -> AsyncIterator[tuple[NodeNetwork, Peer]]:
+    """The way of one node, and the other, which offers the service."""
+    peer = Peer(2, f"{HOST}:{free_base_port(1, random.Random())}")
+    there = NodeNetwork(2, peer.address, lambda: "c")
+    here = NodeNetwork(1, f"{HOST}:0", lambda: "c", advertised="node1:9190")
+    await there.serve(service)
+    try:
+        async with asyncio.timeout(LIMIT_S):
+            yield here, peer
+    finally:
+        await here.close()
+        await there.close()
+
+
+def test_only_partition_data_share_a_queue_with_grpc_clients() -> None:
+    service = Echo()
+
+    async def run() -> None:
+        async with two_nodes(service) as (here, peer):
+            for method in ("Raft", "Replicate"):
+                assert await echoed(here, peer, method) == b"x"
+            for method in ("Ping", "Publish"):
+                assert await here.call(peer, method, b"y", LIMIT_S) == b"y"
+
+    asyncio.run(run())
+    assert service.kinds["Raft"] is TcpStream
+    assert service.kinds["Replicate"] is not TcpStream
+    assert set(service.addresses.values()) == {"node1:9190"}
+
+
+def test_a_node_whose_port_nobody_can_reach_is_spoken_to_over_grpc(monkeypatch: pytest.MonkeyPatch) -> None:
+    tried: list[int] = []
+
+    def closed(_self: TcpStreams, _peer: Peer, port: int, _method: str) -> NoReturn:
+        tried.append(port)
+        raise TimeoutError
+
+    monkeypatch.setattr(TcpStreams, "open", closed)
+    service = Echo()
+
+    async def run() -> None:
+        async with two_nodes(service) as (here, peer):
+            for _ in range(2):
+                assert await echoed(here, peer, "Raft") == b"x"
+            assert await here.call(peer, "Ping", b"y", LIMIT_S) == b"y"
+
+    with structlog.testing.capture_logs() as lines:
+        asyncio.run(run())
+    assert service.kinds["Raft"] is not TcpStream
+    assert len(tried) == 1
+    assert [each["peer"] for each in lines if each["log_level"] == "warning"] == [2]
+
+
+def test_a_node_that_has_another_port_after_its_restart_is_found() -> None:
+    async def run() -> None:
+        service = Echo()
+        async with two_nodes(service) as (here, peer):
+            assert await here.call(peer, "Ping", b"", LIMIT_S) == b""
+        async with asyncio.timeout(LIMIT_S):
+            again = NodeNetwork(2, peer.address, lambda: "c")
+            await again.serve(service)
+            service.kinds.clear()
+            assert await echoed(here, peer, "Raft") == b"x"
+            assert service.kinds == {"Raft": TcpStream}
+            await here.close()
+            await again.close()
+
+    asyncio.run(run())
+
+
+def test_a_node_of_another_cluster_is_refused() -> None:
+    async def run() -> None:
+        async with two_nodes(Echo()) as (here, peer):
+            assert await echoed(here, peer, "Raft") == b"x"
+            stranger = NodeNetwork(3, f"{HOST}:0", lambda: "another")
+            tcp = TcpStreams(3, lambda: "another", None)
+            port = here._ports[peer]
+            with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
+                await echoed(stranger, peer, "Raft")
+            with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
+                async with tcp.open(peer, port, "Raft"):
+                    pass
+            await stranger.close()
+
+    asyncio.run(run())
+
+
+def test_a_request_that_is_too_large_is_refused_at_once_and_others_go_on() -> None:
+    """It broke the stream of all requests, and was sent again until its deadline."""
+
+    async def run() -> None:
+        async with two_nodes(Echo()) as (here, peer), asyncio.TaskGroup() as tasks:
+            waiting = tasks.create_task(here.call(peer, "Never", b"", LIMIT_S))
+            largest = bytes(REQUEST_BYTES_MAX)
+            assert await here.call(peer, "Publish", largest, LIMIT_S) == largest
+            with pytest.raises(PeerRequestTooLargeError, match=str(REQUEST_BYTES_MAX)):
+                await here.call(peer, "Publish", largest + b"x", LIMIT_S)
+            assert not waiting.done()
+            waiting.cancel()
+
+    asyncio.run(run())
+
+
+def test_a_node_that_has_stopped_asks_nobody() -> None:
+    """What is told that its peer is gone asks again at once. It left a task behind that nobody ended."""
+
+    async def run() -> None:
+        async with two_nodes(Echo()) as (here, peer):
+            waiting = asyncio.ensure_future(here.call(peer, "Never", b"", LIMIT_S))
+            assert await here.call(peer, "Ping", b"", LIMIT_S) == b""
+            await here.close()
+            with pytest.raises(PeerGoneError):
+                await waiting
+            for method in ("Ping", "Publish"):
+                with pytest.raises(PeerGoneError, match="has stopped"):
+                    await here.call(peer, method, b"", LIMIT_S)
+            assert not [each for each in asyncio.all_tasks() if "Exchange" in repr(each)]
+
+    asyncio.run(run())

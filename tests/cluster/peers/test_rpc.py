@@ -1,0 +1,152 @@
+"""Questions between the same parts of different nodes, of this node's own part, too."""
+
+import asyncio
+from typing import Any
+
+import msgspec
+import pytest
+
+from ottla.cluster.errors import NotCaughtUpError
+from ottla.cluster.peers.network import Peer, PeerGoneError, PeerRefusedError, Traffic
+from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint, RpcMethod
+from ottla.errors import ErrorCode, OttlaError
+from ottla.lab.loop import simulate
+
+METHOD = "Half"
+HALVE: RpcMethod[int, int] = RpcMethod(METHOD, int, int, Traffic.CLIENTS)
+
+
+class Halving:
+    """Knows the half of an even number."""
+
+    async def handle_rpc(self, question: int) -> int:
+        """See Part."""
+        if question % 2:
+            raise NotCaughtUpError(f"{question} is odd")
+        return question // 2
+
+
+class Wires:
+    """The network between two nodes."""
+
+    def __init__(self) -> None:
+        self.nodes: dict[int, PeerRpc] = {}
+        self.garbles = self.refuses = False
+
+    def find(self, node_id: int) -> Peer | None:
+        """See AddressBook."""
+        return Peer(node_id, "") if node_id in self.nodes else None
+
+    async def call(self, peer: Peer, method: str, request: bytes, _timeout_s: float, traffic: Traffic) -> bytes:
+        """See PeerNetwork."""
+        assert traffic is Traffic.CLIENTS
+        if self.refuses:
+            raise PeerRefusedError("of another cluster")
+        return b"\xc1" if self.garbles else await self.nodes[peer.node_id].endpoints[method].serve(request)
+
+
+@pytest.fixture
+def wires() -> Wires:
+    """Of nodes 1 and 2."""
+    return Wires()
+
+
+@pytest.fixture
+def endpoint(wires: Wires) -> RpcEndpoint[int, int]:
+    """That of node 1."""
+    network: Any = wires
+    for node_id in (1, 2):
+        wires.nodes[node_id] = PeerRpc(node_id, network, network)
+        wires.nodes[node_id].register(HALVE, Halving())
+    return wires.nodes[1].endpoints[METHOD]
+
+
+@pytest.mark.parametrize("node_id", [1, 2])
+def test_every_node_answers_and_refuses_alike(endpoint: RpcEndpoint[int, int], node_id: int) -> None:
+    assert simulate(endpoint.ask(node_id, 6, 1.0)) == 3
+    with pytest.raises(OttlaError, match="7 is odd") as refusal:
+        simulate(endpoint.ask(node_id, 7, 1.0))
+    assert refusal.value.code == NotCaughtUpError("").code != ErrorCode.NONE
+    assert refusal.value.retriable
+
+
+def test_who_cannot_be_asked_has_gone(wires: Wires, endpoint: RpcEndpoint[int, int]) -> None:
+    for node_id, reason in ((-1, "no leader"), (3, "no address")):
+        with pytest.raises(PeerGoneError, match=reason):
+            simulate(endpoint.ask(node_id, 6, 1.0))
+    wires.garbles = True
+    with pytest.raises(PeerGoneError, match="invalid reply"):
+        simulate(endpoint.ask(2, 6, 1.0))
+    wires.refuses = True
+    with pytest.raises(PeerGoneError, match="another cluster"):
+        simulate(endpoint.ask(2, 6, 1.0))
+
+
+def test_an_invalid_request_is_refused(endpoint: RpcEndpoint[int, int]) -> None:
+    for garbage in (b"", b"\xc1", msgspec.msgpack.encode([1, 2])):
+        refusal, _ = msgspec.msgpack.decode(simulate(endpoint.serve(garbage)))
+        assert refusal["code"] == ErrorCode.INVALID_REQUEST
+        assert f"not a {METHOD} request" in refusal["message"]
+
+
+class Targets:
+    """Names these nodes, one at each attempt."""
+
+    def __init__(self, *nodes: int) -> None:
+        self.nodes = list(nodes)
+
+    async def find(self, _: int) -> int:
+        """See RpcTarget."""
+        return self.nodes.pop(0) if len(self.nodes) > 1 else self.nodes[0]
+
+    def describe(self, question: int) -> str:
+        """See RpcTarget."""
+        return f"the node that halves {question}"
+
+
+@pytest.mark.usefixtures("endpoint")
+def test_a_request_is_sent_until_its_target_answers(wires: Wires) -> None:
+    network: Any = wires
+    for nodes in ((-1, 3, 2), (3, 1)):
+        targets = Targets(*nodes)
+        assert simulate(PeerRpc(1, network, network).register(HALVE, Halving(), targets).ask_target(6, 1.0)) == 3
+        assert targets.nodes == [nodes[-1]]
+
+
+def test_a_request_without_an_answer_says_what_was_missing(wires: Wires) -> None:
+    network: Any = wires
+    endpoint = PeerRpc(1, network, network).register(HALVE, Halving(), Targets(3))
+    with pytest.raises(PeerGoneError, match=r"the node that halves 6 .* within 1 s: node 3 has no address"):
+        simulate(endpoint.ask_target(6, 1.0))
+
+
+class SlowTarget(Targets):
+    """Takes a while to find the node."""
+
+    async def find(self, question: int) -> int:
+        """See RpcTarget."""
+        await asyncio.sleep(3)
+        return await super().find(question)
+
+
+def test_a_target_may_be_found_slowly(wires: Wires) -> None:
+    """The first consumer creates `__consumer_offsets`. At the start of a cluster this takes longer than an attempt."""
+    network: Any = wires
+    endpoint = PeerRpc(1, network, network).register(HALVE, Halving(), SlowTarget(1))
+    assert simulate(endpoint.ask_target(6, 10.0, attempt_s=1.0)) == 3
+
+
+class Sleeping:
+    """A node that does not answer."""
+
+    async def handle_rpc(self, _: int) -> int:
+        """See RpcHandler."""
+        await asyncio.sleep(60)
+        return 0
+
+
+@pytest.mark.usefixtures("endpoint")
+def test_an_attempt_that_takes_too_long_is_repeated(wires: Wires) -> None:
+    network: Any = wires
+    endpoint = PeerRpc(1, network, network).register(HALVE, Sleeping(), Targets(1, 2))
+    assert simulate(endpoint.ask_target(6, 5.0, attempt_s=1.0)) == 3

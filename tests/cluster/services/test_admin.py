@@ -1,0 +1,92 @@
+"""Questions that a node which has just started must not answer, and ids that nobody else gets."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from ottla.cluster.errors import NotCaughtUpError
+from ottla.cluster.security.authorizer import AllowAll
+from ottla.cluster.services.admin import AdminService, ProducerIdManager
+from ottla.kraft.metadata.effective_config import broker_value
+from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata.group_config import SESSION
+from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
+from ottla.kraft.metadata.records import ConfigResource, ResourceType
+from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
+from ottla.kraft.metadata.requests import AllocateProducerIds
+from ottla.kraft.metadata_cache import MetadataCache
+from ottla.lab.loop import simulate
+from tests.callers import ANYBODY
+
+COUNT = 3
+
+
+class Controller:
+    """Gives blocks of `COUNT` ids, after a while."""
+
+    def __init__(self) -> None:
+        self.blocks = 0
+
+    async def ask(self, request: object, _timeout_s: float) -> Reply:
+        assert request == AllocateProducerIds(node_id=1, broker_epoch=5)
+        first_id = self.blocks * COUNT
+        self.blocks += 1
+        await asyncio.sleep(0.01)
+        return ProducerIdBlock(first_id=first_id, count=COUNT)
+
+
+def test_a_node_that_has_just_started_does_not_say_what_there_is_not() -> None:
+    """I9: "no such topic" from an empty image makes clients give up."""
+    follower = SimpleNamespace(begun=False)
+    admin = AdminService(1, None, MetadataCache(), {}, follower, None, AllowAll())  # type: ignore[arg-type]
+    with pytest.raises(NotCaughtUpError) as raised:
+        admin.current_image()
+    assert raised.value.retriable
+    follower.begun = True
+    assert admin.current_image() is EMPTY_IMAGE
+
+
+def test_what_has_settings_is_listed_by_name_and_what_has_no_name_is_refused() -> None:
+    """Groups and subscriptions are there for this as long as something is set on them."""
+    kinds = (ResourceType.GROUP, ResourceType.CLIENT_METRICS, ResourceType.TOPIC)
+    image = MetadataImage(
+        configs={
+            ConfigResource(ResourceType.GROUP, "b"): {SESSION: "50000"},
+            ConfigResource(ResourceType.CLIENT_METRICS, "m"): {"metrics": "x."},
+            ConfigResource(ResourceType.GROUP, "a"): {SESSION: "50001"},
+        }
+    )
+    begun: Any = SimpleNamespace(begun=True)
+    nothing: Any = None
+    admin = AdminService(1, nothing, MetadataCache(image), {}, begun, nothing, AllowAll())
+    assert [admin.config_resources(kind) for kind in kinds] == [["a", "b"], ["m"], []]
+    values = {each.key: each.value for each in admin.configs(ConfigResource(ResourceType.GROUP, "a"))}
+    assert values[SESSION] == "50001"
+    for kind in kinds[:2]:
+        with pytest.raises(InvalidRequestError, match="needs a name"):
+            admin.configs(ConfigResource(kind, ""))
+
+
+def test_producer_ids_are_given_once_whoever_asks_at_the_same_time() -> None:
+    """G4: two producers of one id would be told that their records are duplicates."""
+
+    async def run() -> None:
+        controller = Controller()
+        me: Any = SimpleNamespace(node_id=1, broker_epoch=5)
+        ids = ProducerIdManager(controller, me, AllowAll())  # type: ignore[arg-type]
+        given = await asyncio.gather(*(ids.next(ANYBODY, None) for _ in range(4)))
+        given += [await ids.next(ANYBODY, None) for _ in range(20)]
+        assert len(set(given)) == len(given)
+        assert max(given) < controller.blocks * COUNT
+
+    simulate(run())
+
+
+def test_what_a_nodes_file_says_holds_on_that_node() -> None:
+    """Row 33: `auto.create.topics.enable=false` had no effect there, and nobody was told."""
+    key = "auto.create.topics.enable"
+    for static, wanted in (({}, True), ({key: "false"}, False)):
+        admin = AdminService(1, None, MetadataCache(), static, None, None, AllowAll())  # type: ignore[arg-type]
+        assert broker_value(admin.own_settings_layers(), key) is wanted

@@ -1,0 +1,75 @@
+"""The topic that groups are kept in, as a node's settings want it and the brokers allow."""
+
+from collections.abc import Callable, Iterable
+
+import pytest
+
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.failover.leader_liveness import LeaderLiveness
+from ottla.cluster.security.authorizer import AllowAll
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator
+from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.replies import Reply, TopicsCreated
+from ottla.kraft.metadata.requests import ControllerRequest
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.lab.loop import simulate
+from tests.callers import ANYBODY
+from tests.kraft.metadata.lab import Lab
+
+STATIC = {"offsets.topic.num.partitions": "7", "offsets.topic.segment.bytes": "12345"}
+
+
+class Controller:
+    """Answers at once; another broker comes when it is asked for the nth time."""
+
+    def __init__(self, lab: Lab, comes_at: int) -> None:
+        self._lab = lab
+        self._left = comes_at
+
+    async def ask(self, request: ControllerRequest, _timeout_s: float) -> Reply:
+        self._left -= 1
+        if self._left == 0:
+            self._lab.start(3)
+        return self._lab.ask(request, TopicsCreated)
+
+
+class NobodyIsSuspected(LeaderLiveness):
+    """All leaders live."""
+
+    def __init__(self) -> None:
+        pass
+
+    async def settled(self, leaders: Callable[[MetadataImage], Iterable[int]], limit_s: float = 0) -> None:
+        """See Suspicion."""
+
+
+def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
+    """Partitions, replicas and segment size of the topic that the first group makes."""
+
+    async def run() -> None:
+        early = StartupTopicCreation(Controller(lab, comes_at), (1, 2, 3), lab)  # type: ignore[arg-type]
+        admin = AdminService(1, early, lab, {}, None, None, AllowAll())  # type: ignore[arg-type]
+        with pytest.raises(CoordinatorNotAvailableError, match="being created"):
+            await CoordinatorLocator(admin, lab, NobodyIsSuspected(), AllowAll()).coordinator(ANYBODY, "g")
+
+    simulate(run())
+    topic = lab.image.topics_by_name[OFFSETS_TOPIC]
+    (resource,) = (each for each in lab.image.configs if each.name == OFFSETS_TOPIC)
+    segment = lab.image.configs[resource]["segment.bytes"]
+    return len(topic.partitions), len(topic.partitions[0].replicas), segment
+
+
+def test_the_founders_file_says_how_the_topic_of_groups_is_made() -> None:
+    """Row 33: what it said of partitions, replicas and segments had no effect, and nobody was told."""
+    assert made(Lab(3, static=STATIC), comes_at=0) == (7, 3, "12345")
+
+
+def test_a_group_that_comes_before_the_brokers_waits_for_them() -> None:
+    """One that did not wait had one replica for ever."""
+    assert made(Lab(2, static=STATIC), comes_at=5) == (7, 3, "12345")
+
+
+def test_a_broker_that_never_comes_stops_no_group() -> None:
+    assert made(Lab(2, static=STATIC), comes_at=0) == (7, 2, "12345")

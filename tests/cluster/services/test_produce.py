@@ -1,0 +1,301 @@
+"""Produce: order of pipelined requests, what each acks value waits for, one error a partition."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from ottla.cluster.errors import (
+    InternalTopicError,
+    NotEnoughReplicasError,
+    NotLeaderOrFollowerError,
+    ReplicasTimedOutError,
+    UnknownTopicOrPartitionError,
+)
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.services.internal_topics import INTERNAL_TOPICS
+from ottla.cluster.services.produce import (
+    ACKS_ALL,
+    ACKS_LEADER,
+    ACKS_NONE,
+    PartitionBatches,
+    Produced,
+    ProduceService,
+    when_finished,
+)
+from ottla.errors import ErrorCode
+from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.lab.loop import simulate
+from ottla.records.compression import Compression
+from ottla.records.errors import CorruptBatchError
+from ottla.storage.batch_rules import BATCHES_MAX, LOOKED_INTO_MAX
+from ottla.storage.errors import OutOfOrderSequenceError
+from ottla.storage.log_config import LogConfig
+from tests.callers import ANYBODY
+from tests.clocks import SetClock
+from tests.cluster.replication.replicas import flush, lead, replica
+from tests.cluster.served import Served
+from tests.storage.batches import batch
+
+
+def handler(*partitions: Partition) -> ProduceService:
+    def lookup(topic: str, index: int) -> Partition:
+        for each in partitions:
+            if (each.topic, each.identity.partition) == (topic, index):
+                return each
+        raise UnknownTopicOrPartitionError(f"there is no {topic}-{index}")
+
+    return ProduceService(Served(lookup), SetClock())
+
+
+def leading(*, alone: bool = False) -> Partition:
+    partition = replica(1)
+    lead(partition, 1, isr=(1,) if alone else (1, 2), min_isr=1 if alone else 2)
+    return partition
+
+
+def send(to: ProduceService, data: bytes, acks: int = ACKS_ALL, *, topic: str = "t") -> Produced:
+    return to.begin(ANYBODY, [PartitionBatches(topic, 0, data)], acks)[0]
+
+
+def sequenced(number: int) -> bytes:
+    return batch(b"%d" % number, producer_id=1, base_sequence=number)
+
+
+def test_pipelined_requests_are_appended_in_the_order_in_which_they_began() -> None:
+    async def run() -> None:
+        partition = leading(alone=True)
+        produce = handler(partition)
+        begun = [send(produce, sequenced(number)) for number in range(5)]
+        flush(partition)
+        for each in reversed(begun):
+            await ProduceService.finish([each], 1.0)
+        assert [each.base_offset for each in begun] == [0, 1, 2, 3, 4]
+        assert all(each.error is None for each in begun)
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("topic", INTERNAL_TOPICS)
+def test_nobody_but_coordinators_writes_what_groups_are_made_of(topic: str) -> None:
+    """A client could move the positions of others, or leave a record that no coordinator can read."""
+
+    async def run() -> None:
+        partition = leading(alone=True)
+        partition.topic = topic
+        sent = send(handler(partition), batch(b"a position"), topic=topic)
+        assert isinstance(sent.error, InternalTopicError)
+        assert sent.error.code == ErrorCode.INVALID_TOPIC_EXCEPTION
+        assert partition.log.log_end_offset == 0
+
+    simulate(run())
+
+
+def test_a_gap_in_the_sequence_is_refused_and_does_not_shift_the_next() -> None:
+    async def run() -> None:
+        produce = handler(leading(alone=True))
+        send(produce, sequenced(0))
+        assert isinstance(send(produce, sequenced(2)).error, OutOfOrderSequenceError)
+        assert send(produce, sequenced(1)).base_offset == 1
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("acks", [ACKS_NONE, ACKS_LEADER])
+def test_without_acks_all_nobody_is_waited_for(acks: int) -> None:
+    async def run() -> None:
+        produced = send(handler(leading()), batch(), acks)
+        await ProduceService.finish([produced], 0.0)
+        assert produced.error is None
+        assert produced.base_offset == 0
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("acks", [ACKS_NONE, ACKS_LEADER, ACKS_ALL])
+def test_what_was_appended_is_on_its_way_to_the_disk(acks: int) -> None:
+    """S5: whatever the client waits for; followers and a later leader count on it."""
+
+    async def run() -> None:
+        partition = leading()
+        served = Served(lambda _topic, _index: partition)
+        to = ProduceService(served, SetClock())
+        send(to, batch(), acks)
+        assert served.flushed == [partition]
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("acks", [-2, 2, 100])
+def test_other_acks_are_refused_and_nothing_is_appended(acks: int) -> None:
+    partition = leading()
+    assert isinstance(send(handler(partition), batch(), acks).error, InvalidRequestError)
+    assert partition.log.log_end_offset == 0
+
+
+def test_silent_replicas_mean_a_timeout_and_no_offset() -> None:
+    """The records may still be committed: the client must not believe that they are not."""
+
+    async def run() -> None:
+        partition = leading()
+        produced = send(handler(partition), batch())
+        began_s = asyncio.get_running_loop().time()
+        await ProduceService.finish([produced], 0.5)
+        assert asyncio.get_running_loop().time() - began_s == pytest.approx(0.5)
+        assert isinstance(produced.error, ReplicasTimedOutError)
+        assert produced.base_offset == -1
+        assert partition.log.log_end_offset == 1
+
+    simulate(run())
+
+
+def test_a_lost_leadership_is_told_at_once() -> None:
+    async def run() -> None:
+        partition = leading()
+        produced = send(handler(partition), batch())
+        asyncio.get_running_loop().call_later(0.1, partition.become_follower, 2, 2)
+        await ProduceService.finish([produced], 10.0)
+        assert isinstance(produced.error, NotLeaderOrFollowerError)
+        assert asyncio.get_running_loop().time() < 1001
+
+    simulate(run())
+
+
+def test_each_partition_has_its_own_outcome() -> None:
+    async def run() -> None:
+        good, small = leading(alone=True), replica(1, 1)
+        lead(small, 1, isr=(1,))
+        results = handler(good, small).begin(
+            ANYBODY,
+            [
+                PartitionBatches("t", 0, batch()),
+                PartitionBatches("t", 1, batch()),
+                PartitionBatches("other", 0, batch()),
+                PartitionBatches("t", 0, b"garbage"),
+            ],
+            ACKS_ALL,
+        )
+        flush(good)
+        await ProduceService.finish(results, 1.0)
+        assert [type(each.error) for each in results] == [
+            type(None),
+            NotEnoughReplicasError,
+            UnknownTopicOrPartitionError,
+            CorruptBatchError,
+        ]
+
+    simulate(run())
+
+
+def test_a_client_that_leaves_takes_no_other_waiter_with_it() -> None:
+    """A3: cancelled at its only await, the records stay and others are answered."""
+
+    async def run() -> None:
+        partition = leading()
+        produce = handler(partition)
+        leaving, staying = send(produce, batch()), send(produce, batch())
+        task = asyncio.get_running_loop().create_task(ProduceService.finish([leaving], 5.0))
+        await asyncio.sleep(0.01)
+        task.cancel()
+        await asyncio.wait([task])
+        assert task.cancelled()
+        flush(partition)
+        if partition.leader().follower_acked(2, 2, log_end_offset=2, broker_epoch=1, now_ms=0):
+            partition.high_watermark_moved()
+        await ProduceService.finish([staying], 1.0)
+        assert staying.error is None
+
+    simulate(run())
+
+
+MANY = batch(*[b""] * LOOKED_INTO_MAX, key=b"k", compression=Compression.ZSTD)
+LARGE = batch(bytes(4_000_000), key=b"k")
+
+
+@pytest.mark.parametrize(
+    ("data", "config"),
+    [
+        (MANY, {"cleanup_policy": "compact"}),
+        (MANY, {"records_check_enable": True}),
+        (MANY, {"compression_type": "gzip"}),
+        (LARGE, {"compression_type": "gzip"}),
+        (batch(b"x") * BATCHES_MAX, {}),
+    ],
+    ids=["keys", "all records", "unpacked and packed", "packed", "many batches"],
+)
+def test_others_have_their_turn_while_a_batch_is_looked_into(data: bytes, config: dict[str, Any]) -> None:
+    """Row 8: 50 ms is the most that anybody waits for what a client sends."""
+
+    async def run() -> tuple[Produced, int]:
+        partition = leading(alone=True)
+        partition.log.reconfigure(LogConfig(max_message_bytes=5_000_000, **config))
+        produce, request = handler(partition), PartitionBatches("t", 0, data)
+        assert produce.takes_long(ANYBODY, [request])
+        turns = 0
+        beginning = asyncio.get_running_loop().create_task(produce.begin_in_turn(ANYBODY, [request], ACKS_LEADER))
+        while not beginning.done():
+            await asyncio.sleep(0)
+            turns += 1
+        return beginning.result()[0], turns
+
+    produced, turns = asyncio.run(run())
+    assert (produced.error, produced.base_offset) == (None, 0)
+    assert turns > 3
+
+
+def test_what_is_wrong_is_told_the_same_way_in_turn() -> None:
+    async def run() -> None:
+        partition = leading(alone=True)
+        partition.log.reconfigure(LogConfig(cleanup_policy="compact"))
+        produce, keyless = handler(partition), batch(*[b""] * 2000)
+        requests = [
+            PartitionBatches("t", 0, keyless),
+            PartitionBatches("nowhere", 0, keyless),
+            PartitionBatches("t", 0, b"rubbish"),
+            PartitionBatches("t", 0, batch(b"good", key=b"k")),
+        ]
+        assert produce.takes_long(ANYBODY, requests)
+        in_turn = await produce.begin_in_turn(ANYBODY, requests, ACKS_LEADER)
+        at_once = produce.begin(ANYBODY, requests, ACKS_LEADER)
+        assert [type(each.error) for each in in_turn] == [type(each.error) for each in at_once]
+        assert [each.base_offset for each in in_turn] == [-1, -1, -1, 0]
+
+    asyncio.run(run())
+
+
+def test_a_few_bytes_that_become_megabytes_take_long() -> None:
+    """Where anybody looks into them; honest ones of that size do not."""
+    partition = leading(alone=True)
+    partition.log.reconfigure(LogConfig(cleanup_policy="compact"))
+    produce = handler(partition)
+    for value, expected in ((bytes(8_000_000), True), (b"honest" * 1000, False)):
+        data = batch(value, key=b"k", compression=Compression.GZIP)
+        assert len(data) < 8000
+        assert produce.takes_long(ANYBODY, [PartitionBatches("t", 0, data)]) == expected
+
+
+@pytest.mark.parametrize(
+    "data",
+    [batch(b"x" * 16_000, key=b"k"), batch(*[b"x"] * 900, key=b"k"), LARGE, MANY],
+    ids=["usual", "many small", "large", "packed"],
+)
+def test_what_is_not_looked_into_is_appended_at_once(data: bytes) -> None:
+    partition = leading(alone=True)
+    partition.log.reconfigure(LogConfig(max_message_bytes=5_000_000))
+    assert not handler(partition).takes_long(ANYBODY, [PartitionBatches("t", 0, data)])
+
+
+def test_records_that_are_committed_as_their_time_is_up_are_answered_once() -> None:
+    """asyncio calls back who has let go of a future in the very moment in which it was done."""
+
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        done = loop.create_future()
+        finished: list[float] = []
+        due_s = loop.time() + 1.0
+        loop.call_at(due_s, done.set_result, None)
+        when_finished([Produced("t", 0, done=done)], 1.0, lambda: finished.append(loop.time()))
+        await asyncio.sleep(2.0)
+        assert finished == [due_s]
+
+    simulate(run())

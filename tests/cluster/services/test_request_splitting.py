@@ -1,0 +1,93 @@
+"""Changes of thousands of things go to the controller in parts, and come back as one."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from ottla.cluster.event_loop import yield_budget
+from ottla.cluster.security.authorizer import AllowAll
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.request_splitting import A_PART
+from ottla.kraft.metadata.errors import PolicyViolationError
+from ottla.kraft.metadata.image import EMPTY_IMAGE
+from ottla.kraft.metadata.replies import CreatedTopic, Done, Reply, TopicsCreated
+from ottla.kraft.metadata.requests import ControllerRequest, CreatePartitions, CreateTopics, ElectLeaders, NewTopic
+from ottla.lab.loop import simulate
+from tests.callers import ANYBODY
+
+
+class Controller:
+    """Makes every topic; says how many it was asked for at once."""
+
+    def __init__(self) -> None:
+        self.asked: list[int] = []
+
+    async def ask(self, request: ControllerRequest, _timeout_s: float) -> Reply:
+        if not isinstance(request, CreateTopics):
+            self.asked.append(1)
+            return Done()
+        self.asked.append(len(request.topics))
+        assert request.validate_only
+        return TopicsCreated(topics=tuple(CreatedTopic(name=each.name) for each in request.topics))
+
+
+def change(request: ControllerRequest) -> tuple[Reply, list[int]]:
+    controller = Controller()
+    admin = AdminService(1, controller, lambda: EMPTY_IMAGE, {}, lambda: True, None, AllowAll())  # type: ignore[arg-type]
+    return simulate(admin.change(ANYBODY, request, None)), controller.asked
+
+
+def topics(count: int, partitions: int = 1) -> CreateTopics:
+    names = [f"t{number}" for number in range(count)]
+    wanted = tuple(NewTopic(name=name, partitions=partitions) for name in names)
+    return CreateTopics(topics=wanted, validate_only=True)
+
+
+def test_many_topics_are_made_in_parts_and_told_in_order() -> None:
+    reply, asked = change(topics(2 * A_PART + 1))
+    assert asked == [A_PART, A_PART, 1]
+    assert isinstance(reply, TopicsCreated)
+    assert [each.name for each in reply.topics] == [f"t{n}" for n in range(2 * A_PART + 1)]
+
+
+def test_what_is_small_or_no_list_is_asked_at_once() -> None:
+    requests = (topics(A_PART), topics(0), ElectLeaders(), CreatePartitions(topic="t", total_count=9))
+    assert [change(each)[1] for each in requests] == [[A_PART], [0], [1], [1]]
+
+
+def test_others_have_turns_between_parts_that_are_answered_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing is written for what is refused, so that nobody waits for anything."""
+    monkeypatch.setattr(yield_budget, "HELD_S", -1.0)
+    turns = 0
+    asked_at: list[int] = []
+
+    class NotesTurns(Controller):
+        async def ask(self, request: ControllerRequest, timeout_s: float) -> Reply:
+            asked_at.append(turns)
+            return await super().ask(request, timeout_s)
+
+    async def somebody_else() -> None:
+        nonlocal turns
+        while True:
+            turns += 1
+            await asyncio.sleep(0)
+
+    async def run() -> None:
+        other = asyncio.create_task(somebody_else())
+        early: Any = NotesTurns()
+        nothing: Any = None
+        admin = AdminService(1, early, nothing, {}, nothing, nothing, AllowAll())
+        await admin.change(ANYBODY, topics(10 * A_PART), None)
+        other.cancel()
+
+    simulate(run())
+    assert len(asked_at) == 10
+    assert asked_at == sorted(set(asked_at))
+
+
+def test_a_request_makes_no_more_partitions_than_one_topic_may_have() -> None:
+    """A few bytes would ask for millions. Kafka has the same limit for the whole."""
+    assert change(topics(10, partitions=1000))[1] == [10]
+    with pytest.raises(PolicyViolationError, match="11 topics with 11000 partitions"):
+        change(topics(11, partitions=1000))

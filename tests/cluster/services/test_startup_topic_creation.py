@@ -1,0 +1,77 @@
+"""Topics that are asked for before the brokers have come that are to hold them."""
+
+import asyncio
+
+from ottla.cluster.services.startup_topic_creation import WAIT_S, StartupTopicCreation
+from ottla.errors import ErrorCode
+from ottla.kraft.metadata.replies import CreatedTopic, Reply, TopicsCreated
+from ottla.kraft.metadata.requests import ControllerRequest, CreateTopics, NewTopic
+from ottla.lab.loop import simulate
+from tests.kraft.metadata.lab import Lab
+
+VOTERS = (1, 2, 3)
+WIDE = NewTopic(name="wide", partitions=1, replication_factor=3)
+
+
+class Cluster:
+    """A controller that answers at once."""
+
+    def __init__(self, brokers: int) -> None:
+        self.lab = Lab(brokers)
+        self.asked: list[list[str]] = []
+
+    async def ask(self, request: ControllerRequest, _timeout_s: float) -> Reply:
+        assert isinstance(request, CreateTopics)
+        self.asked.append([each.name for each in request.topics])
+        return self.lab.ask(request, TopicsCreated)
+
+    async def create(self, *wanted: NewTopic) -> tuple[CreatedTopic, ...]:
+        early = StartupTopicCreation(self, VOTERS, self.lab)  # type: ignore[arg-type]
+        reply = await early.ask(CreateTopics(topics=wanted), 60.0)
+        assert isinstance(reply, TopicsCreated)
+        return reply.topics
+
+
+def test_a_topic_waits_for_the_brokers_of_a_cluster_that_starts() -> None:
+    """Row 29: it was refused with INVALID_REPLICATION_FACTOR, which no client tries again."""
+
+    async def run() -> None:
+        cluster = Cluster(brokers=1)
+        narrow = NewTopic(name="narrow", partitions=1, replication_factor=1)
+        async with asyncio.TaskGroup() as tasks:
+            creating = tasks.create_task(cluster.create(WIDE, narrow))
+            await asyncio.sleep(1)
+            assert not creating.done()
+            cluster.lab.start(2)
+            cluster.lab.start(3)
+        wide, other = creating.result()
+        assert (wide.refusal, wide.replication_factor, other.refusal) == (None, 3, None)
+        assert cluster.asked[0] == ["wide", "narrow"]
+        assert cluster.asked[-1] == ["wide"], "what is made is not asked for again"
+
+    simulate(run())
+
+
+def test_when_they_do_not_come_the_refusal_names_them_and_is_retriable() -> None:
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        (created,) = await Cluster(brokers=2).create(WIDE)
+        assert created.refusal is not None
+        assert (created.refusal.code, created.refusal.retriable) == (ErrorCode.REQUEST_TIMED_OUT, True)
+        assert created.refusal.message.endswith("try again when node 3 has registered")
+        assert WAIT_S <= loop.time() - began_s < WAIT_S + 1
+
+    simulate(run())
+
+
+def test_what_no_waiting_can_help_is_refused_at_once() -> None:
+    async def run() -> None:
+        for brokers, factor in ((1, 4), (3, 4), (1, -2)):
+            cluster = Cluster(brokers)
+            (created,) = await cluster.create(NewTopic(name="t", partitions=1, replication_factor=factor))
+            assert created.refusal is not None
+            assert created.refusal.code == ErrorCode.INVALID_REPLICATION_FACTOR
+            assert len(cluster.asked) == 1
+
+    simulate(run())

@@ -1,0 +1,93 @@
+"""Subscriptions: whoever is subscribed gets the records, or hears that it is over."""
+
+from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.services.fetch import FetchPosition, FetchService
+from ottla.cluster.services.subscriptions import FetchSubscriptions
+from tests.callers import ANYBODY
+from tests.cluster.replication.replicas import append
+from tests.cluster.served import Served
+from tests.cluster.services.test_fetch import at, leading
+
+
+class Harness:
+    """A node with one partition, which may be another tomorrow; without a lease it serves nobody."""
+
+    def __init__(self) -> None:
+        self.partition = leading()
+        self.holds = True
+        self.woken = 0
+        self.subscriptions = FetchSubscriptions(ANYBODY, FetchService(Served(self._lookup)), self._wake)
+
+    def _lookup(self, topic: str, index: int) -> Partition:
+        if not self.holds:
+            raise NotLeaderOrFollowerError("no lease")
+        return self.partition
+
+    def _wake(self) -> None:
+        self.woken += 1
+
+    def take_all(self) -> list[int]:
+        """Up to where the reader gets."""
+        offsets = []
+        while self.subscriptions.ready:
+            news = self.subscriptions.take(1 << 20)
+            if news is not None:
+                assert news.result.error is None
+                offsets.append(news.result.next_offset)
+        return offsets
+
+
+def test_what_is_committed_later_wakes_the_reader() -> None:
+    harness = Harness()
+    harness.subscriptions.add(at(0))
+    assert harness.take_all() == [0]
+    woken = harness.woken
+    append(harness.partition, b"a")
+    assert harness.woken > woken
+    assert harness.take_all() == [1]
+
+
+def test_who_subscribes_without_the_lease_and_reads_with_it_hears_of_the_next_records() -> None:
+    harness = Harness()
+    harness.holds = False
+    harness.subscriptions.add(at(0))
+    harness.holds = True
+    assert harness.take_all() == [0]
+    append(harness.partition, b"a")
+    assert harness.take_all() == [1]
+
+
+def test_a_replica_that_takes_the_place_of_another_is_listened_to() -> None:
+    harness = Harness()
+    harness.subscriptions.add(at(0))
+    harness.take_all()
+    before, harness.partition = harness.partition, leading()
+    before.close()
+    harness.take_all()
+    append(harness.partition, b"a")
+    assert harness.take_all() == [1]
+    assert not len(before.on_commit)
+
+
+def test_an_error_is_the_last_that_is_heard() -> None:
+    harness = Harness()
+    harness.subscriptions.add(at(0))
+    harness.take_all()
+    harness.holds = False
+    harness.partition.lease_ended()
+    assert harness.subscriptions.ready
+    news = harness.subscriptions.take(1 << 20)
+    assert news is not None
+    assert isinstance(news.result.error, NotLeaderOrFollowerError)
+    assert not harness.subscriptions.ready
+    assert not len(harness.partition.on_commit)
+
+
+def test_who_leaves_is_called_no_more() -> None:
+    harness = Harness()
+    harness.subscriptions.add(at(0))
+    harness.subscriptions.add(FetchPosition("t", 1, 0, -1, 1 << 20))
+    harness.subscriptions.close()
+    assert not len(harness.partition.on_commit)
+    assert not harness.subscriptions.ready

@@ -1,0 +1,155 @@
+"""Who makes the fuzzer's calls: in the node's own process, straight to the handlers, or over a socket."""
+
+import asyncio
+from collections import deque
+from collections.abc import Mapping
+from typing import Any, ClassVar, NoReturn, Protocol
+
+import grpc
+import grpc.aio
+from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
+
+from tests.fuzz.grpc_listener.calls import Call
+from tests.fuzz.grpc_listener.loop_time import OWN
+from tests.fuzz.grpc_listener.members import Members
+
+# What grpc.aio raises for a message to a call that the node has ended.
+WRITTEN_TOO_LATE = (asyncio.InvalidStateError, grpc.aio.InternalError, grpc.aio.UsageError)
+
+OWN_ERROR = "Internal error from Core"
+"""What grpc.aio says of a call after that, whatever the node has said."""
+
+
+class Caller(Protocol):
+    """Returns how a call ended, None when the caller left before; raises what the node did not think of."""
+
+    BEGIN: ClassVar[str]
+    """How its tasks' names begin: with OWN when the node's work is done elsewhere."""
+
+    async def make(self, call: Call) -> grpc.StatusCode | None: ...
+
+
+class Insider:
+    """Calls the services as grpc.aio would. services: by their names."""
+
+    BEGIN: ClassVar[str] = ""
+
+    def __init__(self, services: Mapping[str, object], members: Members) -> None:
+        self._services = services
+        self._members = members
+
+    async def make(self, call: Call) -> grpc.StatusCode | None:
+        """A caller that leaves cancels its handler, which then has to end."""
+        service = self._services[call.method.containing_service.name]
+        handler: Any = getattr(service, call.method.name)
+        context = _Context(call)
+        leaving = asyncio.timeout(call.max_wait_s)
+        try:
+            async with leaving:
+                if call.method.client_streaming:
+                    await handler(None, context)
+                elif call.method.server_streaming:
+                    await handler(call.requests[0], context)
+                else:
+                    answer = await handler(call.requests[0], context)
+                    answer.SerializeToString()
+                    self._members.answered(call.requests[0], answer)
+        except grpc.aio.AbortError:
+            return context.status
+        except TimeoutError:
+            if not leaving.expired():
+                raise
+            return None
+        return grpc.StatusCode.OK
+
+
+class _Context:
+    """What handlers use of grpc.aio's ServicerContext."""
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self._messages = deque(call.requests)
+        self._loop = asyncio.get_running_loop()
+        self._ends_s = self._loop.time() + call.max_wait_s
+        self._taken = 0
+        self.status: grpc.StatusCode | None = None
+
+    def time_remaining(self) -> float:
+        return max(self._ends_s - self._loop.time(), 0.0)
+
+    def peer(self) -> str:
+        return "ipv4:127.0.0.1:50000"
+
+    async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: object = ()) -> NoReturn:
+        self.status = code
+        raise grpc.aio.AbortError(f"{code} {details} {trailing_metadata}")
+
+    async def read(self) -> object:
+        await asyncio.sleep(0)
+        if self._messages:
+            return self._messages.popleft()
+        if not self._call.ends_side:
+            await self._silence()
+        return grpc.aio.EOF
+
+    async def write(self, answer: Message) -> None:
+        answer.SerializeToString()
+        self._taken += 1
+        if self._taken > self._call.reads:
+            await self._silence()
+
+    async def _silence(self) -> None:
+        """Until the caller leaves."""
+        await asyncio.Event().wait()
+
+
+class Outsider:
+    """Calls over a socket."""
+
+    BEGIN: ClassVar[str] = f"{OWN} "
+
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self._channel = channel
+
+    async def make(self, call: Call) -> grpc.StatusCode | None:
+        """Its patience is the call's deadline."""
+        method = call.method
+        path = f"/{method.containing_service.full_name}/{method.name}"
+        written = GetMessageClass(method.input_type).SerializeToString
+        read = GetMessageClass(method.output_type).FromString
+        # A deadline that is over already is not sent at all.
+        max_wait_s = max(call.max_wait_s, 0.001)
+        try:
+            if method.client_streaming:
+                stream = self._channel.stream_stream(path, written, read)(timeout=max_wait_s)
+                try:
+                    await _talk(stream, call)
+                except WRITTEN_TOO_LATE:
+                    own = await stream.details() == OWN_ERROR
+                    return None if own else _status(await stream.code())
+            elif method.server_streaming:
+                answers = self._channel.unary_stream(path, written, read)
+                async for _ in answers(call.requests[0], timeout=max_wait_s):
+                    pass
+            else:
+                ask = self._channel.unary_unary(path, written, read)
+                await ask(call.requests[0], timeout=max_wait_s)
+        except grpc.aio.AioRpcError as error:
+            return None if error.details() == OWN_ERROR else _status(error.code())
+        return grpc.StatusCode.OK
+
+
+def _status(code: grpc.StatusCode) -> grpc.StatusCode | None:
+    return None if code is grpc.StatusCode.DEADLINE_EXCEEDED else code
+
+
+async def _talk(stream: Any, call: Call) -> None:
+    for request in call.requests:
+        await stream.write(request)
+    if call.ends_side:
+        await stream.done_writing()
+    for _ in range(call.reads):
+        if await stream.read() is grpc.aio.EOF:
+            return
+    stream.cancel()

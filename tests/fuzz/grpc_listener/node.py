@@ -1,0 +1,70 @@
+"""A whole node in the fuzzer's own process, whose handlers can be called without a socket."""
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from unittest.mock import patch
+
+from ottla.cluster.listeners.grpc.admin import GrpcAdmin
+from ottla.cluster.listeners.grpc.bounds import bounded
+from ottla.cluster.listeners.grpc.groups import GrpcGroups
+from ottla.cluster.listeners.grpc.log import GrpcLog
+from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
+from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.server import GrpcListener
+from ottla.cluster.node.node import Node
+from ottla.cluster.settings.node_config import load
+from tests.timeouts import LIMIT_S
+
+SETTINGS = (
+    "listeners=GRPC://127.0.0.1:0,PEER://127.0.0.1:0",
+    "group.initial.rebalance.delay.ms=0",
+    "offsets.topic.num.partitions=3",
+    "log.retention.check.interval.ms=500",
+    # It shares its processor with the strangers.
+    "broker.session.timeout.ms=20000",
+)
+
+
+class OpenDoor:
+    """Where a node serves, and with what: the services by their names."""
+
+    def __init__(self) -> None:
+        self.address = ""
+        self.services: Mapping[str, object] = {}
+
+    def opened(
+        self, listener: GrpcListener, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging
+    ) -> None:
+        """As grpc.aio is told."""
+        self.address = f"127.0.0.1:{listener.port}"
+        memory = RequestMemory()
+        self.services = {
+            "LogService": bounded(log, memory),
+            "AdminService": bounded(admin, memory),
+            "GroupService": bounded(groups, memory),
+            "MessagingService": bounded(messaging, memory),
+        }
+
+
+@asynccontextmanager
+async def running(folder: Path) -> AsyncIterator[OpenDoor]:
+    """Serves until the end of the block. Raises what ends the node before."""
+    found = OpenDoor()
+    start = GrpcListener.start
+
+    async def start_and_tell(
+        listener: GrpcListener, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging
+    ) -> None:
+        found.opened(listener, log, admin, groups, messaging)
+        await start(listener, log, admin, groups, messaging)
+
+    node = Node(load(None, {}, (f"log.dir={folder}", *SETTINGS)))
+    with patch.object(GrpcListener, "start", start_and_tell):
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(node.run(), name="node")
+            async with asyncio.timeout(LIMIT_S):
+                await node.serving.wait()
+            yield found
+            node.stop()

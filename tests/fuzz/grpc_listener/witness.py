@@ -1,0 +1,54 @@
+"""An honest client beside the strangers: it is served all the time, and what was acknowledged to it stays."""
+
+import asyncio
+import itertools
+
+from ottla import Admin, Consumer, Producer, TopicPartition
+from tests.timeouts import LIMIT_S
+
+TOPIC = "honest"
+PAUSE_S = 0.02
+# Nobody's defaults may touch it.
+SETTINGS = {
+    "cleanup.policy": "delete",
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "min.insync.replicas": "1",
+    "max.message.bytes": "1048588",
+    "segment.bytes": "1048576",
+    "flush.policy": "sync",
+}
+
+
+class Witness:
+    """acknowledged: how many records, which are their numbers in order."""
+
+    def __init__(self, address: str) -> None:
+        self._address = address
+        self.acknowledged = 0
+        self.longest_s = 0.0
+
+    async def prepare(self) -> None:
+        """Its topic."""
+        async with Admin(self._address) as admin:
+            await admin.create_topic(TOPIC, partitions=1, configs=SETTINGS)
+
+    async def write(self) -> None:
+        """One record after the other, until cancelled. Raises what the producer raises."""
+        loop = asyncio.get_running_loop()
+        async with Producer(self._address, delivery_timeout_s=LIMIT_S) as producer:
+            for number in itertools.count():
+                began_s = loop.time()
+                await (await producer.send(TOPIC, str(number).encode()))
+                self.longest_s = max(self.longest_s, loop.time() - began_s)
+                self.acknowledged = number + 1
+                await asyncio.sleep(PAUSE_S)
+
+    async def check(self, address: str) -> None:
+        """All that was acknowledged is there, once and in order. The last may be, though nobody was told."""
+        found: list[int] = []
+        async with asyncio.timeout(LIMIT_S), Consumer(address) as consumer:
+            consumer.assign([TopicPartition(TOPIC, 0)])
+            while len(found) < self.acknowledged:
+                found += [int(each.value or b"") for each in await consumer.poll(timeout_s=1)]
+        assert found == list(range(len(found))), f"{TOPIC}: {len(found)} records, not in order"

@@ -1,0 +1,62 @@
+"""What a topic takes, its consumers get, and its dead letters have room for."""
+
+import time
+from typing import Any
+
+import grpc
+import pytest
+
+import ottla
+from ottla.errors import OttlaError
+from ottla.lab.cluster import Cluster
+from ottla.retries import topic_names
+from ottla.storage.log_config import MAX_BATCH_BYTES, MAX_MESSAGE_BYTES
+from ottla.v1 import log_pb2
+from ottla.v1 import messaging_pb2 as pb
+from ottla.v1 import messaging_pb2_grpc as rpc
+from tests.integration.messaging.grpc_consumer import Stream
+
+OVERHEAD_BYTES = 200
+"""Of a batch with one record."""
+
+
+def opened(listener: Any, group: str, topic: str) -> Stream:
+    """A stream that brings records. Three nodes in one process may lose their leases while they copy 16 MB: then a
+    client has to open it again, as the status says.
+    """
+    while True:
+        stream = Stream(listener, group, [topic], max_response_bytes=2 * MAX_BATCH_BYTES)
+        while not stream.records and not stream.has_ended:
+            time.sleep(0.01)
+        if stream.records:
+            return stream
+        assert stream.ended is not None
+        assert stream.ended.code() is grpc.StatusCode.UNAVAILABLE
+
+
+def test_the_largest_record_is_delivered_and_can_be_given_up(ottla_cluster: Cluster) -> None:
+    limit = str(MAX_MESSAGE_BYTES)
+    topic = ottla_cluster.topic(partitions=1, configs={"max.message.bytes": limit})
+    group = ottla_cluster.group()
+    options = [("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1)]
+    with grpc.insecure_channel(ottla_cluster.grpc.split(",")[0], options) as channel:
+        listener: Any = rpc.MessagingServiceStub(channel)
+        value = bytes(MAX_MESSAGE_BYTES - OVERHEAD_BYTES)
+        listener.Publish(pb.PublishRequest(topic=topic, records=[log_pb2.Record(value=value)]))
+        dead_letters = topic_names.dead_letters(group)
+        with ottla.sync.Admin(ottla_cluster.grpc) as admin:
+            while dead_letters not in {each.name for each in admin.topics()}:
+                stream = opened(listener, group, topic)
+                stream.say(nack=[pb.Nack(ack_id=stream.records[0].ack_id, reject=True)])
+                while not stream.has_ended and dead_letters not in {each.name for each in admin.topics()}:
+                    time.sleep(0.05)
+        (dead_letter,) = ottla_cluster.read(dead_letters, 1)
+        assert dead_letter.value == value
+        stream.cancel()
+
+
+def test_a_limit_that_leaves_no_room_for_copies_is_refused(ottla_cluster: Cluster) -> None:
+    topic = ottla_cluster.topic(partitions=1)
+    with ottla.sync.Admin(ottla_cluster.grpc) as admin, pytest.raises(OttlaError) as error:
+        admin.alter_topic_configs(topic, set_={"max.message.bytes": str(MAX_MESSAGE_BYTES + 1)})
+    assert str(MAX_MESSAGE_BYTES) in str(error.value)

@@ -1,0 +1,114 @@
+"""What docs/OPERATIONS.md tells the operator of a compose cluster to do, done while clients work."""
+
+import asyncio
+import json
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.integration.operations.clients import working
+from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
+from tests.timeouts import LIMIT_S
+
+pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(1500), pytest.mark.extended]
+
+PROJECT = "ottla-procedures"
+HOST = "127.0.0.4"
+GRPC, KAFKA = (",".join(f"{HOST}:{base + node}" for node in (1, 2, 3)) for base in (19090, 19290))
+OLD = (1, 2, 3)
+ALL = (1, 2, 3, 4, 5)
+NOISE = 5
+"""Two nodes that start take processor time from the others. An interrupted cluster would show as a factor of fifty."""
+
+
+@pytest.fixture
+def compose() -> Iterator[Compose]:
+    """Three nodes that serve."""
+    with removed_afterwards(Compose(PROJECT, HOST)) as project:
+        project("up", "-d")
+        asyncio.run(project.until("healthy", OLD))
+        yield project
+
+
+@pytest.fixture
+def moved(tmp_path: Path) -> Compose:
+    """The same project after an edit: each node has another address for its peers."""
+    text = (ROOT / "docker-compose.yml").read_text(encoding="utf-8")
+    file = tmp_path / "docker-compose.yml"
+    file.write_text(text.replace("9190", "9290"), encoding="utf-8")
+    return Compose(PROJECT, HOST, file)
+
+
+def test_growing_interrupts_clients_no_longer_than_a_restart(compose: Compose) -> None:
+    async def run() -> None:
+        async with working(GRPC, KAFKA) as clients:
+            restarted_s = []
+            for _ in range(2):
+                leader = await clients.leader()
+                await asyncio.to_thread(compose, "restart", f"node{leader}")
+                await compose.until("healthy", OLD)
+                restarted_s.append(await clients.longest_gap_s())
+            before = await asyncio.to_thread(_processes, compose)
+            await asyncio.to_thread(compose, "up", "-d", "node4", "node5")
+            await compose.until("healthy", ALL)
+            assert await clients.longest_gap_s() < NOISE * max(restarted_s)
+            # As with COMPOSE_PROFILES=five in .env.
+            await asyncio.to_thread(compose, "--profile", "five", "up", "-d")
+            assert await asyncio.to_thread(_processes, compose) == before
+            await asyncio.to_thread(compose.ottla, 5, "cluster check --nodes 5 --wait 60s")
+            await asyncio.to_thread(compose.ottla, 1, "topics reassign --move-off 1 --wait")
+            assert await clients.leader() != 1
+            assert await asyncio.to_thread(_targets) == {f"node{node}:8080" for node in ALL}
+
+    asyncio.run(run())
+
+
+def _targets() -> set[str]:
+    """What Prometheus will scrape from now on."""
+    with urllib.request.urlopen(f"http://{HOST}:19391/metrics/targets", timeout=LIMIT_S) as answer:
+        (group,) = json.load(answer)
+    return set(group["targets"])
+
+
+def _processes(compose: Compose) -> list[str]:
+    """Changes when a container is restarted or made anew."""
+    return [compose.inspect(node, "{{.Id}} {{.State.StartedAt}}") for node in OLD]
+
+
+def test_all_nodes_get_new_addresses_at_once(compose: Compose, moved: Compose) -> None:
+    async def run() -> None:
+        async with working(GRPC, KAFKA):
+            await asyncio.to_thread(moved, "up", "-d")
+            await moved.until("healthy", OLD)
+
+    asyncio.run(run())
+
+
+def test_a_majority_loses_its_volumes_and_the_survivor_is_recovered(compose: Compose) -> None:
+    """Rows 46 and 51."""
+
+    async def run() -> None:
+        async with working(GRPC, KAFKA):
+            await asyncio.to_thread(_lose_and_recover, compose)
+            await compose.until("healthy", OLD)
+            await asyncio.to_thread(compose.ottla, 1, "cluster check --wait 60s")
+
+    asyncio.run(run())
+
+
+def _lose_and_recover(compose: Compose) -> None:
+    compose("kill")
+    compose("rm", "-f", "node1", "node2")
+    docker("volume", "rm", f"{PROJECT}_data1", f"{PROJECT}_data2")
+    compose("up", "-d", "node1", "node2")
+    for node in (1, 2):
+        compose.until_it_says(node, "waits for node 3")
+    compose("up", "-d", "node3")
+    for node in OLD:
+        compose.until_it_says(node, "recover from its metadata: `ottla quorum recover`")
+    compose("stop", "node3")
+    assert "term" in compose("run", "--rm", "node3", "quorum", "recover", "--look").decode()
+    compose("run", "--rm", "node3", "quorum", "recover", "--yes")
+    compose("up", "-d")

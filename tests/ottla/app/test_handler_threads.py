@@ -1,0 +1,77 @@
+"""Plain handlers, which run in threads."""
+
+import asyncio
+import threading
+from contextvars import ContextVar
+
+import pytest
+
+from ottla import App
+from ottla.app import handler_threads
+from ottla.app.handler_threads import run_in_handler_thread
+from ottla.testing import TestApp
+
+REQUEST = ContextVar("REQUEST", default="none")
+
+
+def test_as_many_plain_handlers_run_at_a_time_as_requested() -> None:
+    """Each waits until all have begun."""
+    app, together = App("billing"), threading.Barrier(100)
+
+    @app.listen("orders", concurrency=100)
+    def handle(_order: str) -> None:
+        together.wait(timeout=20)
+
+    with TestApp(app) as test:
+        test.send("orders", [(f"customer {n}", "1") for n in range(100)])
+        test.settle()
+        assert not test.read("billing.dead-letters")
+
+
+def test_a_function_that_raises_stop_iteration_returns() -> None:
+    """An asyncio future cannot hold this exception."""
+
+    async def call() -> None:
+        async with asyncio.timeout(10):
+            await run_in_handler_thread(next, iter(()))
+
+    with pytest.raises(RuntimeError, match="StopIteration"):
+        asyncio.run(call())
+
+
+def test_context_variables_reach_plain_handlers() -> None:
+    app, seen = App("billing"), list[str]()
+
+    async def named(message, call):  # type: ignore[no-untyped-def]
+        REQUEST.set(message.key.decode())
+        return await call(message)
+
+    app._middleware = [named]
+
+    @app.listen("orders")
+    def handle(_order: str) -> None:
+        seen.append(REQUEST.get())
+
+    with TestApp(app) as test:
+        test.send("orders", [("ann", "1"), ("otto", "2")])
+        test.settle()
+    assert sorted(seen) == ["ann", "otto"]
+
+
+def test_a_plain_function_is_not_called_after_its_caller_was_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It was waiting for a thread."""
+    monkeypatch.setattr(handler_threads, "THREADS_MAX", 1)
+    free, called = threading.Event(), list[int]()
+
+    async def call() -> None:
+        running = asyncio.create_task(run_in_handler_thread(free.wait, 10))
+        cancelled = asyncio.create_task(run_in_handler_thread(called.append, 1))
+        await asyncio.sleep(0)
+        cancelled.cancel()
+        await asyncio.wait([cancelled])
+        free.set()
+        await running
+        await run_in_handler_thread(called.append, 2)
+
+    asyncio.run(call())
+    assert called == [2]

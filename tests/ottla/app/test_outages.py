@@ -1,0 +1,159 @@
+"""Whatever a cluster raises, at whatever await: an app resumes, or raises into its program."""
+
+import asyncio
+import inspect
+import logging
+from collections.abc import Awaitable, Callable, Generator, Iterator
+from typing import Any
+
+import grpc
+import grpc.aio
+import pytest
+
+from ottla import App, AppError, Exponential, Message, Retry
+from ottla.client.errors import BrokerError, DeliveryTimeoutError, NoBrokerError
+from ottla.errors import ErrorCode
+from ottla.lab.loop import simulate
+from ottla.retries.ports import NewRecord
+from ottla.v1 import common_pb2
+from tests.ottla.app.harness import Harness, Process
+
+RECORDS = 12
+AWAY_S = 10.0
+LIMIT_S = 600.0
+
+
+class Fault:
+    """A method that raises an error at each call from a moment on, for some time."""
+
+    def __init__(self, method: str, error: Callable[[], BaseException], after_s: float) -> None:
+        self._method = method
+        self._error = error
+        self._after_s = after_s
+        self.raised = 0
+
+    def strike(self, method: str) -> None:
+        """Raise the error if it is time."""
+        begins_s = 1000.0 + self._after_s
+        if method == self._method and begins_s <= asyncio.get_running_loop().time() < begins_s + AWAY_S:
+            self.raised += 1
+            raise self._error()
+
+
+class Faulty:
+    """An object of the cluster whose coroutines may raise."""
+
+    def __init__(self, target: Any, fault: Fault) -> None:
+        self._target = target
+        self._fault = fault
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self._target, name)
+        if name == "logs":
+            return self
+        if name == "follow":
+            return lambda *given: Faulty(found(*given), self._fault)
+        if not inspect.iscoroutinefunction(found):
+            return found
+
+        async def call(*given: Any, **named: Any) -> Any:
+            self._fault.strike(f"{type(self._target).__name__}.{name}")
+            result = await found(*given, **named)
+            if name == "join":
+                return Faulty(result, self._fault)
+            return Delivery(result, self._fault) if name in ("send", "publish") else result
+
+        return call
+
+
+class Delivery:
+    """The offset of a sent record, or an error."""
+
+    def __init__(self, offset: Awaitable[int], fault: Fault) -> None:
+        self._offset = offset
+        self._fault = fault
+
+    def __await__(self) -> Generator[Any, None, int]:
+        self._fault.strike("delivery")
+        return self._offset.__await__()
+
+
+METHODS = [
+    *(f"Process.{name}" for name in ("open", "join", "make_topic", "topic_id", "start_position", "send", "ends")),
+    *(f"Process.{name}" for name in ("read", "end", "close")),
+    *(f"SimMember.{name}" for name in ("subscribe", "poll_partitions", "commit", "committed", "unsubscribe", "stop")),
+    "SlowTail.read",
+    "delivery",
+]
+
+
+def refused(code: ErrorCode) -> BrokerError:
+    return BrokerError(common_pb2.Error(code=common_pb2.ErrorCode.ValueType(code.value), message="no"))
+
+
+OUTAGES: list[Callable[[], BaseException]] = [
+    lambda: NoBrokerError("nobody responds"),
+    lambda: DeliveryTimeoutError("not acknowledged"),
+    lambda: refused(ErrorCode.COORDINATOR_NOT_AVAILABLE),
+    lambda: refused(ErrorCode.UNKNOWN_SERVER_ERROR),
+    lambda: grpc.aio.AioRpcError(grpc.StatusCode.INTERNAL, grpc.aio.Metadata(), grpc.aio.Metadata()),
+    ConnectionResetError,
+    TimeoutError,
+    asyncio.CancelledError,
+]
+OTHERS: list[Callable[[], BaseException]] = [
+    lambda: AppError("wrong"),
+    lambda: refused(ErrorCode.TOPIC_AUTHORIZATION_FAILED),
+    lambda: RuntimeError("a bug"),
+    lambda: ExceptionGroup("several", [KeyError("a bug"), TimeoutError()]),
+]
+
+
+async def play(fault: Fault) -> int:
+    """Process all records, some at the second attempt. Returns how many were processed before the app ended."""
+    harness, handled, stopped = Harness(1), set[int](), asyncio.Event()
+    for number in range(RECORDS):
+        harness.partition("orders", 0).append(NewRecord(b"%d" % (number % 5), b"", ()), 0)
+    app = App("billing")
+
+    @app.listen("orders", retry=Retry(attempts=50, backoff=Exponential("1s", "5s"), in_memory=1, outage_timeout="0s"))
+    async def handle(message: Message) -> None:
+        await asyncio.sleep(0.5)
+        if message.attempt == 1 and message.offset % 3 == 0:
+            raise ConnectionError("away")
+        handled.add(message.offset)
+        if len(handled) == RECORDS:
+            stopped.set()
+
+    cluster: Any = Faulty(Process(harness), fault)
+    serving = await app.serve(cluster)
+    async with asyncio.timeout(LIMIT_S):
+        await serving.until(stopped)
+    # A fault may also happen while the app stops.
+    await app.stop()
+    return len(handled)
+
+
+@pytest.fixture(autouse=True)
+def _quiet() -> Iterator[None]:
+    logging.getLogger("ottla").setLevel(logging.CRITICAL + 1)
+    yield
+    logging.getLogger("ottla").setLevel(logging.NOTSET)
+
+
+@pytest.mark.parametrize("method", METHODS)
+@pytest.mark.parametrize("after_s", [0.0, 1.0])
+def test_an_app_resumes_after_each_outage(method: str, after_s: float) -> None:
+    for number, error in enumerate(OUTAGES):
+        assert simulate(play(Fault(method, error, after_s))) == RECORDS, f"{method} raises {error()!r} ({number})"
+
+
+@pytest.mark.parametrize("method", METHODS)
+@pytest.mark.parametrize("after_s", [0.0, 1.0])
+def test_other_errors_end_the_app_and_are_raised(method: str, after_s: float) -> None:
+    for error in OTHERS:
+        fault = Fault(method, error, after_s)
+        try:
+            assert simulate(play(fault)) == RECORDS, f"{method} raises {error()!r}"
+        except (AppError, BrokerError, RuntimeError, ExceptionGroup):
+            assert fault.raised

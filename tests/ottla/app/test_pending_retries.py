@@ -1,0 +1,58 @@
+"""Whoever looks after a service sees what waits for a retry, and may end the wait."""
+
+from ottla import App, Retry
+from ottla.dead_letters.pending_retries import PendingRetries
+from ottla.retries.core.attempts import OUTAGE
+from ottla.testing import TestApp
+
+
+class Shop:
+    """Its database is away."""
+
+    def __init__(self) -> None:
+        self.calls: list[str] = []
+        self.app = App("shop")
+        self.app.listen("orders", retry=Retry(attempts=3))(self.handle)
+
+    async def handle(self, value: str) -> None:
+        """One order."""
+        self.calls.append(value)
+        raise ConnectionError("the database is away")
+
+
+def pending(test: TestApp) -> PendingRetries:
+    """The view of another process."""
+    topics = {name: len(partitions) for name, partitions in test._cluster.topics.items()}
+    return PendingRetries(test._cluster, "shop", topics)
+
+
+def test_waiting_records_are_listed_with_their_reason() -> None:
+    shop = Shop()
+    with TestApp(shop.app) as test:
+        test.send("orders", [("ann", "one"), ("ann", "two"), ("bob", "three")])
+        test.advance("10m")
+        run = test.run
+        ann, bob = run(pending(test).find())
+        assert (ann.offset, ann.key, ann.behind, ann.tries.how) == (0, b"ann", 1, OUTAGE)
+        assert ann.tries.reason == "ConnectionError: the database is away"
+        assert (bob.offset, bob.behind) == (2, 0)
+        assert run(pending(test).record(bob)).value == b"three"
+
+
+def test_giving_up_reaches_the_running_app() -> None:
+    shop = Shop()
+    with TestApp(shop.app) as test:
+        test.send("orders", [("ann", "one"), ("ann", "two"), ("bob", "three")])
+        test.advance("10m")
+        run = test.run
+        ann, bob = run(pending(test).find())
+        run(pending(test).give_up([ann]))
+        before = shop.calls.count("three")
+        run(pending(test).retry_now([bob]))
+        test.advance("1ms")
+        (letter,) = test.read("shop.dead-letters")
+        assert letter.value == b"one"
+        assert b"the database is away" in (dict(letter.headers)["kafka_dlt-exception-message"] or b"")
+        assert shop.calls.count("three") == before + 1
+        test.advance("2m")
+        assert "two" in shop.calls, "its key goes on"

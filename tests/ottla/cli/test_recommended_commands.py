@@ -1,0 +1,178 @@
+"""Every command that a message recommends: it is complete, and works in the state in which it is recommended."""
+
+import ast
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+import typer
+from typer.testing import CliRunner
+
+from ottla.cli.main import app
+
+ROOT = Path(__file__).parents[3]
+SOURCES = ("cluster", "kraft", "storage", "records", "wire", "ottla")
+COMMAND = re.compile(r"`(ottla [^`]+)`")
+
+
+class Recommended(NamedTuple):
+    """example: a command as a reader sees it. tried: the test that gives it in the state in which it is recommended.
+    Without one it only looks, or begins something, and works in any state in which anybody can read it.
+    """
+
+    example: str
+    tried: str = ""
+
+
+UNREGISTER = "tests/ottla/cli/test_unregister.py"
+OPERATIONS = "tests/ottla/cli/test_operations.py::test_every_command_does_what_the_page_says"
+REFUSALS = f"{UNREGISTER}::test_each_refusal_names_the_command_that_leads_on"
+
+STATES = "tests/ottla/cli/test_recommended_states.py"
+
+COMMANDS = {
+    # Of the cluster and its nodes.
+    "ottla cluster describe": Recommended("ottla cluster describe"),
+    "ottla cluster check --wait 30s": Recommended("ottla cluster check --wait 30s", OPERATIONS),
+    "ottla cluster configs --set default.replication.factor={} --set min.insync.replicas=2": Recommended(
+        "ottla cluster configs --set default.replication.factor=3 --set min.insync.replicas=2",
+        f"{STATES}::test_what_is_recommended_to_a_cluster_that_has_grown",
+    ),
+    "ottla quorum describe": Recommended("ottla quorum describe", f"{STATES}::_looks_at_a_quorum_without_a_majority"),
+    "ottla quorum recover": Recommended("ottla quorum recover", OPERATIONS),
+    "ottla quorum remove {}": Recommended("ottla quorum remove 3", REFUSALS),
+    # Of topics.
+    "ottla topics create {}": Recommended("ottla topics create orders"),
+    "ottla topics create %s": Recommended("ottla topics create orders"),
+    "ottla topics list": Recommended("ottla topics list"),
+    "ottla topics alter {} --partitions {}": Recommended(
+        "ottla topics alter orders --partitions 3",
+        f"{STATES}::test_a_topic_can_be_given_the_partitions_that_stray_logs_need",
+    ),
+    "ottla topics alter {} --config max.message.bytes={}": Recommended(
+        "ottla topics alter orders --config max.message.bytes=2000000",
+        f"{STATES}::test_a_record_that_is_too_long_names_the_limit_that_takes_it",
+    ),
+    "ottla topics describe --unavailable": Recommended("ottla topics describe --unavailable", OPERATIONS),
+    "ottla topics elect --unclean {}": Recommended("ottla topics elect --unclean orders bills", REFUSALS),
+    "ottla topics reassign {} --move-off {}": Recommended("ottla topics reassign orders --move-off 3", REFUSALS),
+    "ottla topics reassign --move-off {}": Recommended(
+        "ottla topics reassign --move-off 4",
+        f"{STATES}::test_replicas_move_off_nodes_that_were_unregistered_one_after_the_other",
+    ),
+    "ottla topics reassign --replication-factor {} --wait": Recommended(
+        "ottla topics reassign --replication-factor 3 --wait",
+        f"{STATES}::test_what_is_recommended_to_a_cluster_that_has_grown",
+    ),
+    "ottla topics reassignments": Recommended("ottla topics reassignments"),
+    # Of groups and what they could not handle.
+    "ottla groups describe {}": Recommended("ottla groups describe billing"),
+    "ottla groups delete-offsets {} {}": Recommended(
+        "ottla groups delete-offsets billing --topic gone --topic lost",
+        f"{STATES}::test_what_the_diagnosis_of_a_group_recommends",
+    ),
+    "ottla groups reset-offsets {} {} --to-earliest --execute": Recommended(
+        "ottla groups reset-offsets billing --topic orders --to-earliest --execute",
+        f"{STATES}::test_what_the_diagnosis_of_a_group_recommends",
+    ),
+    "ottla run --http": Recommended("ottla run --http 127.0.0.1:8081 billing:app"),
+    "ottla retries list {}": Recommended("ottla retries list billing"),
+    "ottla retries give-up {}": Recommended("ottla retries give-up billing"),
+    "ottla dead-letters list {}": Recommended("ottla dead-letters list billing"),
+    "ottla dead-letters redrive {} {}": Recommended("ottla dead-letters redrive billing 12", OPERATIONS),
+    # Of stray logs.
+    "ottla stray-logs list": Recommended("ottla stray-logs list", OPERATIONS),
+    "ottla stray-logs restore {}": Recommended("ottla stray-logs restore orders", OPERATIONS),
+    "ottla stray-logs delete {}": Recommended("ottla stray-logs delete orders", OPERATIONS),
+    # Of clusters on one machine.
+    "ottla local init": Recommended("ottla local init"),
+    "ottla local up": Recommended("ottla local up"),
+    "ottla local up{}": Recommended("ottla local up --dir here"),
+    "ottla local up --dir {}": Recommended("ottla local up --dir here"),
+    "ottla local start {} --dir {}": Recommended("ottla local start 1 --dir here"),
+    "ottla local kill {} --dir {}": Recommended("ottla local kill 1 --dir here"),
+    "ottla local status": Recommended("ottla local status"),
+    "ottla local kill 1": Recommended("ottla local kill 1"),
+}
+
+MENTIONED = {
+    "ottla dead-letters list",
+    "ottla groups describe --members",
+    "ottla local",
+    "ottla quorum",
+    "ottla retries list",
+    "ottla server",
+}
+"""Named by descriptions of options, without all that they need."""
+
+
+def _said(tree: ast.AST) -> Iterator[str]:
+    """All texts of a module but its docstrings, with {} for what is filled in."""
+    silent = set()
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
+            first = node.body[0] if node.body else None
+            if isinstance(first, ast.Expr):
+                silent.add(id(first.value))
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            # What stands below a constant describes it.
+            silent.add(id(node.value))
+    for node in ast.walk(tree):
+        if isinstance(node, ast.JoinedStr):
+            silent.update(map(id, node.values))
+            yield "".join(str(each.value) if isinstance(each, ast.Constant) else "{}" for each in node.values)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in silent:
+            yield node.value
+
+
+def recommended() -> set[str]:
+    """What the sources and the alerts recommend."""
+    found = set()
+    for folder in SOURCES:
+        for path in (ROOT / folder).rglob("*.py"):
+            for text in _said(ast.parse(path.read_text(encoding="utf-8"))):
+                found.update(COMMAND.findall(text))
+    for path in (ROOT / "monitoring").rglob("*.yml"):
+        text = re.sub(r"{{[^}]*}}", "{}", path.read_text(encoding="utf-8"))
+        found.update(COMMAND.findall(text))
+    return found
+
+
+def parse(words: Sequence[str]) -> None:
+    """As the program does it, but for doing it. Raises click's UsageError."""
+    command: Any = typer.main.get_command(app)
+    context = command.make_context("ottla", list(words))
+    while hasattr(command, "resolve_command"):
+        name, command, rest = command.resolve_command(context, [*context._protected_args, *context.args])
+        context = command.make_context(name, rest, parent=context)
+
+
+@pytest.mark.extended
+def test_the_table_has_what_is_recommended() -> None:
+    assert recommended() == set(COMMANDS) | MENTIONED
+
+
+@pytest.mark.parametrize("mentioned", sorted(MENTIONED))
+def test_what_is_mentioned_exists(mentioned: str) -> None:
+    done = CliRunner().invoke(app, [*mentioned.split()[1:], "--help"])
+    assert done.exit_code == 0
+    assert all(word in done.stdout for word in mentioned.split() if word.startswith("--"))
+
+
+@pytest.mark.parametrize("example", [each.example for each in COMMANDS.values()])
+def test_what_is_recommended_is_a_whole_command(example: str) -> None:
+    parse(example.split()[1:])
+
+
+def test_a_command_without_what_it_needs_is_none() -> None:
+    with pytest.raises(Exception, match="Missing"):
+        parse(["groups", "delete-offsets"])
+
+
+@pytest.mark.parametrize("tried", sorted({each.tried for each in COMMANDS.values()} - {""}))
+def test_the_tests_that_try_it_exist(tried: str) -> None:
+    path, name = tried.split("::")
+    assert f"def {name}(" in (ROOT / path).read_text(encoding="utf-8")

@@ -1,0 +1,97 @@
+"""A member whose program blocks its event loop."""
+
+import asyncio
+import random
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import grpc
+import pytest
+
+from ottla.client.cluster_view import ClusterView
+from ottla.client.coordinator_link import CoordinatorLink
+from ottla.client.group_member import GroupMembership
+from ottla.client.liveness.blocked_heartbeats import BlockedHeartbeats
+from ottla.client.membership_state import MemberSettings
+from ottla.errors import ErrorCode
+from ottla.v1 import common_pb2
+from ottla.v1 import groups_pb2 as pb
+
+
+class Coordinator:
+    """Notes the epochs of heartbeats. moved: it is not the coordinator until somebody has asked for the new one."""
+
+    def __init__(self) -> None:
+        self.epochs: list[int] = []
+        self.moved = True
+        self.port = 0
+
+    def find(self, request: pb.FindCoordinatorRequest, _: object) -> pb.FindCoordinatorResponse:
+        """See GroupService."""
+        self.moved = False
+        found = pb.FoundCoordinator(group_id=request.group_ids[0], host="127.0.0.1", port=self.port)
+        return pb.FindCoordinatorResponse(coordinators=[found])
+
+    def heartbeat(self, request: pb.ConsumerGroupHeartbeatRequest, _: object) -> pb.ConsumerGroupHeartbeatResponse:
+        """See GroupService."""
+        if self.moved:
+            code = common_pb2.ErrorCode.ValueType(ErrorCode.NOT_COORDINATOR.value)
+            return pb.ConsumerGroupHeartbeatResponse(error=common_pb2.Error(code=code))
+        self.epochs.append(request.member_epoch)
+        # The thread does not confirm the new epoch.
+        return pb.ConsumerGroupHeartbeatResponse(member_epoch=request.member_epoch + 1)
+
+
+@pytest.fixture
+def coordinator() -> Iterator[Coordinator]:
+    """Listens on a port of its own."""
+    found = Coordinator()
+    methods: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
+        "FindCoordinator": grpc.unary_unary_rpc_method_handler(
+            found.find, pb.FindCoordinatorRequest.FromString, pb.FindCoordinatorResponse.SerializeToString
+        ),
+        "ConsumerGroupHeartbeat": grpc.unary_unary_rpc_method_handler(
+            found.heartbeat,
+            pb.ConsumerGroupHeartbeatRequest.FromString,
+            pb.ConsumerGroupHeartbeatResponse.SerializeToString,
+        ),
+    }
+    with ThreadPoolExecutor(2) as threads:
+        server = grpc.server(threads)
+        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("ottla.v1.GroupService", methods),))
+        found.port = server.add_insecure_port("127.0.0.1:0")
+        server.start()
+        yield found
+        server.stop(None).wait()
+
+
+def test_heartbeats_continue_while_the_event_loop_is_blocked(coordinator: Coordinator) -> None:
+    async def work() -> None:
+        view, rng = ClusterView(f"127.0.0.1:{coordinator.port}"), random.Random(1)
+        link = CoordinatorLink(view, "g", rng)
+        settings = MemberSettings("g", None, "c", "", 10_000, 10, 1_000)
+        member = GroupMembership(settings, link, rng, lambda: None)
+        member.state.subscribe(["orders"])
+        member.state.join("m")
+        member.state.epoch = 7
+        member.last_request = member.state.request()
+        heartbeats = BlockedHeartbeats(member, link, view, every_s=0.01)
+        with pytest.raises(grpc.aio.AioRpcError):
+            # This chooses the network, as the start of a consumer does.
+            await view.refresh([])
+        heartbeats.start()
+        await asyncio.sleep(0.1)
+        assert not coordinator.epochs, "the loop sends its own"
+        began_s = time.perf_counter()
+        while -1 not in coordinator.epochs and time.perf_counter() < began_s + 60:
+            time.sleep(0.01)  # noqa: ASYNC251 - as a careless program does
+        heartbeats.stop()
+        await view.close()
+        # After max_poll_interval_ms the member leaves.
+        assert time.perf_counter() - began_s >= 1
+        assert coordinator.epochs[:3] == [7, 7, 7]
+        assert coordinator.epochs[-1] == -1
+
+    asyncio.run(work())

@@ -1,0 +1,138 @@
+"""What a member of a group tells its coordinator, and what its program may read."""
+
+import pytest
+
+from ottla.client.membership_state import NO_TOPIC, MemberSettings, MembershipState
+from ottla.client.records import TopicPartition
+from ottla.v1 import groups_pb2 as pb
+from tests.cluster.groups.consumer.simulation import REBALANCE_MS
+from tests.cluster.groups.consumer.simulation import REQUEST_TIMEOUT_MS as TIMEOUT_MS
+from tests.ottla.client.sdk_group_simulation import SESSION_MS, SdkSimulation
+from tests.soak import histories
+
+SEEDS_A_CHUNK = 10
+QUIET_MS = SESSION_MS * 3 + REBALANCE_MS + 20 * TIMEOUT_MS
+"""A member that is gone is noticed, one that was fenced joins, and partitions move twice."""
+
+
+@pytest.mark.parametrize("chunk", range(histories(2)))
+def test_sdk_members_never_share_a_partition_and_read_all_in_the_end(chunk: int) -> None:
+    """Whatever is lost, repeated or paused, and wherever the coordinator moves."""
+    moved = fenced = 0
+    for seed in range(chunk * SEEDS_A_CHUNK, (chunk + 1) * SEEDS_A_CHUNK):
+        simulation = SdkSimulation(seed, same_topics=seed % 2 == 0)
+        simulation.run(120_000)
+        simulation.faults = simulation.harness.hold = False
+        simulation.run(QUIET_MS)
+        assert simulation.settled(), f"seed {seed}"
+        moved += simulation.moved
+        fenced += simulation.fenced
+    assert moved > SEEDS_A_CHUNK, "the coordinator moved too rarely to say anything"
+    assert fenced, "nobody lost its membership"
+
+
+def _member(*topics: str, instance_id: str | None = None) -> MembershipState:
+    state = MembershipState(MemberSettings("g", instance_id, "c", "", 10_000, 3_000, 30_000))
+    state.subscribe(topics or ("t",))
+    state.join("me")
+    return state
+
+
+def _answer(epoch: int, **topics: list[int]) -> pb.ConsumerGroupHeartbeatResponse:
+    assignment = [pb.AssignedTopic(topic=name, partitions=found) for name, found in topics.items()]
+    return pb.ConsumerGroupHeartbeatResponse(member_epoch=epoch, assignment=assignment)
+
+
+def _parts(*numbers: int, topic: str = "t") -> list[TopicPartition]:
+    return [TopicPartition(topic, number) for number in numbers]
+
+
+def test_a_partition_is_named_until_the_program_has_let_go_of_it() -> None:
+    member = _member()
+    member.answered(member.request(), _answer(1, t=[0, 1]))
+    assert not member.request().owned, "the program has not polled yet"
+    assert member.take() == _parts(0, 1)
+    member.answered(member.request(), _answer(2, t=[1]))
+    assert member.to_release == _parts(0)
+    assert list(member.request().owned) == [pb.AssignedTopic(topic="t", partitions=[0, 1])]
+    has_news = [member.has_news]
+    member.released(_parts(0))
+    has_news.append(member.has_news)
+    assert list(member.request().owned) == [pb.AssignedTopic(topic="t", partitions=[1])]
+    member.answered(member.request(), _answer(2, t=[1]))
+    has_news.append(member.has_news)
+    assert has_news == [False, True, False], "others wait for what was released"
+    assert not member.has_change
+
+
+def test_a_partition_that_is_taken_and_given_back_between_two_polls_is_read_anew() -> None:
+    """Its topic may be another one of the same name, where the old position means nothing."""
+    member = _member()
+    member.answered(member.request(), _answer(1, t=[0]))
+    member.take()
+    member.answered(member.request(), _answer(2))
+    member.answered(member.request(), _answer(3, t=[0]))
+    assert member.to_release == _parts(0)
+    member.released(_parts(0))
+    assert member.take() == _parts(0)
+
+
+def test_a_member_that_joins_hears_that_it_gets_nothing_and_only_once() -> None:
+    member = _member()
+    member.answered(member.request(), _answer(1))
+    assert member.has_change
+    assert member.take() == []
+    member.answered(member.request(), _answer(2))
+    assert member.take() is None
+
+
+def test_topics_that_are_not_wanted_any_more_are_let_go_of_at_once() -> None:
+    member = _member("t", "u")
+    member.answered(member.request(), _answer(1, t=[0], u=[0]))
+    member.take()
+    member.subscribe(["u"])
+    assert member.has_news
+    assert member.to_release == _parts(0)
+    member.released(_parts(0))
+    assert member.take() is None, "the last answer was to the old subscription"
+
+
+def test_a_member_whose_pattern_matches_no_topic_yet_can_join() -> None:
+    member = MembershipState(MemberSettings("g", None, "c", "", 10_000, 3_000, 30_000))
+    member.join("me")
+    assert member.request().topic_regex == NO_TOPIC
+    member.subscribe(["t"])
+    assert not member.request().topic_regex
+
+
+def test_an_answer_that_comes_after_the_end_says_nothing() -> None:
+    member = _member()
+    request = member.request()
+    farewell = member.leave()
+    assert farewell is not None
+    assert (farewell.member_id, farewell.member_epoch) == ("me", -1)
+    member.answered(request, _answer(1, t=[0]))
+    assert not member.is_member
+    assert not member.has_change
+    member.join("me again")
+    member.fenced(request)
+    assert member.member_id == "me again"
+
+
+def test_a_static_member_says_that_it_will_be_back() -> None:
+    farewell = _member(instance_id="one").leave()
+    assert farewell is not None
+    assert (farewell.member_epoch, farewell.group_instance_id) == (-2, "one")
+
+
+def test_a_fenced_member_lets_go_of_everything_before_it_joins_again() -> None:
+    member = _member()
+    member.answered(member.request(), _answer(1, t=[0, 1]))
+    member.take()
+    member.fenced(member.request())
+    assert member.to_release == _parts(0, 1)
+    assert not member.is_member
+    member.released(member.to_release)
+    member.join("me again")
+    assert not member.request().owned
+    assert member.request().member_epoch == 0

@@ -1,0 +1,61 @@
+"""A fault is over only by the newest metadata, not by those of the node that was just paused."""
+
+import asyncio
+
+from ottla.client.records import TopicPartition
+from ottla.embedded.process_nodes import newest_state
+from ottla.lab.faults import in_sync
+from ottla.lab.nodes import ClusterState, PartitionState
+from ottla.lab.outside.brokers import Brokers
+from ottla.lab.outside.nodes import OutsideNodes
+from ottla.v1 import admin_pb2 as pb
+
+WHERE = TopicPartition("t", 0)
+ALL = (1, 2, 3)
+
+
+def answer(offset: int, controller: int, *isr: int, stale: bool = False) -> pb.GetMetadataResponse:
+    """What a node answers; the first in-sync replica leads."""
+    partition = pb.Partition(partition=0, leader_id=isr[0], isr=isr, replicas=ALL)
+    return pb.GetMetadataResponse(
+        controller_id=controller,
+        topics=[pb.Topic(name="t", partitions=[partition])],
+        metadata_offset=offset,
+        stale=stale,
+    )
+
+
+def test_a_resumed_node_does_not_hide_what_happened_while_it_was_paused() -> None:
+    state = newest_state({1: answer(7, 1, 1, 2, 3, stale=True), 2: answer(9, 2, 2, 3), 3: answer(8, 2, 2, 1, 3)})
+    assert state == ClusterState(2, {WHERE: PartitionState(2, (2, 3), ALL)}, frozenset({1}))
+
+
+def test_the_controller_of_before_is_not_believed_when_all_have_applied_the_same() -> None:
+    state = newest_state({1: answer(7, 1, 2, 1, 3, stale=True), 2: answer(7, 2, 2, 1, 3)})
+    assert state.controller == 2
+
+
+def test_a_controller_that_does_not_answer_is_none() -> None:
+    assert newest_state({2: answer(7, 1, 2, 3)}).controller == -1
+    assert newest_state({}) == ClusterState(-1, {})
+
+
+class ScriptedNodes(OutsideNodes):
+    """Nodes whose state changes each time that it is looked at."""
+
+    def __init__(self, *states: ClusterState) -> None:
+        super().__init__(Brokers(""), ALL)
+        self.left = list(states)
+
+    async def state(self) -> ClusterState:
+        """The next one."""
+        return self.left.pop(0)
+
+
+def test_a_node_is_in_sync_again_only_after_the_controller_has_confirmed_it() -> None:
+    """Until then the controller may still be about to take it out of the in-sync replicas."""
+    before = {WHERE: PartitionState(2, ALL, ALL)}
+    without = {WHERE: PartitionState(2, (2, 3), ALL)}
+    nodes = ScriptedNodes(ClusterState(2, before, frozenset({1})), ClusterState(2, without), ClusterState(2, before))
+    asyncio.run(in_sync(nodes, [1]))
+    assert nodes.left == []

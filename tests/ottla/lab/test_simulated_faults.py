@@ -1,0 +1,80 @@
+"""The faults of `ottla/lab/faults.py` happen to simulated clusters as they do to embedded ones, in virtual time."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from ottla.lab.faults import Cut, Fault, FullDisk, Isolate, Kill, Pause, PowerCut, Slow, in_sync
+from ottla.lab.loop import simulate
+from ottla.lab.nodes import FaultUnavailableError
+from ottla.lab.schedules import leader_id
+from ottla.lab.sim_cluster import SimCluster
+from tests.simulation.one_partition import start
+
+REPLACED = {"Kill": Kill, "Isolate": Isolate}
+FAULTS: dict[str, Callable[[SimCluster, int], Fault]] = {
+    **REPLACED,
+    "PowerCut": PowerCut,
+    "Cut": lambda cluster, victim: Cut(cluster, victim, victim % 3 + 1),
+    "Slow": lambda cluster, victim: Slow(cluster, victim, 0.05),
+    "FullDisk": FullDisk,
+}
+
+
+def with_leader(work: Callable[[SimCluster, int], Awaitable[None]]) -> None:
+    """Do something with a cluster in sync, and with the node that leads its partition."""
+
+    async def run() -> None:
+        cluster = await start(1)
+        await in_sync(cluster, cluster.ids)
+        leader = leader_id(cluster)
+        assert leader is not None
+        await work(cluster, leader)
+        await cluster.stop()
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("name", FAULTS)
+def test_a_cluster_is_whole_when_a_fault_has_ended(name: str) -> None:
+    async def inject_faults(cluster: SimCluster, leader: int) -> None:
+        fault = FAULTS[name](cluster, leader)
+        await fault.begin()
+        await asyncio.sleep(3)
+        await fault.end()
+        assert cluster.without_faults == set(cluster.ids)
+        ((_, partition),) = (await cluster.state()).partitions.items()
+        assert set(partition.isr) == set(cluster.ids)
+
+    with_leader(inject_faults)
+
+
+@pytest.mark.parametrize("name", REPLACED)
+def test_others_lead_when_a_fault_of_the_leader_has_begun(name: str) -> None:
+    async def inject_faults(cluster: SimCluster, leader: int) -> None:
+        await REPLACED[name](cluster, leader).begin()
+        assert leader_id(cluster) not in (leader, None)
+
+    with_leader(inject_faults)
+
+
+def test_two_cuts_of_one_way_are_healed_one_by_one() -> None:
+    async def inject_faults(cluster: SimCluster, leader: int) -> None:
+        isolated, cut = Isolate(cluster, leader), Cut(cluster, leader, leader % 3 + 1)
+        await cut.strike()
+        await isolated.strike()
+        await isolated.end()
+        assert leader not in cluster.without_faults
+        await cut.end()
+        assert leader in cluster.without_faults
+
+    with_leader(inject_faults)
+
+
+def test_a_simulated_node_cannot_be_paused() -> None:
+    async def inject_faults(cluster: SimCluster, leader: int) -> None:
+        with pytest.raises(FaultUnavailableError, match=r"Embedded"):
+            await Pause(cluster, leader).begin()
+
+    with_leader(inject_faults)

@@ -1,0 +1,204 @@
+"""Per key the effects happen in order, nothing is lost, and nothing is skipped: through kills, zombies and failures."""
+
+from copy import copy
+
+import pytest
+
+from ottla.retries.core import retry_summary
+from ottla.retries.core.actions import HandlerCall, SendToDeadLetters, StoreAttempt, StoreForRetry
+from ottla.retries.core.attempts import RUNNING, UNTRIED, Attempts
+from ottla.retries.core.engine import RetryEngine
+from ottla.retries.core.key_scheduler import HandlerLimits
+from ottla.retries.core.policy import AfterExhaustion, Exponential, Failure, Retry
+from ottla.retries.core.process_calls import ProcessCalls
+from ottla.retries.core.redrive import Redrive, RedrivenRecord
+from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, attempt_mark
+from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
+from ottla.retries.core.retry_summary import RetrySummary
+from tests.ottla.retries.world import World
+from tests.soak import histories
+
+RETRY = Retry(attempts=8, backoff=Exponential("100ms", "2s"), in_memory=2, in_memory_for="400ms", outage_timeout="5m")
+CRASHED = attempt_mark(RetryRecordType.ATTEMPT, 7, -1, UNTRIED.begun(0, 0, alone=False, crashes=1))
+"""What the retry log says if a process has ended while it handled record 7."""
+
+
+def check(world: World) -> None:
+    """Records that were dead letters in between come late unless their key waits for them."""
+    waits = world.retry.after_exhaustion is not AfterExhaustion.SKIP
+    died = {each.offset for each in world.dead_letters}
+    firsts: dict[int, int] = {}
+    for place, effect in enumerate(world.effects):
+        firsts.setdefault(effect.offset, place)
+    assert set(firsts) == set(range(len(world.source))), "a record has had no effect"
+    by_key: dict[bytes, int] = {}
+    for record in world.source:
+        if record.key is not None and (waits or record.offset not in died):
+            assert firsts[record.offset] > by_key.get(record.key, -1), "a record overtook its key"
+            by_key[record.key] = firsts[record.offset]
+    by_owner: dict[tuple[int, bytes], int] = {}
+    for effect in world.effects:
+        key = world.source[effect.offset].key
+        if key is not None and effect.offset not in died:
+            assert effect.offset > by_owner.get((effect.owner, key), -1), "an owner went back"
+            by_owner[effect.owner, key] = effect.offset
+    if not world.zombies_work:
+        alive = [each for each in world.effects if each.offset not in died]
+        lasts = {world.source[each.offset].key: each.offset for each in alive}
+        for record in world.source:
+            if record.key is not None and record.offset not in died:
+                assert lasts[record.key] >= record.offset, "an old one came last"
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("after", AfterExhaustion)
+@pytest.mark.parametrize("together", [False, True])
+@pytest.mark.parametrize(("rebalances", "zombies_work"), [(0, True), (1, True), (6, True), (6, False)])
+def test_each_key_keeps_its_order(rebalances: int, zombies_work: bool, together: bool, after: AfterExhaustion) -> None:
+    retry = copy(RETRY)
+    retry.after_exhaustion = after
+    for seed in range(histories(50)):
+        world = World(seed, retry, zombies_work=zombies_work, together=together, deadly=rebalances == 6)
+        try:
+            world.run(rebalances)
+            check(world)
+        except AssertionError as error:
+            raise AssertionError(f"seed {seed}: {error}") from None
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("after", AfterExhaustion)
+@pytest.mark.parametrize("rebalances", [0, 6])
+def test_only_records_that_are_wrong_are_given_up(rebalances: int, after: AfterExhaustion) -> None:
+    """Not those that have failed in an outage or when another one ended the process: see `World`."""
+    retry = copy(RETRY)
+    retry.after_exhaustion, retry.attempts = after, 4
+    for seed in range(histories(20)):
+        world = World(seed, retry, deadly=rebalances == 6, outages=3)
+        try:
+            world.run(rebalances)
+            check(world)
+        except AssertionError as error:
+            raise AssertionError(f"seed {seed}: {error}") from None
+
+
+def begun(engine: RetryEngine, now_ms: int) -> list[HandlerCall]:
+    """All that may run now."""
+    return list(iter(lambda: engine.begin(now_ms), None))
+
+
+def test_a_crash_repeats_nothing_that_a_commit_has_told() -> None:
+    engine = RetryEngine(RETRY, RetryLogState(), 0, "")
+    records = [(offset, b"%d" % offset, 0) for offset in range(10)]
+    engine.fetched(records)
+    assert len(begun(engine, 0)) == 10
+    for offset in (1, 2, 3, 5, 9):
+        engine.succeeded(offset)
+    committed, metadata = engine.position()
+    assert committed == 0
+    again = RetryEngine(RETRY, RetryLogState(), committed, metadata)
+    again.fetched(records)
+    assert [each.offset for each in begun(again, 0)] == [0, 4, 6, 7, 8]
+    assert again.position() == (committed, metadata)
+
+
+def test_only_the_failing_key_waits() -> None:
+    engine = RetryEngine(RETRY, RetryLogState(), 0, "")
+    engine.fetched([(0, b"a", 0), (1, b"a", 0), (2, b"b", 0)])
+    assert begun(engine, 0) == [HandlerCall(0, 1, None), HandlerCall(2, 1, None)]
+    engine.failed(0, Failure(), 0)
+    engine.succeeded(2)
+    assert engine.position()[0] == 0
+    assert begun(engine, 99) == []
+    assert begun(engine, 100) == [HandlerCall(0, 2, None)]
+    engine.failed(0, Failure(), 100)
+    first, second = engine.take()
+    assert (first, second) == (StoreForRetry(0, Attempts(2, 300, failed_ms=0, proven=True)), StoreForRetry(1, UNTRIED))
+    engine.written(first, 7)
+    engine.written(second, 8)
+    committed, metadata = engine.position()
+    assert (committed, retry_summary.read(metadata)) == (3, RetrySummary(waiting=2, due_ms=300))
+    engine.fetched([(3, b"a", 0), (4, b"b", 0)])
+    assert begun(engine, 100) == [HandlerCall(4, 1, None)]
+    assert engine.take() == [StoreForRetry(3, UNTRIED)]
+    assert begun(engine, 300) == []
+    (attempt,) = engine.take()
+    engine.written(attempt, 9)
+    assert begun(engine, 300) == [HandlerCall(0, 3, RecordLocation(7))]
+
+
+def test_parked_records_leave_half_of_the_slots_to_others() -> None:
+    retry_state = RetryLogState()
+    for offset in range(40):
+        retry_state.read(offset, b"%d" % offset, RetryLogRecord(RetryRecordType.IN_RETRY_LOG, -1, offset))
+    engine = RetryEngine(RETRY, retry_state, 40, "")
+    assert not begun(engine, 0)
+    assert sum(isinstance(each, StoreAttempt) for each in engine.take()) == 8
+    engine.fetched([(40 + offset, b"new %d" % offset, 0) for offset in range(40)])
+    assert len(begun(engine, 0)) == 8
+
+
+def test_a_record_that_may_have_ended_a_process_is_written_down_before() -> None:
+    retry_state = RetryLogState()
+    retry_state.read(0, b"a", CRASHED)
+    engine = RetryEngine(RETRY, retry_state, 6, "", calls=ProcessCalls().join())
+    engine.fetched([(6, b"a", 0), (7, b"b", 0)])
+    assert begun(engine, 0) == [HandlerCall(6, 1, None)]
+    (attempt,) = engine.take()
+    assert isinstance(attempt, StoreAttempt)
+    assert (attempt.tries.how, attempt.tries.calls, attempt.tries.counted) == (RUNNING, 2, 1)
+    assert not begun(engine, 0)
+    engine.written(attempt, 1)
+    assert begun(engine, 0) == [HandlerCall(7, 2, None)]
+
+
+def test_nothing_of_a_key_is_parked_while_one_of_its_records_runs() -> None:
+    engine = RetryEngine(RETRY, RetryLogState(), 10, "")
+    engine.fetched([(10, b"a", 0), (11, b"a", 0)])
+    assert begun(engine, 0) == [HandlerCall(10, 1, None)]
+    engine.redriven(b"a", Redrive([RedrivenRecord(5, 0, 0)]))
+    assert not engine.take(), "a crash now would take 10 for finished"
+    engine.succeeded(10)
+    assert engine.take() == [StoreForRetry(11, UNTRIED)]
+
+
+def test_a_batch_waits_for_a_record_that_is_written_down_before() -> None:
+    retry_state = RetryLogState()
+    retry_state.read(0, b"a", CRASHED)
+    engine = RetryEngine(RETRY, retry_state, 7, "", HandlerLimits(together=True), calls=ProcessCalls().join())
+    engine.fetched([(7, b"a", 0), (8, b"a", 0)])
+    assert not begun(engine, 0)
+    (attempt,) = engine.take()
+    engine.written(attempt, 1)
+    assert [each.offset for each in begun(engine, 0)] == [7, 8]
+
+
+def next_owner(engine: RetryEngine, retry_state: RetryLogState, records: list[tuple[int, bytes, int]]) -> RetryEngine:
+    """Has read what the last one has written, and gets the same records."""
+    for at, act in enumerate(engine.take()):
+        assert isinstance(act, StoreAttempt)
+        retry_state.read(at, None, attempt_mark(RetryRecordType.ATTEMPT, act.offset, act.dead_letter, act.tries))
+    found = RetryEngine(Retry(attempts=3), retry_state, 0, "")
+    found.fetched(records)
+    return found
+
+
+def test_of_all_that_an_ending_consumer_had_only_the_one_to_blame_is_given_up() -> None:
+    """A stream breaks with a thousand records, each time that one of them comes."""
+    records = [(offset, b"%d" % offset, 0) for offset in range(10)]
+    retry_state = RetryLogState()
+    engine = next_owner(RetryEngine(RETRY, retry_state, 0, ""), retry_state, records)
+    for attempt in (1, 2):
+        runs = begun(engine, 0)
+        assert [(each.offset, each.attempt, each.alone) for each in runs] == [
+            (offset, attempt, False) for offset in range(10)
+        ]
+        assert not any(engine.abandoned(each.offset, 0, alone=False) for each in runs)
+        engine = next_owner(engine, retry_state, records)
+    assert not begun(engine, 0), "others go first"
+    last = begun(engine, engine.next_due_ms)
+    assert len(last) == 10
+    assert all(each.alone and each.attempt == 3 for each in last)
+    assert not engine.abandoned(3, 0, alone=False)
+    assert engine.abandoned(4, 0, alone=True)
+    assert [each.offset for each in engine.take() if isinstance(each, SendToDeadLetters)] == [4]

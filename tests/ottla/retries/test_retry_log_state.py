@@ -1,0 +1,72 @@
+"""What a parking log says to who reads it anew."""
+
+from ottla.retries.core.redrive import Redrive, RedrivenRecord
+from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType
+from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
+
+
+def read(*marks: tuple[RetryLogRecord, bytes] | RetryLogRecord) -> RetryLogState:
+    """Of one key."""
+    retry_state = RetryLogState()
+    for at, each in enumerate(marks):
+        mark, value = each if isinstance(each, tuple) and not isinstance(each, RetryLogRecord) else (each, b"")
+        retry_state.read(at, b"ann", mark, value)
+    return retry_state
+
+
+def test_attempts_and_times_survive_their_worker() -> None:
+    retry_state = read(
+        RetryLogRecord(RetryRecordType.CLAIM),
+        RetryLogRecord(RetryRecordType.IN_RETRY_LOG, 0, 7, attempts=3),
+        RetryLogRecord(RetryRecordType.ATTEMPT, 0, 7, attempts=4, due_ms=99),
+    )
+    (waiting,) = retry_state.waiting()
+    assert (waiting.offset, waiting.tries.calls, waiting.tries.due_ms) == (7, 4, 99)
+    assert waiting.place == RecordLocation(1)
+
+
+def test_who_has_lost_the_partition_has_no_say() -> None:
+    retry_state = read(
+        RetryLogRecord(RetryRecordType.CLAIM),
+        RetryLogRecord(RetryRecordType.IN_RETRY_LOG, 0, 7),
+        RetryLogRecord(RetryRecordType.CLAIM),
+        RetryLogRecord(RetryRecordType.RESOLVED, 0, 7, how=Resolution.DONE),
+        RetryLogRecord(RetryRecordType.IN_RETRY_LOG, 0, 8),
+    )
+    assert [each.offset for each in retry_state.waiting()] == [7]
+
+
+def test_a_letter_comes_back_once_though_it_is_sent_twice() -> None:
+    again = Redrive([RedrivenRecord(7, 3, 3)]).value()
+    retry_state = read(
+        RetryLogRecord(RetryRecordType.CLAIM),
+        (RetryLogRecord(RetryRecordType.REDRIVE, 0), again),
+        RetryLogRecord(RetryRecordType.RESOLVED, 0, 7, dead_letter=3, how=Resolution.DONE),
+        (RetryLogRecord(RetryRecordType.REDRIVE, 0), again),
+    )
+    assert not list(retry_state.waiting())
+
+
+def test_who_leaves_in_good_order_has_not_died() -> None:
+    vain = [RetryLogRecord(RetryRecordType.CLAIM, offset=5)] * 4
+    assert read(*vain).claims_in_vain == 3
+    assert (
+        read(
+            *vain, RetryLogRecord(RetryRecordType.LEFT, 3), RetryLogRecord(RetryRecordType.CLAIM, offset=5)
+        ).claims_in_vain
+        == 0
+    )
+    assert read(*vain, RetryLogRecord(RetryRecordType.CLAIM, offset=6)).claims_in_vain == 0
+
+
+def test_what_was_parked_of_a_deleted_topic_is_an_orphan_until_it_is_buried() -> None:
+    in_retry_log = [
+        RetryLogRecord(RetryRecordType.CLAIM, source="old"),
+        RetryLogRecord(RetryRecordType.IN_RETRY_LOG, 0, 7),
+        RetryLogRecord(RetryRecordType.CLAIM, source="new"),
+    ]
+    retry_state = read(*in_retry_log)
+    assert list(retry_state.orphans) == [7]
+    assert not list(retry_state.waiting())
+    assert not retry_state.is_over(7, b"ann")
+    assert not read(*in_retry_log, RetryLogRecord(RetryRecordType.RESOLVED, 2, 7, how=Resolution.ORPHANED)).orphans

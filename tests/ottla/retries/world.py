@@ -1,0 +1,406 @@
+"""A partition, its parking log, its dead letters and its group in a few lists; owners of the partition that die, are
+replaced, and go on as zombies for a while; and a person who sends dead letters again.
+
+Every act is carried out at a random moment, in the order in which an owner's own appends were made.
+"""
+
+import random
+from collections import deque
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from ottla.retries.core.actions import (
+    CollectDeadLetters,
+    HandlerCall,
+    ResolveRetry,
+    RetryAction,
+    SendToDeadLetters,
+    StoreAttempt,
+    StoreForRetry,
+)
+from ottla.retries.core.engine import RetryEngine
+from ottla.retries.core.key_scheduler import NEVER_MS, HandlerLimits
+from ottla.retries.core.log_cleaning import rewritten_records
+from ottla.retries.core.policy import Failure, Retry
+from ottla.retries.core.process_calls import ProcessCalls
+from ottla.retries.core.redrive import Redrive, RedrivenRecord
+from ottla.retries.core.redrive import read as read_redrive
+from ottla.retries.core.retry_log_records import FROM_SOURCE, RetryLogRecord, RetryRecordType, attempt_mark, read
+from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
+
+KEYS = (b"a", b"b", b"c", b"d", None)
+STEP_MS = 50
+CLEAN_FROM = 30
+
+
+class Record(NamedTuple):
+    """In the source. failures: calls that fail before one succeeds. fatal: each fails, and more are of no use, until
+    somebody has sent it again. deadly: so many calls end their process.
+    """
+
+    offset: int
+    key: bytes | None
+    failures: int
+    non_retryable: bool
+    deadly: int
+
+    @property
+    def is_wrong(self) -> bool:
+        """Whether its handler fails for it when there is no outage."""
+        return bool(self.failures or self.non_retryable or self.deadly)
+
+
+class Effect(NamedTuple):
+    """A handler has returned."""
+
+    offset: int
+    owner: int
+
+
+class Letter(NamedTuple):
+    """In the topic of dead letters."""
+
+    offset: int
+    key: bytes | None
+
+
+class Entry(NamedTuple):
+    """In the parking log."""
+
+    key: bytes | None
+    mark: RetryLogRecord
+    value: bytes
+
+
+class Owner:
+    """A worker that has, or believes to have, the partition."""
+
+    def __init__(self, world: "World", generation: int) -> None:
+        self.world = world
+        self.generation = generation
+        committed, metadata = world.committed
+        self.claim = world.append(None, RetryLogRecord(RetryRecordType.CLAIM, offset=committed))
+        self.limits = HandlerLimits(world.rng.choice((1, 3)), window=20, together=world.together)
+        self.engine = RetryEngine(
+            *(world.retry, world.retry_state(), committed, metadata, self.limits), calls=ProcessCalls().join()
+        )
+        self.seen = len(world.log)
+        self.read_to = committed
+        self.running: list[HandlerCall] = []
+        self.appending: deque[RetryAction] = deque()
+
+    @property
+    def is_zombie(self) -> bool:
+        """Whether somebody else has the partition."""
+        return self.generation != self.world.generation
+
+    def step(self) -> None:
+        """One thing, by chance."""
+        world, engine = self.world, self.engine
+        rng = world.rng
+        while (run := engine.begin(world.now_ms)) is not None:
+            self.running.append(run)
+        self.appending.extend(engine.take())
+        choice = rng.random()
+        if choice < 0.3:
+            self._fetch(rng.randint(1, 4))
+        elif choice < 0.6 and self.running and (world.zombies_work or not self.is_zombie):
+            self._call()
+        elif choice < 0.85 and self.appending:
+            self._append(self.appending.popleft())
+        elif choice < 0.92:
+            self._look()
+        elif choice < 0.94 and not self.appending and len(world.log) - world.log_start > CLEAN_FROM:
+            self._clean()
+        elif choice > 0.95:
+            world.commit(self.generation, engine.position())
+
+    def _fetch(self, count: int) -> None:
+        count = min(count, self.engine.room)
+        records = self.world.source[self.read_to : self.read_to + count]
+        self.read_to += len(records)
+        self.engine.fetched((each.offset, each.key, 0) for each in records)
+
+    def _call(self) -> None:
+        """One handler comes to its end, with one record or with all."""
+        world, rng = self.world, self.world.rng
+        batch = [self.running.pop(rng.randrange(len(self.running)))]
+        if self.limits.together:
+            batch, self.running = sorted(batch + self.running), []
+        for run in batch:
+            if world.kills(run.offset):
+                world.dies(self)
+                return
+        failing = {run.offset for run in batch if world.fails(run.offset)}
+        firsts: dict[bytes | None, int] = {}
+        for run in batch:
+            if run.offset in failing:
+                firsts.setdefault(world.source[run.offset].key, run.offset)
+        firsts.pop(None, None)
+        followers = {run.offset for run in batch if run.offset > firsts.get(world.source[run.offset].key, NEVER_MS)}
+        for offset in followers:
+            self.engine.returned(offset)
+        for run in batch:
+            if run.offset in failing - followers:
+                non_retryable = world.source[run.offset].non_retryable
+                self.engine.failed(run.offset, Failure(non_retryable), world.now_ms)
+            elif run.offset not in followers:
+                assert run.offset not in world.over or self.is_zombie, "an old record came back"
+                world.effects.append(Effect(run.offset, self.generation))
+                self.engine.succeeded(run.offset)
+
+    def _append(self, act: RetryAction) -> None:
+        world = self.world
+        if isinstance(act, CollectDeadLetters):
+            self._gather(act)
+            return
+        record, at = world.source[act.offset], 0
+        match act:
+            case StoreForRetry(offset, tries):
+                mark = attempt_mark(RetryRecordType.IN_RETRY_LOG, offset, FROM_SOURCE, tries)
+                at = world.append(record.key, mark._replace(claim=self.claim))
+            case StoreAttempt(offset, dead_letter, tries, _):
+                mark = attempt_mark(RetryRecordType.ATTEMPT, offset, dead_letter, tries)
+                world.append(record.key, mark._replace(claim=self.claim))
+                if self._is_fenced():
+                    return
+            case ResolveRetry(offset, dead_letter, how, _):
+                if dead_letter != FROM_SOURCE and self.claim == world.claim:
+                    assert dead_letter not in world.came_back, f"letter {dead_letter} came back twice"
+                    world.came_back.add(dead_letter)
+                mark = RetryLogRecord(RetryRecordType.RESOLVED, self.claim, offset, dead_letter, how=how)
+                world.append(record.key, mark)
+            case SendToDeadLetters(offset, _, _, follows, unwanted):
+                assert follows or unwanted or record.is_wrong, f"record {offset} was given up, but nothing is wrong"
+                world.dead_letters.append(Letter(offset, record.key))
+        self.engine.written(act, at)
+
+    def _is_fenced(self) -> bool:
+        """Who sees somebody else's claim before its own record ends."""
+        if self.claim == self.world.claim:
+            return False
+        self.world.owners.remove(self)
+        return True
+
+    def _gather(self, act: CollectDeadLetters) -> None:
+        """What came to the dead letters of a key after somebody had read them."""
+        world = self.world
+        found = [
+            RedrivenRecord(dead_letter.offset, number, number)
+            for number, dead_letter in enumerate(world.dead_letters)
+            if number >= act.read_to and dead_letter.key == act.key and number not in world.settled
+        ]
+        wanted = Redrive(found, (), len(world.dead_letters), opened=True)
+        world.mended.update(each.offset for each in found)
+        mark = RetryLogRecord(RetryRecordType.REDRIVE, self.claim, how=str(self.generation))
+        world.append(act.key, mark, wanted.value())
+        if self._is_fenced():
+            return
+        self.engine.redriven(act.key, wanted)
+        self.engine.written(act, 0)
+
+    def _look(self) -> None:
+        """What others have written into the parking log."""
+        for key, mark, value in self.world.log[self.seen :]:
+            theirs = mark.how != str(self.generation)
+            if mark.kind is RetryRecordType.REDRIVE and mark.claim == self.claim and theirs:
+                self.engine.redriven(key, read_redrive(value))
+        self.seen = len(self.world.log)
+
+    def _clean(self) -> None:
+        """Somebody may claim the partition in the middle of it."""
+        world, engine = self.world, self.engine
+        self._look()
+        position = engine.position()
+        if not world.commit(self.generation, position):
+            return
+        world.settled |= engine.redriven_dead_letters
+        world.append(None, RetryLogRecord(RetryRecordType.LEFT, self.claim))
+        claim = self.claim = world.append(None, RetryLogRecord(RetryRecordType.CLAIM, offset=position[0]))
+        for copy in rewritten_records(engine):
+            mark = copy.mark._replace(claim=claim, how=copy.mark.how or str(self.generation))
+            at = world.append(copy.key, mark, copy.value)
+            if copy.mark.kind is RetryRecordType.IN_RETRY_LOG:
+                engine.moved(copy.mark.offset, RecordLocation(at))
+            if world.rng.random() < 0.02:
+                world.rebalance()
+        if world.claim == claim:
+            world.log_start = claim
+
+
+class Person:
+    """Sends the dead letters of a key again, or asks for a record that waits; may be killed between any two steps."""
+
+    def __init__(self, world: "World") -> None:
+        self.steps = self._ask(world) if world.outages and world.rng.random() < 0.2 else self._work(world)
+
+    def _ask(self, world: "World") -> Iterator[None]:
+        """Have a record tried at once, or given up."""
+        claim = world.claim
+        yield
+        waiting = list(world.retry_state().waiting())
+        if waiting:
+            chosen = world.rng.choice(waiting)
+            offsets = [chosen.offset]
+            wanted = Redrive(given_up=offsets) if world.rng.random() < 0.5 else Redrive(retry_now=offsets)
+            world.append(chosen.key, RetryLogRecord(RetryRecordType.REDRIVE, claim), wanted.value())
+
+    def _work(self, world: "World") -> Iterator[None]:
+        claim = world.claim
+        yield
+        read_to = len(world.dead_letters)
+        waiting = [number for number in range(read_to) if number not in world.settled]
+        yield
+        if not waiting:
+            return
+        key = world.dead_letters[world.rng.choice(waiting)].key
+        chosen = [number for number in waiting if world.dead_letters[number].key == key]
+        back = [RedrivenRecord(world.dead_letters[number].offset, number, number) for number in chosen]
+        world.mended.update(each.offset for each in back)
+        yield
+        counts = claim == world.claim
+        world.append(key, RetryLogRecord(RetryRecordType.REDRIVE, claim), Redrive(back, (), read_to).value())
+        yield
+        if counts:
+            world.settled.update(chosen)
+
+
+class World:
+    """Equal seeds make equal histories."""
+
+    def __init__(
+        self,
+        seed: int,
+        retry: Retry,
+        records: int = 40,
+        *,
+        zombies_work: bool = True,
+        together: bool = False,
+        deadly: bool = False,
+        outages: int = 0,
+    ) -> None:
+        """zombies_work: whether handlers go on whose worker has lost the partition. Its appends do in any case.
+        deadly: some handlers end their process. outages: so many times all handlers fail for a while.
+        """
+        self.zombies_work = zombies_work
+        self.together = together
+        self.rng = random.Random(seed)
+        self.retry = retry
+        self.now_ms = 0
+        begins_ms = [self.rng.randint(0, 60_000) for _ in range(outages)]
+        self.outages = [(begin_ms, begin_ms + self.rng.randint(1000, 40_000)) for begin_ms in begins_ms]
+        self.source = [self._record(offset, deadly) for offset in range(records)]
+        self.log: list[Entry] = []
+        self.log_start = 0
+        self.dead_letters: list[Letter] = []
+        self.settled: set[int] = set()
+        """Letters about which somebody has decided."""
+        self.mended: set[int] = set()
+        """Offsets of records that somebody has sent again."""
+        self.came_back: set[int] = set()
+        """Letters that were handled again, or given up again."""
+        self.person: Person | None = None
+        self.committed = (0, "")
+        self.generation = 0
+        self.calls = [0] * records
+        self.deaths = [0] * records
+        self.effects: list[Effect] = []
+        self.claim = -1
+        self.over: set[int] = set()
+        """Offsets of records whose effect must not happen again."""
+        self.owners: list[Owner] = []
+
+    def _record(self, offset: int, deadly: bool) -> Record:
+        kind = self.rng.random()
+        failures = self.rng.randint(1, 12) if kind < 0.25 else 0
+        # Some always do, until they are dead letters that somebody mends.
+        ends = self.rng.choice((1, 5, 10**9)) if deadly and 0.5 < kind < 0.53 else 0
+        return Record(offset, self.rng.choice(KEYS), failures, kind > 0.97, ends)
+
+    def fails(self, offset: int) -> bool:
+        """A call of the handler; whoever sends a record again has mended what was wrong."""
+        record = self.source[offset]
+        if any(begin_ms <= self.now_ms < end_ms for begin_ms, end_ms in self.outages):
+            return True
+        self.calls[offset] += 1
+        if offset in self.mended:
+            return False
+        return record.non_retryable or self.calls[offset] <= record.failures
+
+    def kills(self, offset: int) -> bool:
+        """Whether the call ends its process."""
+        self.deaths[offset] += 1
+        return offset not in self.mended and self.deaths[offset] <= self.source[offset].deadly
+
+    def dies(self, owner: Owner) -> None:
+        """The process of a handler."""
+        if owner.is_zombie:
+            self.owners.remove(owner)
+        else:
+            self.rebalance(dead=owner)
+
+    def append(self, key: bytes | None, mark: RetryLogRecord, value: bytes = b"") -> int:
+        """To the parking log, through the headers that it has there."""
+        found = read(mark.headers())
+        assert found == mark
+        if mark.kind is RetryRecordType.CLAIM:
+            self.claim = len(self.log)
+        self.log.append(Entry(key, mark, value))
+        return len(self.log) - 1
+
+    def retry_state(self) -> RetryLogState:
+        """What the parking log says."""
+        retry_state = RetryLogState()
+        for at in range(self.log_start, len(self.log)):
+            key, mark, value = self.log[at]
+            retry_state.read(at, key, mark, value)
+        return retry_state
+
+    def commit(self, generation: int, position: tuple[int, str]) -> bool:
+        """The coordinator refuses who has lost the partition."""
+        if generation != self.generation:
+            return False
+        assert position[0] >= self.committed[0], "a group never goes back"
+        self.committed = position
+        return True
+
+    def rebalance(self, dead: Owner | None = None) -> None:
+        """Somebody else gets the partition; the old owner is dead, or does not know yet."""
+        self.generation += 1
+        waiting = {each.offset for each in self.retry_state().waiting()}
+        had = {each.offset for each in self.effects if each.offset < self.committed[0]}
+        self.over = had - waiting - {each.offset for each in self.dead_letters}
+        if self.rng.random() < 0.5:
+            self.owners.clear()
+        living = [each for each in self.owners[-2:] if each is not dead]
+        self.owners = [*living, Owner(self, self.generation)]
+
+    def run(self, rebalances: int) -> None:
+        """Until each handler has returned, with an owner that stays in the end."""
+        for _ in range(rebalances):
+            self.rebalance()
+            for _ in range(self.rng.randint(5, 200)):
+                self._step()
+        self.rebalance()
+        done: set[int] = set()
+        for _ in range(60_000):
+            del self.owners[:-1]
+            self._step()
+            engine = self.owners[-1].engine
+            self.commit(self.generation, engine.position())
+            if len(self.effects) > len(done):
+                done = {each.offset for each in self.effects}
+            at_the_end = self.committed[0] == len(self.source) == len(done)
+            if at_the_end and not engine.waiting:
+                return
+        raise AssertionError(f"not finished: {self.committed}, {engine.waiting} wait")
+
+    def _step(self) -> None:
+        self.now_ms += STEP_MS
+        self.rng.choice(self.owners).step()
+        if self.person is None and self.rng.random() < 0.02:
+            self.person = Person(self)
+        elif self.person is not None and self.rng.random() < 0.3:
+            killed = self.rng.random() < 0.1
+            if killed or next(self.person.steps, self) is self:
+                self.person = None

@@ -1,0 +1,142 @@
+"""Clusters whose metadata go back to an earlier state, and what their nodes have of topics that were made since."""
+
+import asyncio
+from collections.abc import Iterable
+
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
+from ottla.errors import OttlaError
+from ottla.kraft import recovery
+from ottla.kraft.metadata.requests import (
+    AlterPartitionReassignments,
+    ControllerRequest,
+    CreateTopics,
+    DeleteTopics,
+    NewTopic,
+    Reassignment,
+)
+from ottla.kraft.store import FOLDER, RaftStore
+from ottla.lab.sim_cluster import SimCluster, SimNode, until
+from ottla.records.record import BatchBuilder
+from ottla.records.stream import decode_batches
+from tests.callers import ANYBODY
+
+LIMIT_S = 30.0
+
+
+class LostMetadata:
+    """What an operator and a client do to a simulated cluster."""
+
+    def __init__(self, cluster: SimCluster) -> None:
+        self.cluster = cluster
+
+    async def make(self, topic: str, *replicas: int, records: int = 3) -> None:
+        """A topic with one partition, and acknowledged records in it."""
+        wanted = NewTopic(name=topic, assignments=(replicas,))
+        await self.ask(CreateTopics(topics=(wanted,)), lambda: self.knows(topic, replicas))
+        for number in range(records):
+            await self._send(topic, f"{topic}/{number}")
+
+    async def delete(self, topic: str) -> None:
+        """Delete a topic."""
+        await self.ask(DeleteTopics(names=(topic,)), lambda: not self.knows(topic, ()))
+
+    async def move(self, topic: str, *replicas: int) -> None:
+        """Move a topic's partition, to the end."""
+        wanted = Reassignment(topic=topic, partition=0, replicas=replicas)
+        await self.ask(AlterPartitionReassignments(reassignments=(wanted,)), lambda: self.knows(topic, replicas))
+
+    async def ask(self, request: ControllerRequest, done) -> None:  # type: ignore[no-untyped-def]
+        """Ask living nodes until one has done it and all know it."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + LIMIT_S
+        while not done():
+            assert loop.time() < deadline_s, f"{request} is not done"
+            for broker in self.cluster.brokers()[:1]:
+                try:
+                    await broker.admin.change(ANYBODY, request, 1.0)
+                except (OttlaError, TimeoutError):
+                    await asyncio.sleep(0.05)
+            await asyncio.sleep(0.01)
+
+    def knows(self, topic: str, replicas: Iterable[int]) -> bool:
+        """Whether a living node knows the topic with these replicas, or with any."""
+        for broker in self.cluster.brokers():
+            found = broker.image.partition(topic, 0)
+            if found is not None and (not replicas or found.replicas == tuple(replicas)):
+                return True
+        return False
+
+    def all_know(self, topic: str, *replicas: int) -> bool:
+        """Whether every living node knows the topic with these replicas."""
+        found = [broker.image.partition(topic, 0) for broker in self.cluster.brokers()]
+        return all(each is not None and each.replicas == replicas for each in found)
+
+    async def _send(self, topic: str, value: str) -> None:
+        builder = BatchBuilder()
+        builder.append(self.cluster.wall_ms(), None, value.encode())
+        batches = [PartitionBatches(topic, 0, builder.build())]
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + LIMIT_S
+        while True:
+            assert loop.time() < deadline_s, f"{value} is not acknowledged"
+            for broker in self.cluster.brokers():
+                results = broker.produce.begin(ANYBODY, batches, ACKS_ALL)
+                await ProduceService.finish(results, 1.0)
+                if results[0].error is None:
+                    return
+            await asyncio.sleep(0.05)
+
+    async def stop(self, *nodes: int, power_loss: bool = False) -> None:
+        """The processes end."""
+        for node_id in nodes:
+            await (self.cluster.node(node_id).cut_power() if power_loss else self.cluster.node(node_id).kill())
+
+    async def recover(self, node_id: int) -> None:
+        """`ottla quorum recover` on one node, which is started; the others are down."""
+        node = self.cluster.node(node_id)
+        store = await RaftStore.open(node.disk)
+        rng = self.cluster.stream(f"recovery of {node_id} in life {node.lives}")
+        await recovery.continue_as_only_voter(store, node_id, node.address, rng)
+        await store.close()
+        node.start()
+        await until(lambda: serves(node), LIMIT_S, "the survivor alone")
+
+    async def join(self, *nodes: int) -> None:
+        """Start nodes; those that a recovery has left behind end once and are started again."""
+        for node_id in nodes:
+            node = self.cluster.node(node_id)
+            node.start()
+            await until(lambda: serves(node) or not node.alive, LIMIT_S, "the node's way back")  # noqa: B023
+            if not node.alive:
+                import traceback
+
+                traceback.print_exception(node.outcome())
+                assert "was recovered without this node" in node.take_outcome()
+                node.start()
+                await until(lambda: serves(node), LIMIT_S, "the node's way back")  # noqa: B023
+
+    async def join_anew(self, node_id: int) -> None:
+        """Start a node without its metadata log, which does not fit to the cluster's any more."""
+        await self.cluster.node(node_id).disk.remove(FOLDER)
+        await self.join(node_id)
+
+
+def serves(node: SimNode) -> bool:
+    """Whether a node has its lease."""
+    return node.broker is not None and node.broker.lease.unfenced.is_set()
+
+
+async def stray(node: SimNode) -> dict[str, list[str]]:
+    """The values in a node's stray logs, by topic."""
+    assert node.broker is not None
+    logs, found = node.broker.replicas.stray_logs, dict[str, list[str]]()
+    for each in await logs.all():
+        data = await logs.read(each.folder, 0)
+        found[each.identity.topic_name] = [(record.value or b"").decode() for record in decode_batches(data)]
+    return found
+
+
+def logs(node: SimNode) -> set[str]:
+    """The topics of which a node has logs in use."""
+    assert node.broker is not None
+    return {each.topic_name for each in node.broker.directory.identities.values()}

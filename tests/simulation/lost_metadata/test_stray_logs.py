@@ -1,0 +1,131 @@
+"""Only what was deleted is deleted: records outlive the metadata that named them (decision 0025)."""
+
+import asyncio
+import copy
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from ottla.lab.loop import simulate
+from ottla.lab.sim_cluster import SimCluster, until
+from tests.simulation.lost_metadata.operator import LIMIT_S, LostMetadata, logs, serves, stray
+from tests.soak import histories
+
+Work = Callable[[LostMetadata], Awaitable[None]]
+
+
+def _run(work: Work, seed: int = 1, voters: tuple[int, ...] = (1, 2, 3)) -> None:
+    async def running() -> None:
+        cluster = SimCluster(seed, 3)
+        for node in cluster.nodes:
+            node.voters = voters
+        cluster.start_all()
+        await until(lambda: all(map(serves, cluster.nodes)), LIMIT_S, "a cluster")
+        await work(LostMetadata(cluster))
+        for node in cluster.nodes:
+            node.check_outcome()
+        await cluster.stop()
+
+    simulate(running())
+
+
+@pytest.mark.parametrize("seed", range(histories(12)))
+def test_records_of_topics_that_the_recovered_node_did_not_know_are_kept(seed: int) -> None:
+    """Row 10. The others may lose power at any moment after the records are acknowledged."""
+
+    async def work(lab: LostMetadata) -> None:
+        cluster = lab.cluster
+        await lab.make("known", 1, 2, 3)
+        await lab.stop(3)
+        await lab.make("late", 1, 2)
+        await asyncio.sleep(cluster.rng.choice((0.0, 0.001, 0.02, 1.0)))
+        await lab.stop(1, 2, power_loss=seed % 3 > 0)
+        await lab.recover(3)
+        await lab.join(1, 2)
+        for node in cluster.nodes[:2]:
+            await until(lambda: logs(node) == {"known"}, LIMIT_S, "the stray logs")  # noqa: B023
+            assert await stray(node) == {"late": ["late/0", "late/1", "late/2"]}
+        # The name is free, and what lies there does not get in the way, whatever happens to the namesake.
+        await lab.make("late", 2, 1, records=1)
+        await lab.stop(1)
+        await lab.join(1)
+        assert await stray(cluster.nodes[0]) == {"late": ["late/0", "late/1", "late/2"]}
+        assert logs(cluster.nodes[0]) == {"known", "late"}
+
+    _run(work, seed)
+
+
+@pytest.mark.parametrize("recovered", [False, True])
+def test_what_was_deleted_or_moved_while_a_node_was_away_is_deleted(recovered: bool) -> None:
+    """Also when the cluster was recovered since, by a node that knows of it."""
+
+    async def work(lab: LostMetadata) -> None:
+        cluster = lab.cluster
+        await lab.make("stays", 1, 2, 3)
+        await lab.make("deleted", 1, 2, 3)
+        await lab.make("moved", 1, 2)
+        await lab.stop(1)
+        await lab.delete("deleted")
+        await lab.move("moved", 2, 3)
+        if recovered:
+            await until(lambda: lab.all_know("moved", 2, 3), LIMIT_S, "what node 3 is to know")
+            await lab.stop(2, 3)
+            await lab.recover(3)
+            await lab.join(2)
+        await lab.join(1)
+        await until(lambda: logs(cluster.nodes[0]) == {"stays"}, LIMIT_S, "the deletions")
+        for node in cluster.nodes:
+            assert await stray(node) == {}
+
+    _run(work)
+
+
+def test_two_recoveries_of_one_log_are_told_apart() -> None:
+    """Node 2 is recovered although node 3 was before: what was made in between is as unknown to it as to a stranger."""
+
+    async def work(lab: LostMetadata) -> None:
+        cluster = lab.cluster
+        await lab.make("known", 1, 2, 3)
+        await lab.stop(1, 2, 3)
+        await lab.recover(3)
+        await lab.join(1)
+        for number in range(4):
+            await lab.make(f"between-{number}", 3, 1, records=1)
+        await lab.stop(1, 3)
+        await lab.recover(2)
+        # It goes on for longer than the other did.
+        for number in range(40):
+            await lab.make(f"after-{number}", 2, records=0)
+        for node_id in (1, 3):
+            # Each history counts one recovery: the nodes do not find out by themselves that they were left behind.
+            await lab.join_anew(node_id)
+            node = cluster.node(node_id)
+            await until(lambda: logs(node) == {"known"}, LIMIT_S, "the stray logs")  # noqa: B023
+            assert set(await stray(node)) == {f"between-{number}" for number in range(4)}
+
+    _run(work)
+
+
+def test_a_voter_that_was_restored_from_an_older_copy_costs_no_records() -> None:
+    """No recovery says so: the only voter goes on from an older state."""
+
+    async def work(lab: LostMetadata) -> None:
+        cluster = lab.cluster
+        voter = cluster.nodes[0]
+        await lab.make("known", 2, 3)
+        await lab.stop(1)
+        older = copy.deepcopy(voter.disk)
+        await lab.join(1)
+        await lab.make("late", 2, 3)
+        await lab.stop(1, 2, 3)
+        voter.disk = older
+        voter.start()
+        await until(lambda: serves(voter), LIMIT_S, "the voter")
+        for number in range(30):
+            await lab.make(f"after-{number}", 1, records=0)
+        for node in cluster.nodes[1:]:
+            await lab.join_anew(node.node_id)
+            await until(lambda: "late" not in logs(node), LIMIT_S, "the stray logs")  # noqa: B023
+            assert await stray(node) == {"late": ["late/0", "late/1", "late/2"]}
+
+    _run(work, voters=(1,))

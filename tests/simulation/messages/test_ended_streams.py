@@ -1,0 +1,70 @@
+"""What a stream of Consume leaves behind in the memory of its node: nothing."""
+
+import asyncio
+import gc
+from collections.abc import Iterator
+from typing import Any
+from weakref import WeakSet
+
+import pytest
+
+from ottla.cluster.listeners.grpc.consume import GrpcConsume
+from ottla.cluster.messaging.consumers.assigned_partitions import AssignedPartitions
+from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
+from ottla.cluster.messaging.consumers.in_flight_records import InFlightRecords
+from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.cluster.peers.grpc_departures import until_caller_leaves
+from ottla.lab.loop import simulate
+from ottla.lab.sim_cluster import until
+from ottla.retries.core.engine import RetryEngine
+from ottla.retries.dispatcher import Dispatcher
+from tests.callers import ANYBODY
+from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
+from tests.simulation.messages.test_messages import small_cluster
+
+STREAMS = 3
+HOLDS_RECORDS = (HostedConsumer, AssignedPartitions, OutstandingRecords, InFlightRecords, Dispatcher, RetryEngine)
+LEAVE_S = 30.0
+
+
+def record_holders() -> WeakSet[Any]:
+    """All in this process. Earlier tests may have left some."""
+    return WeakSet(each for each in gc.get_objects() if type(each) in HOLDS_RECORDS)
+
+
+@pytest.fixture
+def _no_collector() -> Iterator[None]:
+    """As on a node that has run for a while: what is frozen may not be looked at for an hour."""
+    gc.collect()
+    gc.disable()
+    yield
+    gc.enable()
+
+
+@pytest.mark.usefixtures("_no_collector")
+def test_a_cancelled_stream_frees_its_records_without_the_garbage_collector() -> None:
+    async def run() -> None:
+        cluster = await small_cluster(1)
+        journal = Journal()
+        for key in "abc":
+            await Publisher(cluster, journal, key).publish(key, 1)
+        broker = cluster.brokers()[0]
+        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
+        made, before = WeakSet[Any](), record_holders()
+        for _ in range(STREAMS):
+            line: Any = Line(cluster.stream("client"), journal)
+            line.say(subscribe(1))
+            work = until_caller_leaves(listener.serve(ANYBODY, line))
+            serving = asyncio.get_running_loop().create_task(work)
+            while not (await line.hear()).records:
+                pass
+            made.update(record_holders() - before)
+            assert broker.deliveries.record_memory.used > 0
+            serving.cancel()
+            await asyncio.wait((serving,))
+        assert len(made) >= len(HOLDS_RECORDS)
+        await until(lambda: not made, LEAVE_S, "the end of all that holds records")
+        assert (broker.deliveries.record_memory.used, broker.deliveries.record_memory.partitions) == (0, 0)
+        await cluster.stop()
+
+    simulate(run())

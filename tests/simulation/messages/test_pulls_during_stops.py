@@ -1,0 +1,181 @@
+"""Pull and Acknowledge while nodes stop as planned, and while a group gets another coordinator."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from ottla.cluster.listeners.grpc.pull import GrpcPull
+from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
+from ottla.cluster.node.broker import Broker
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.requests import AlterPartitionReassignments, ElectLeaders, Reassignment
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.lab.loop import simulate
+from ottla.lab.schedules import TOPIC
+from ottla.lab.sim_cluster import SimCluster, until
+from ottla.v1 import messaging_pb2 as pb
+from tests.callers import ANYBODY
+from tests.simulation.messages.clients import GROUP, Journal, Publisher
+from tests.simulation.messages.test_messages import SETTLE_S, small_cluster
+from tests.soak import histories
+
+PAUSE_S = 0.05
+WORKS_S = 0.3
+"""So long a client has a record at most."""
+DEADLINE_MS = 300
+STOP_S = 5.0
+MOVED_S = 2.0
+"""A new coordinator delivers within that time, as clients acknowledge what the old one has lent."""
+
+
+class Script:
+    """Pulls at any node, and acknowledges at any node a moment later."""
+
+    def __init__(self, cluster: SimCluster, journal: Journal, name: str) -> None:
+        self._cluster = cluster
+        self._journal = journal
+        self._rng = cluster.stream(name)
+
+    async def run(self, stop: asyncio.Event) -> None:
+        """Until `stop`."""
+        wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], text=True, max_records=5, max_wait_ms=2000)
+        while not stop.is_set():
+            found = await self._ask(lambda listener: listener.pull(ANYBODY, wanted, None))
+            if not found.records:
+                continue
+            for each in found.records:
+                self._journal.leaves(each)
+                self._journal.comes(each)
+            await asyncio.sleep(self._rng.uniform(0, WORKS_S))
+            done = pb.AcknowledgeRequest(group=GROUP, ack=[each.ack_id for each in found.records])
+            which = {(each.record.key_text, int(each.record.value_text)) for each in found.records}
+            self._journal.settled |= which
+            told = await self._ask(lambda listener, done=done: listener.acknowledge(ANYBODY, done, None))
+            assert not told.ack_lost, "an acknowledgement came too late"
+            self._journal.kept |= which
+
+    async def _ask(self, work: Any) -> Any:
+        """As clients do: the same again, at any node, until it is answered."""
+        while True:
+            broker = self._rng.choice(self._cluster.brokers() or [None])
+            if broker is not None:
+                try:
+                    return await self._at(broker, work)
+                except OttlaError as error:
+                    if not error.retriable:
+                        raise
+            await asyncio.sleep(PAUSE_S)
+
+    async def _at(self, broker: Broker, work: Any) -> Any:
+        return await work(GrpcPull(broker.pulls, broker.admin, broker.authorizer))
+
+
+@pytest.mark.parametrize("seed", range(histories(5)))
+def test_nothing_that_was_acknowledged_comes_again_and_each_node_stops(seed: int) -> None:
+    async def run() -> None:
+        cluster = await small_cluster(seed)
+        journal, stop, enough = Journal(), asyncio.Event(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        scripts = [Script(cluster, journal, name) for name in ("one", "two")]
+        async with asyncio.TaskGroup() as tasks:
+            publishing = tasks.create_task(Publisher(cluster, journal, "abcdef").run(enough))
+            for each in scripts:
+                tasks.create_task(each.run(stop))
+            await until(lambda: journal.delivered > 20, SETTLE_S, "the first records")
+            for node_id in (1, 2, 3, 1, 2, 3):
+                began_s = loop.time()
+                await cluster.node(node_id).leave()
+                took_s = loop.time() - began_s
+                assert took_s < STOP_S
+                cluster.start_all()
+                before = journal.delivered
+                await until(lambda before=before: journal.delivered > before, SETTLE_S, "more")
+            enough.set()
+            await asyncio.wait((publishing,))
+            await until(lambda: journal.published <= journal.kept, SETTLE_S, "the end of all")
+            stop.set()
+        await cluster.stop()
+
+    simulate(run())
+
+
+def test_who_waits_at_a_node_that_stops_is_sent_to_another_one_at_once() -> None:
+    """An empty answer would mean that no record is left."""
+
+    async def run() -> None:
+        cluster = await small_cluster(1)
+        wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], max_wait_ms=50_000)
+        for broker in cluster.brokers():
+            listener = GrpcPull(broker.pulls, broker.admin, broker.authorizer)
+            waiting = asyncio.get_running_loop().create_task(listener.pull(ANYBODY, wanted, None))
+            await asyncio.sleep(1)
+            assert not waiting.done()
+            await cluster.node(broker.node_id).leave()
+            with pytest.raises(NotServingError) as error:
+                await waiting
+            assert error.value.retriable
+            cluster.start_all()
+            await until(cluster.is_whole, SETTLE_S, "a whole cluster")
+        await cluster.stop()
+
+    simulate(run())
+
+
+def test_what_is_not_acknowledged_in_time_comes_again() -> None:
+    async def run() -> None:
+        cluster = await small_cluster(1)
+        await Publisher(cluster, Journal(), "a").publish("a", 1)
+        listeners = [GrpcPull(each.pulls, each.admin, each.authorizer) for each in cluster.brokers()]
+        wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], ack_deadline_ms=DEADLINE_MS)
+        (first,) = (await listeners[0].pull(ANYBODY, wanted, None)).records
+        began_s = asyncio.get_running_loop().time()
+        (again,) = (await listeners[1].pull(ANYBODY, pb.PullRequest(group=GROUP), None)).records
+        assert asyncio.get_running_loop().time() - began_s >= 0.9 * DEADLINE_MS / 1000
+        assert (first.delivery, again.delivery) == (1, 2)
+        late = pb.AcknowledgeRequest(group=GROUP, ack=[first.ack_id])
+        assert (await listeners[2].acknowledge(ANYBODY, late, None)).ack_lost == [first.ack_id]
+        in_time = pb.AcknowledgeRequest(group=GROUP, ack=[again.ack_id])
+        assert not (await listeners[2].acknowledge(ANYBODY, in_time, None)).ack_lost
+        await cluster.stop()
+
+    simulate(run())
+
+
+async def move_coordinator(cluster: SimCluster, node_id: int) -> None:
+    """Make a node the coordinator of all groups, while the present one goes on as a follower."""
+    replicas = (node_id, *(each for each in (1, 2, 3) if each != node_id))
+    wanted = Reassignment(topic=OFFSETS_TOPIC, partition=0, replicas=replicas)
+    broker = cluster.node(node_id).broker
+    assert broker is not None
+    for change in (
+        AlterPartitionReassignments(reassignments=(wanted,)),
+        ElectLeaders(partitions=((OFFSETS_TOPIC, 0),)),
+    ):
+        await broker.admin.change(ANYBODY, change, SETTLE_S)
+
+
+@pytest.mark.parametrize("seed", range(histories(5)))
+def test_a_new_coordinator_delivers_at_once_and_no_acknowledgement_is_lost(seed: int) -> None:
+    """As after each restart of a node, when it leads its partitions again."""
+
+    async def run() -> None:
+        cluster = await small_cluster(seed)
+        journal, stop, enough = Journal(), asyncio.Event(), asyncio.Event()
+        scripts = [Script(cluster, journal, name) for name in ("one", "two")]
+        async with asyncio.TaskGroup() as tasks:
+            publishing = tasks.create_task(Publisher(cluster, journal, "abcdef").run(enough))
+            for each in scripts:
+                tasks.create_task(each.run(stop))
+            await until(lambda: journal.delivered > 20, SETTLE_S, "the first records")
+            for node_id in (1, 2, 3, 1, 2, 3):
+                await move_coordinator(cluster, node_id)
+                before = journal.delivered
+                await until(lambda before=before: journal.delivered > before + 5, MOVED_S, "more records")
+            enough.set()
+            await asyncio.wait((publishing,))
+            await until(lambda: journal.published <= journal.kept, SETTLE_S, "the end of all")
+            stop.set()
+        await cluster.stop()
+
+    simulate(run())

@@ -1,0 +1,37 @@
+"""Producers of the SDK under random faults keep what they promise.
+
+A failure names its seed: `simulate(run_producers(seed))` repeats it exactly.
+"""
+
+import pytest
+
+from ottla.lab.loop import simulate
+from tests.simulation.sdk_producers import run_producers
+from tests.soak import histories
+
+CHUNK = 2
+LATE_ATTEMPTS = (300, 331)
+"""Records that had timed out arrived after later ones: those had a new producer id, which did not fence the old one."""
+
+
+def run(seed: int) -> tuple[int, int]:
+    try:
+        return simulate(run_producers(seed))
+    except BaseException as error:
+        error.add_note(f"seed {seed}")
+        raise
+
+
+@pytest.mark.parametrize("first", range(0, histories(12), CHUNK))
+def test_a_producer_keeps_its_promises_under_random_faults(first: int) -> None:
+    outcomes = [run(seed) for seed in range(first, first + CHUNK)]
+    assert all(acked > 0 for acked, _ in outcomes)
+
+
+@pytest.mark.parametrize("seed", LATE_ATTEMPTS)
+def test_what_was_given_up_never_comes_after_what_was_sent_later(seed: int) -> None:
+    run(seed)
+
+
+def test_equal_seeds_make_equal_runs_of_producers() -> None:
+    assert run(1) == run(1)

@@ -1,0 +1,94 @@
+"""Stray logs: logs that are kept although the metadata does not name them."""
+
+import random
+
+import pytest
+
+from ottla.lab.disk import SimDisk
+from ottla.records.stream import decode_batches
+from ottla.storage.log_directory import LogIdentity
+from ottla.storage.stray_logs import NoStrayLogError, StrayLogs
+from tests.storage.batches import NOW_MS, batch, run
+from tests.storage.test_log_directory import CONFIG, NEW, OLD, loaded
+
+
+@pytest.fixture
+def disk() -> SimDisk:
+    return SimDisk(random.Random(0))
+
+
+async def _with_strays(disk: SimDisk) -> StrayLogs:
+    """Create stray logs of two topics with the same name, and two of the same partition."""
+    directory = await loaded(disk)
+    strays = StrayLogs(directory)
+    for topic_id, value in ((OLD, b"1"), (NEW, b"2"), (OLD, b"3")):
+        log = await directory.create_log(LogIdentity("t", topic_id, 0), CONFIG)
+        log.append_as_leader(batch(value, b"more"), 4, NOW_MS)
+        assert await strays.add(topic_id, 0) is not None
+    assert directory.logs == {}
+    return strays
+
+
+async def _values(strays: StrayLogs, folder: str, offset: int = 0) -> list[bytes | None]:
+    return [each.value for each in decode_batches(await strays.read(folder, offset))]
+
+
+def test_each_stray_log_has_its_own_name_and_records(disk: SimDisk) -> None:
+    async def story() -> None:
+        strays = await _with_strays(disk)
+        found = await strays.all()
+        assert [each.identity.topic_id for each in found] == [OLD, NEW, OLD]
+        assert all(each.folder.endswith("-stray") for each in found)
+        assert [await _values(strays, each.folder) for each in found] == [
+            [b"1", b"more"],
+            [b"2", b"more"],
+            [b"3", b"more"],
+        ]
+        assert await _values(strays, found[0].folder, 2) == []
+
+    run(story())
+
+
+def test_stray_logs_survive_a_power_failure_and_are_not_used(disk: SimDisk) -> None:
+    async def story() -> None:
+        before = await (await _with_strays(disk)).all()
+        disk.crash()
+        directory = await loaded(disk)
+        assert (directory.logs, directory.failed) == ({}, {})
+        after = await StrayLogs(directory).all()
+        assert sorted(after) == sorted(before)
+        assert {(each.start_offset, each.end_offset, each.latest_epoch) for each in after} == {(0, 2, 4)}
+
+    run(story())
+
+
+def test_deleting_a_stray_log_keeps_the_others(disk: SimDisk) -> None:
+    async def story() -> None:
+        strays = await _with_strays(disk)
+        first, *others = await strays.all()
+        await strays.delete(first.folder)
+        assert await strays.all() == others
+        for folder in (first.folder, "../elsewhere", "__cluster_metadata-0"):
+            with pytest.raises(NoStrayLogError, match="stray-logs list"):
+                await strays.read(folder, 0)
+            with pytest.raises(NoStrayLogError):
+                await strays.delete(folder)
+        assert not disk.exists(first.folder)
+
+    run(story())
+
+
+def test_an_unreadable_stray_log_is_listed_with_the_reason(disk: SimDisk) -> None:
+    async def story() -> None:
+        first, *_ = await (await _with_strays(disk)).all()
+        disk.overwrite(f"{first.folder}/partition.meta", b"damaged")
+        found = {each.folder: each for each in await StrayLogs(await _reopened(disk)).all()}
+        assert "partition.meta is damaged" in found[first.folder].error
+        assert len(found) == 3
+
+    run(story())
+
+
+async def _reopened(disk: SimDisk):  # type: ignore[no-untyped-def]
+    disk.kill()
+    return await loaded(disk)

@@ -1,0 +1,59 @@
+"""Limits the names and phrases that make the code hard to read. Each limit may only go down."""
+
+import ast
+import re
+import tokenize
+from collections import defaultdict
+from collections.abc import Iterator
+from io import StringIO
+from pathlib import Path
+
+from tests.tracked import ROOT, written_python
+
+PRODUCT = ("cluster", "kraft", "ottla", "records", "storage", "wire")
+SAME_NAMES_MAX = 8
+"""Class names with two meanings. Half of them are the blocking clients of `ottla.sync`."""
+BARE_WHO_MAX = 0
+"""Sentences that begin with "Who" and are not questions, such as "Who has lost it hears of it here"."""
+SEE_MAX = 0
+"""Docstrings that only refer to another one."""
+
+
+def _sources() -> Iterator[tuple[Path, str]]:
+    for path in written_python():
+        if path.relative_to(ROOT).parts[0] in PRODUCT:
+            yield path, path.read_text(encoding="utf-8")
+
+
+def _prose() -> Iterator[tuple[Path, str]]:
+    """Return each comment and docstring as one line."""
+    for path, source in _sources():
+        for token in tokenize.generate_tokens(StringIO(source).readline):
+            is_docstring = token.type == tokenize.STRING and token.string.startswith('"""')
+            if token.type == tokenize.COMMENT or is_docstring:
+                yield path, " ".join(token.string.strip('"# \n').split())
+
+
+def test_a_class_name_has_one_meaning() -> None:
+    places = defaultdict(list)
+    for path, source in _sources():
+        for node in ast.walk(ast.parse(source)):
+            if isinstance(node, ast.ClassDef):
+                places[node.name].append(str(path.relative_to(ROOT)))
+    same = {name: found for name, found in places.items() if len(found) > 1}
+    assert len(same) <= SAME_NAMES_MAX, same
+
+
+def test_no_sentence_begins_with_a_bare_who() -> None:
+    found = [
+        f"{path.relative_to(ROOT)}: {sentence}"
+        for path, text in _prose()
+        for sentence in re.split(r"(?<=[.:!?])\s+", text)
+        if re.match(r"(Who|Whoever|Whose)\b", sentence) and not sentence.endswith("?")
+    ]
+    assert len(found) <= BARE_WHO_MAX, found[:20]
+
+
+def test_docstrings_say_something_themselves() -> None:
+    found = [f"{path.relative_to(ROOT)}: {text}" for path, text in _prose() if re.fullmatch(r"See [\w.]+\.", text)]
+    assert len(found) <= SEE_MAX, found[:20]
