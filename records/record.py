@@ -8,6 +8,7 @@ only the batch's header.
 """
 
 from collections.abc import Iterator, Sequence
+from functools import cache
 from typing import NamedTuple
 
 from ottla.records.batch import (
@@ -222,31 +223,53 @@ def decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:
     return _decode_records(header, data)
 
 
-def _decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:
+@cache
+def _short_varints() -> list[list[int | None]]:
+    """Return a table of the varints from 0 to 8191 by their second and first byte. Other bytes give None.
+
+    Numbers below 64 have one byte; the byte after it does not matter.
+    """
+    one_byte: list[int | None] = [None] * 256
+    one_byte[:128:2] = range(64)
+    table = [one_byte] * 256
+    for second in range(1, 128):
+        table[second] = one_byte.copy()
+        table[second][128::2] = range(64 * second, 64 * second + 64)
+    return table
+
+
+def _decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:  # noqa: C901 - inlined for speed
     base_offset, base_timestamp = header.base_offset, header.base_timestamp
     stamped = header.max_timestamp if header.is_log_append_time else None
     position, before, size, new = 0, -1, len(data), tuple.__new__
     are_counted = _are_counted(header, honest=False)
+    short, one_byte = _short_varints(), _short_varints()[0]
     try:
         for place in range(header.records_count):
-            length, position = read_varint(data, position)
+            # A call of `read_varint` for each number would double the time.
+            if (length := short[data[position + 1]][data[position]]) is None:
+                length, position = read_varint(data, position)
+            else:
+                position += 1 if length < 64 else 2
             end = position + length
             if length < RECORD_BYTES_MIN - 1 or end > size:
                 raise InvalidRecordError(f"a record claims {length} bytes")
-            # Most numbers have one byte and are decoded inline.
-            delta, position = data[position + 1], position + 2
-            if delta < 0x80:
-                delta = (delta >> 1) ^ -(delta & 1)
+            if (delta := one_byte[data[position + 1]]) is None:
+                delta, position = read_varint(data, position + 1)
             else:
-                delta, position = read_varint(data, position - 1)
-            offset, position = read_varint(data, position)
-            length, position = data[position], position + 1
-            if length < 0x80 and not length & 1:
-                key: bytes | None = data[position : position + (length >> 1)]
-                position += length >> 1
+                position += 2
+            if (offset := short[data[position + 1]][data[position]]) is None:
+                offset, position = read_varint(data, position)
             else:
-                key, position = _read_bytes(data, position - 1, end)
-            length, position = read_varint(data, position)
+                position += 1 if offset < 64 else 2
+            if (length := one_byte[data[position]]) is None:
+                key, position = _read_bytes(data, position, end)
+            else:
+                key = data[position + 1 : (position := position + 1 + length)]
+            if (length := short[data[position + 1]][data[position]]) is None:
+                length, position = read_varint(data, position)
+            else:
+                position += 1 if length < 64 else 2
             if 0 <= length <= end - position:
                 value: bytes | None = data[position : position + length]
                 position += length
@@ -278,8 +301,7 @@ KeyedRecord = tuple[int, bytes | None, bool, int, int]
 
 
 def keyed_records(header: BatchHeader, data: bytes, *, honest: bool = False) -> Iterator[KeyedRecord]:
-    """Decode only what compaction needs, in half the time of `decode_records`. Raises the same errors for the same
-    data.
+    """Decode only what compaction needs, without copying values. Raises the same errors as `decode_records`.
 
     honest: also raise an error if the offsets in the records are not their positions. These offsets would take
     effect as soon as one record of the batch is removed.
