@@ -109,14 +109,14 @@ class PartitionReader:
         self._lost.set()
 
     def pause(self, where: TopicPartition) -> None:
-        """Return no records of a partition."""
-        position = self.assigned(where)
-        position.paused = True
-        self._unsubscribe(where, position)
+        """Return no records of a partition. Received ones stay until other partitions need their memory."""
+        self.assigned(where).paused = True
+        self.arrived.set()
 
     def resume(self, where: TopicPartition) -> None:
         """Return records of the partition again."""
         self.assigned(where).paused = False
+        self.arrived.set()
         self._lost.set()
 
     def assigned(self, where: TopicPartition) -> ReadPosition:
@@ -141,11 +141,15 @@ class PartitionReader:
         """Return received records, in order within each partition. A partition may occur several times."""
         taken: list[PartitionRecords] = []
         left = max_records
+        paused: list[_Chunk] = []
         while self._chunks and left > 0:
             chunk = self._chunks[0]
             position = self.positions.get(chunk.where)
             if position is None or position.subscription_id != chunk.subscription_id:
                 self._consumed(self._chunks.popleft())
+                continue
+            if position.paused:
+                paused.append(self._chunks.popleft())
                 continue
             records: list[Record] = []
             unreadable: UnreadableBatchError | None = None
@@ -166,7 +170,23 @@ class PartitionReader:
                 taken.append((chunk.where, records))
             if unreadable is not None:
                 self._unreadable(chunk.where, position, unreadable)
+        if paused:
+            self._keep_paused(paused)
         return taken
+
+    def _keep_paused(self, chunks: Sequence[_Chunk]) -> None:
+        """Queue the chunks of paused partitions again, so that a short pause does not fetch them twice (KAFKA-7548).
+
+        The partitions of a broker share one buffer. If one of them waits for records, the paused ones are dropped.
+        """
+        supplied = {each.where for each in self._chunks}
+        needed = {each.link for where, each in self.positions.items() if not each.paused and where not in supplied}
+        for chunk in reversed(chunks):
+            if chunk.link in needed:
+                self._unsubscribe(chunk.where, self.positions[chunk.where])
+                self._consumed(chunk)
+            else:
+                self._chunks.appendleft(chunk)
 
     def _unreadable(self, where: TopicPartition, position: ReadPosition, error: UnreadableBatchError) -> None:
         """Report undecodable records. Other partitions continue; this one retries the same position until `seek`."""
@@ -237,6 +257,9 @@ class PartitionReader:
 
     def _failed(self, where: TopicPartition, position: ReadPosition, error: BrokerError) -> None:
         position.end_subscription()
+        if position.paused:
+            # The subscription after `resume` gets the error again if it still applies.
+            return
         if error.code == ErrorCode.OFFSET_OUT_OF_RANGE:
             if self._reset == "error":
                 self.fail(error)
@@ -332,3 +355,6 @@ class PartitionReader:
         self._subscriptions += 1
         link.subscribe(*where, position.next_offset, leader.epoch, self._subscriptions)
         position.link, position.subscription_id = link, self._subscriptions
+        if self._chunks:
+            # Paused partitions may fill the buffer of this broker. The next poll drops their records.
+            self.arrived.set()

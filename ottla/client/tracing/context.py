@@ -4,6 +4,8 @@ Without OpenTelemetry, what a handler sends gets the trace context of the record
 of OpenTelemetry, there are also spans.
 """
 
+import os
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -29,6 +31,9 @@ class Tracing:
 
     def start(self) -> None:
         """Look for a tracer provider. Clients and apps call this when they start."""
+        if "opentelemetry.trace" not in sys.modules and "OTEL_PYTHON_TRACER_PROVIDER" not in os.environ:
+            # Nothing has set a provider, and the import would take 50 ms.
+            return
         try:
             from ottla.client.tracing.spans import configured_spans
         except ImportError:

@@ -98,6 +98,10 @@ def test_data_of_an_earlier_subscription_is_not_returned(restart: str) -> None:
     if restart == "resume":
         reader.pause(OTHER)
         came(1, b"2", 2)
+        # Another partition needs the buffer, which ends the subscription.
+        reader.assign([OTHER, POISONED], 0)
+        reader.positions[POISONED].link = link
+        assert reader.take(99) == []
         reader.resume(OTHER)
     else:
         reader.seek(OTHER, 0)
@@ -107,3 +111,27 @@ def test_data_of_an_earlier_subscription_is_not_returned(restart: str) -> None:
     for offset in range(start, 3):
         came(2, b"%d" % offset, offset)
     assert [record.value for record in reader.take(99)] == [b"%d" % offset for offset in range(start, 3)]
+
+
+@pytest.mark.parametrize("shares_buffer", [False, True])
+def test_a_paused_partition_keeps_its_records_unless_another_one_needs_the_buffer(shares_buffer: bool) -> None:
+    nothing: Any = None
+    reader = PartitionReader(
+        ClusterView("127.0.0.1:1"), nothing, reset="error", max_buffer_bytes=1, rng=random.Random(1), committed=nothing
+    )
+    paused, waiting = TopicPartition("t", 0), TopicPartition("t", 1)
+    reader.assign([paused, waiting], 0)
+    links: Any = Link(), Link()
+    reader.positions[paused].link, reader.positions[paused].subscription_id = links[0], 1
+    reader.positions[waiting].link = links[0 if shares_buffer else 1]
+    for offset in range(3):
+        news = pb.PartitionFetched(topic="t", partition=0, batches=placed(batch(b"x"), offset), subscription_id=1)
+        reader._fetched(links[0], news, 100)
+    reader.pause(paused)
+    assert reader.take(99) == []
+    assert links[0].returned == (300 if shares_buffer else 0)
+    assert (reader.positions[paused].link is None) == shares_buffer
+    reader.arrived.clear()
+    reader.resume(paused)
+    assert reader.arrived.is_set()
+    assert [record.offset for record in reader.take(99)] == ([] if shares_buffer else [0, 1, 2])
