@@ -41,7 +41,10 @@ class BatchExecutor(TaskExecutor):
     async def work(self) -> None:
         """Process batches."""
         while not self.closed:
-            runs = self._take(self._most)
+            if self._dispatcher.next_batch_size:
+                await self._handle_first_attempts()
+                continue
+            runs = self._take()
             if not runs:
                 self.woken.clear()
                 await self.woken.wait()
@@ -50,24 +53,44 @@ class BatchExecutor(TaskExecutor):
             try:
                 if len(runs) < self._most and self._alone is None and runs[0].attempt == 1:
                     await asyncio.sleep(LINGER_S)
-                    runs += self._take(self._most - len(runs))
+                    self._fill(runs)
                 await self._handle(sorted(runs, key=_offset))
             finally:
                 self.busy = 0
 
-    def _take(self, most: int) -> list[HandlerCall]:
-        runs: list[HandlerCall] = []
-        if self._alone is not None:
-            runs, self._alone = [self._alone], None
-            return runs
-        while len(runs) < most and (run := self._dispatcher.begin()) is not None:
-            if run.attempt > 1 and runs:
-                self._alone = run
-                break
-            runs.append(run)
-            if run.attempt > 1:
-                break
+    async def _handle_first_attempts(self) -> None:
+        """Process the next batch while no record of the partition has failed."""
+        dispatcher = self._dispatcher
+        self.busy = 1
+        try:
+            # A handler that never waits must not block the event loop for many batches.
+            await asyncio.sleep(LINGER_S if dispatcher.next_batch_size < self._most else 0)
+            offsets, records = dispatcher.begin_batch(), dispatcher.buffered.by_offset
+            messages = [as_message(records[each], dispatcher, 1) for each in offsets]
+            errors = await self._call(messages)
+            if errors:
+                self._tell(messages, errors)
+            else:
+                self._route.batch_succeeded(dispatcher, offsets)
+        finally:
+            self.busy = 0
+
+    def _take(self) -> list[HandlerCall]:
+        first, self._alone = self._alone or self._dispatcher.begin(), None
+        if first is None:
+            return []
+        runs = [first]
+        if first.attempt == 1:
+            self._fill(runs)
         return runs
+
+    def _fill(self, runs: list[HandlerCall]) -> None:
+        """Add first attempts to a batch, until a record is due that has failed before."""
+        while len(runs) < self._most and (run := self._dispatcher.begin()) is not None:
+            if run.attempt > 1:
+                self._alone = run
+                return
+            runs.append(run)
 
     async def _handle(self, runs: Sequence[HandlerCall]) -> None:
         dispatcher = self._dispatcher
@@ -76,11 +99,15 @@ class BatchExecutor(TaskExecutor):
             record = dispatcher.here(run.offset) or await read(dispatcher, run)
             if record is not None:
                 messages.append(as_message(record, dispatcher, run.attempt))
+        self._tell(messages, await self._call(messages))
+
+    async def _call(self, messages: Sequence[Message]) -> Sequence[BaseException | None]:
+        """Call the handler. Returns the error of each message, or nothing if all have succeeded."""
         if not messages:
-            return
-        running, counts = self._route.lease.running, self._route.counts
-        running.update((each.offset, each) for each in messages)
-        if runs[0].attempt > 1:
+            return ()
+        dispatcher, running, counts = self._dispatcher, self._route.lease.running, self._route.counts
+        running.update({each.offset: each for each in messages})
+        if messages[0].attempt > 1:
             # It is tried alone.
             counts.retried += 1
         began_ns = perf_counter_ns()
@@ -95,13 +122,13 @@ class BatchExecutor(TaskExecutor):
             for each in messages:
                 del running[each.offset]
             counts.called(perf_counter_ns() - began_ns)
-        self._tell(messages, errors)
+        return errors
 
     def _tell(self, messages: Sequence[Message], errors: Sequence[BaseException | None]) -> None:
         """Report the results. After the first failure of a key, its later records are retried, too, to keep their
         order.
         """
-        if all(error is None for error in errors):
+        if not errors:
             for message in messages:
                 self._route.succeeded(self._dispatcher, message.offset)
             return

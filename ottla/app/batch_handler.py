@@ -45,8 +45,8 @@ class BatchHandler:
                 self._payloads, self._decoder = name, decoder(self.name, name, inner[0], schemas)
 
     async def call(self, messages: Sequence[Message], wrap: Callable[[Inner], Inner]) -> Sequence[BaseException | None]:
-        """Call the function and return the result of each record. Records that cannot be decoded are excluded from the
-        call. wrap: adds the middleware.
+        """Call the function. Returns the error of each record, or nothing if all have succeeded. Records that cannot be
+        decoded are excluded from the call. wrap: adds the middleware.
         """
         undecodable: dict[int, BaseException] = {}
 
@@ -65,6 +65,8 @@ class BatchHandler:
             if is_shutdown(error):
                 raise
             errors = spread(error, len(messages) - len(undecodable))
+        if not errors and not undecodable:
+            return ()
         others = iter(errors)
         return [undecodable[place] if place in undecodable else next(others, None) for place in range(len(messages))]
 

@@ -16,9 +16,9 @@ class CommitSchedule:
         self._finished = 0
         self._enough = asyncio.Event()
 
-    def finished(self) -> None:
-        """Count a processed record."""
-        self._finished += 1
+    def finished(self, records: int = 1) -> None:
+        """Count processed records."""
+        self._finished += records
         if self._records and self._finished >= self._records:
             self._enough.set()
 

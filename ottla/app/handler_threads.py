@@ -9,14 +9,16 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, copy_context
-from typing import Any, NamedTuple
+from typing import Any
 from weakref import WeakKeyDictionary
+
+import msgspec
 
 THREADS_MAX = 1000
 """The maximum number of threads for each event loop. They are created when they are needed."""
 
 
-class _Call(NamedTuple):
+class _Call(msgspec.Struct):
     """A call that a thread makes. ended: gets the result and the exception."""
 
     ended: "asyncio.Future[tuple[Any, BaseException | None]]"
@@ -45,7 +47,10 @@ class _HandlerThreads:
     def add(self, call: _Call) -> None:
         """Have a thread make the call."""
         self._calls.append(call)
-        self._start()
+        if not self._is_starting:
+            # A thread that started now would take the interpreter from the tasks that are about to add their calls.
+            self._is_starting = True
+            call.ended.get_loop().call_soon(self._pool.submit, self._work)
 
     def _start(self) -> None:
         if not self._is_starting:
@@ -88,7 +93,7 @@ async def run_in_handler_thread(function: Callable[..., Any], /, *args: Any, **k
     threads = _threads.get(loop)
     if threads is None:
         threads = _threads[loop] = _HandlerThreads()
-    call = _Call(loop.create_future(), copy_context(), function, args, kwargs)
+    call = _Call(asyncio.Future(loop=loop), copy_context(), function, args, kwargs)
     threads.add(call)
     result, error = await call.ended
     if isinstance(error, KeyboardInterrupt):
@@ -96,7 +101,7 @@ async def run_in_handler_thread(function: Callable[..., Any], /, *args: Any, **k
         raise RuntimeError("the function raised KeyboardInterrupt") from error
     if error is not None:
         raise error
-    if asyncio.iscoroutine(result):
+    if result is not None and asyncio.iscoroutine(result):
         # The function wraps an async one, for example a decorator that is not async.
         return await result
     return result

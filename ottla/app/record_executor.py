@@ -45,7 +45,8 @@ class RecordExecutor:
         self._context = copy_context()
         self._tasks: set[asyncio.Task[None]] = set()
         self._idle: list[asyncio.Event] = []
-        self._looks = False
+        self._looks, self._looked_s = False, 0.0
+        """Whether the event loop is about to call `wake`, and since when."""
         self._closed = False
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """Completes with an exception if a worker task fails because of an internal error."""
@@ -102,22 +103,20 @@ class RecordExecutor:
         loop = asyncio.get_running_loop()
         dispatcher, call, task = self._dispatcher, self._caller.call, asyncio.current_task()
         assert task is not None, "runs in a task"
-        began_s = loop.time()
         while not self._closed:
             run = dispatcher.begin()
             if run is None:
                 woken = asyncio.Event()
                 self._idle.append(woken)
                 await woken.wait()
-                began_s = loop.time()
                 continue
             if not self._looks:
                 # When this handler first waits, another task looks for more records.
-                self._looks = True
+                self._looks, self._looked_s = True, loop.time()
                 loop.call_soon(self.wake)
             await call(dispatcher, run)
             if task.cancelling() or self._has_changed_context():
                 return
-            if loop.time() - began_s > HELD_S:
+            if self._looks and loop.time() - self._looked_s > HELD_S:
+                # The event loop has not run since then, or `wake` would have been called.
                 await asyncio.sleep(0)
-                began_s = loop.time()

@@ -116,6 +116,13 @@ class Route:
         self.counts.processed += 1
         self._commits.finished()
 
+    def batch_succeeded(self, dispatcher: Dispatcher, offsets: range) -> None:
+        """Report that all records of `Dispatcher.begin_batch` were processed."""
+        if not self.lease.has_ended:
+            dispatcher.batch_succeeded(offsets)
+            self.counts.processed += len(offsets)
+            self._commits.finished(len(offsets))
+
     def failed(self, dispatcher: Dispatcher, message: Message, error: BaseException) -> None:
         """Report an exception, and log it."""
         if self.lease.has_ended:

@@ -9,6 +9,7 @@ from ottla.concurrency import run_until_first_ends
 from ottla.errors import OttlaError
 from ottla.records.record import Record
 from ottla.retries import topic_names
+from ottla.retries.buffered_records import BufferedRecords
 from ottla.retries.core.actions import (
     CollectDeadLetters,
     HandlerCall,
@@ -32,7 +33,6 @@ from ottla.retries.core.retry_topics import due_ms
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
 from ottla.retries.ports import DueClock, Logs, OffsetCommits, RecordGoneError
 from ottla.retries.record_log_lines import RecordLogLines
-from ottla.retries.record_lookup import size_of
 from ottla.retries.refused_writes import RefusedWrites, is_refusal
 from ottla.retries.retry_log import RetryLog
 
@@ -43,8 +43,6 @@ CLEAN_MIN = 10_000
 CONFIRMED_AT_ONCE = 500
 REFUSED_PAUSE_S = 60.0
 """How often writes that the cluster has refused are tried again."""
-QUEUED_BYTES = 500
-"""The memory that the queues take per record if each has its own key."""
 
 FOLLOWED = FailureReason(message="an earlier record of its key is a dead letter")
 ORPHANED = FailureReason(message="its topic was deleted while it waited for a retry")
@@ -106,9 +104,7 @@ class Dispatcher:
         self._clock = clock
         self._retry_log = RetryLog(logs, topic_names.retry_log(source.group, source.topic), source.partition)
         self._engine = RetryEngine(settings.retry, RetryLogState(), 0, "", settings.limits)
-        self._records: dict[int, Record] = {}
-        self.bytes_here = 0
-        """The memory taken by the records that are here and not in the retry log."""
+        self.buffered = BufferedRecords()
         self.has_memory = True
         """Whether the caller has memory for more records."""
         self._reasons: dict[int, FailureReason] = {}
@@ -158,13 +154,10 @@ class Dispatcher:
         """Add the next records of the source."""
         engine = self._engine
         delayed, by_key = self._settings.delayed, self._settings.by_key
-        engine.fetched(
+        needs_all = engine.fetched(
             [(each.offset, each.key if by_key else None, due_ms(each.headers) if delayed else 0) for each in records]
         )
-        for each in records:
-            if engine.needs(each.offset):
-                self._records[each.offset] = each
-                self.bytes_here += QUEUED_BYTES + size_of(each)
+        self.buffered.keep(records if needs_all else [each for each in records if engine.needs(each.offset)])
         self._notice()
 
     def begin(self) -> HandlerCall | None:
@@ -173,6 +166,21 @@ class Dispatcher:
         if self._engine.has_acts:
             self._to_write.set()
         return run
+
+    @property
+    def next_batch_size(self) -> int:
+        """How many records `begin_batch` would return. If there are none, `begin` may still return some."""
+        return self._engine.next_batch_size
+
+    def begin_batch(self) -> range:
+        """Return the offsets of buffered records that get their first attempt in one call."""
+        return self._engine.begin_batch(self._clock.now_ms())
+
+    def batch_succeeded(self, offsets: range) -> None:
+        """Report that all records of `begin_batch` were handled."""
+        self._engine.batch_succeeded(offsets)
+        self.buffered.release(offsets)
+        self._notice()
 
     async def wait(self) -> None:
         """Wait until `begin` may have a new call."""
@@ -186,7 +194,7 @@ class Dispatcher:
 
     def here(self, offset: int) -> Record | None:
         """Return a record that is to be handled, or None if it must be read with `fetch`."""
-        return self._records.get(offset)
+        return self.buffered.by_offset.get(offset)
 
     async def fetch(self, offset: int) -> Record:
         """Read a record from the retry log, as it was in the source. Raises RecordGoneError."""
@@ -210,7 +218,9 @@ class Dispatcher:
     def succeeded(self, offset: int) -> None:
         """Report that a record was handled."""
         self._engine.succeeded(offset)
-        self._forget(offset)
+        self.buffered.release((offset,))
+        if self._engine.has_acts:
+            self._to_write.set()
 
     def failed(self, offset: int, reason: FailureReason, failure: Failure) -> int | None:
         """Report that handling a record failed. Returns when the next attempt is due, None if the record is given
@@ -308,8 +318,7 @@ class Dispatcher:
 
     def close(self) -> None:
         """Release the memory at once; call it after `run` and `leave`. A node's garbage collector may take an hour."""
-        self._records.clear()
-        self.bytes_here = 0
+        self.buffered = BufferedRecords()
         self._engine.close()
 
     async def leave(self) -> None:
@@ -328,9 +337,7 @@ class Dispatcher:
         if self._engine.has_acts:
             self._to_write.set()
         if not self._engine.needs(offset):
-            record = self._records.pop(offset, None)
-            if record is not None:
-                self.bytes_here -= QUEUED_BYTES + size_of(record)
+            self.buffered.release((offset,))
 
     async def _watch(self) -> None:
         while True:
@@ -415,7 +422,7 @@ class Dispatcher:
         match act:
             case StoreForRetry(offset, tries):
                 mark = attempt_mark(RetryRecordType.IN_RETRY_LOG, offset, FROM_SOURCE, tries)
-                return await self._retry_log.send(mark, self._records[offset])
+                return await self._retry_log.send(mark, self.buffered.by_offset[offset])
             case StoreAttempt(offset, dead_letter, tries, _):
                 return await self._retry_log.send(attempt_mark(RetryRecordType.ATTEMPT, offset, dead_letter, tries))
             case ResolveRetry(offset, dead_letter, how, key):
@@ -423,7 +430,7 @@ class Dispatcher:
                 return await self._retry_log.send(mark, key=key)
             case SendToDeadLetters(offset, tries, _, follows, unwanted):
                 reason = self._reasons.get(offset) or _reason(tries.reason, follows=follows, unwanted=unwanted)
-                record = self._records.get(offset) or await self.fetch(offset)
+                record = self.here(offset) or await self.fetch(offset)
                 if not follows and not reason.exception:
                     # The caller has logged an exception.
                     self.lines.write(

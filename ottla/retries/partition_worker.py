@@ -118,7 +118,7 @@ class PartitionWorker:
     @property
     def held_bytes(self) -> int:
         """The memory that the partition's records take."""
-        return self._dispatcher.bytes_here if self._dispatcher is not None else 0
+        return self._dispatcher.buffered.size if self._dispatcher is not None else 0
 
     def limit_memory(self, *, has_memory: bool) -> None:
         """Set whether the partition may hold more records."""

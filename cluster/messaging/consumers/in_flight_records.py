@@ -312,14 +312,14 @@ class InFlightRecords:
 
     def _count(self) -> None:
         """Update the node's memory budget."""
-        held = self._dispatcher.bytes_here
+        held = self._dispatcher.buffered.size
         if self._counted not in (held, -1):
             change, self._counted = held - self._counted, held
             self._room.change(change)
 
     async def _feed(self) -> None:
         while True:
-            while not self._dispatcher.room or not self._room.admits(self._dispatcher.bytes_here):
+            while not self._dispatcher.room or not self._room.admits(self._dispatcher.buffered.size):
                 self._moved.clear()
                 self._room.wake_later(self._moved)
                 await self._moved.wait()

@@ -6,7 +6,7 @@ retry log included.
 """
 
 from collections import deque
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 
 from ottla.retries.core.actions import (
     CollectDeadLetters,
@@ -18,6 +18,7 @@ from ottla.retries.core.actions import (
     StoreForRetry,
 )
 from ottla.retries.core.attempts import ABANDONED, CRASHES_TOGETHER, OUTAGE, Attempts
+from ottla.retries.core.first_attempts import FirstAttempts
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, AfterDeadLetter, PendingRecord
 from ottla.retries.core.key_scheduler import HandlerLimits, KeyScheduler
@@ -63,16 +64,50 @@ class RetryEngine:
         self._attempt_logged: deque[PendingRecord] = deque()
         crashes_unseen = retry_state.claims_in_vain >= CRASHES_TOGETHER and not retry_state.has_suspects
         careful = self._limits.window if self._crashes_count and crashes_unseen else 0
-        self._scheduler = KeyScheduler(self._limits, self._health, calls or PartitionCalls(), careful)
+        self._calls = calls or PartitionCalls()
+        self._scheduler = KeyScheduler(self._limits, self._health, self._calls, careful)
         self._moves = RecordMoves(
             retry.after_exhaustion, retry_state, self._records, self._progress, self._writes, self._scheduler
         )
         self._moves.restore()
+        self._first = FirstAttempts(self._records, self._moves)
 
     # What to do.
 
     def begin(self, now_ms: int) -> HandlerCall | None:
         """Return the next call of the handler, if one may begin now."""
+        first = self._first
+        if self._health.is_outage:
+            first.move_all()
+        while True:
+            if (self._attempt_logged or self._scheduler.has_keys) and (call := self._begin_queued(now_ms)):
+                return call
+            if not first.waiting or not self._calls.has_slot(self._limits.concurrency):
+                return None
+            if self._limits.together:
+                self._scheduler.first(first.move_next().queue)
+            elif (offset := first.begin_next(now_ms)) is None:
+                first.move_next()
+            else:
+                self._calls.begin()
+                return tuple.__new__(HandlerCall, (offset, 1, None, False))
+
+    @property
+    def next_batch_size(self) -> int:
+        """How many records `begin_batch` would return. If there are none, `begin` may still return some."""
+        if self._records.has_queues or self._health.is_outage or not self._calls.has_slot(1):
+            return 0
+        return min(len(self._first.waiting), self._limits.concurrency)
+
+    def begin_batch(self, now_ms: int) -> range:
+        """Return the offsets of records that get their first attempt in one call; much faster than `begin` for each."""
+        count = self.next_batch_size
+        if not count:
+            return range(0)
+        self._calls.begin(count)
+        return self._first.begin_batch(count, now_ms)
+
+    def _begin_queued(self, now_ms: int) -> HandlerCall | None:
         if self._attempt_logged:
             return self._call(self._attempt_logged.popleft())
         while (item := self._scheduler.next(now_ms)) is not None:
@@ -120,14 +155,14 @@ class RetryEngine:
         """How many more records the engine accepts."""
         if self._is_full:
             return 0
-        if self._health.is_outage and (self._scheduler.has_untried or self._health.is_general):
+        if self._health.is_outage and (self._first.waiting or self._scheduler.has_untried or self._health.is_general):
             # Records are only needed to find out whether other keys succeed.
             return 0
         return self._limits.window - self._progress.unfinished
 
     @property
     def _is_full(self) -> bool:
-        waiting = len(self._records) >= WAITING_MAX or self._progress.unfinished >= self._limits.window
+        waiting = self.waiting >= WAITING_MAX or self._progress.unfinished >= self._limits.window
         return waiting or self._progress.is_full
 
     def position(self) -> tuple[int, str]:
@@ -146,12 +181,28 @@ class RetryEngine:
     @property
     def waiting_for_retry(self) -> int:
         """The number of records in the retry log. Other threads may read it."""
-        return max(0, len(self._records) - self._progress.unfinished)
+        return max(0, self.waiting - self._progress.unfinished)
 
     # What has happened.
 
-    def fetched(self, records: Iterable[tuple[int, bytes | None, int]]) -> None:
-        """Add records of the source in their order: offset, key, and when they are due, 0 for at once."""
+    def fetched(self, records: Sequence[tuple[int, bytes | None, int]]) -> bool:
+        """Add records of the source in their order: offset, key, and when they are due, 0 for at once.
+
+        Returns True if all of them have to be handled. Otherwise `needs` says which.
+        """
+        if not records:
+            return True
+        offsets, keys, dues_ms = zip(*records, strict=True)
+        # Retries and new records take turns only in the queues of the scheduler.
+        may_wait = any(dues_ms) or self.waiting_for_retry or self._scheduler.is_careful
+        if not may_wait and offsets[0] > self._retry_state.last_offset and self._progress.fetch_consecutive(offsets):
+            self._first.add_waiting(offsets[0], keys)
+            return True
+        self._first.move_all()
+        self._add_to_queues(records)
+        return False
+
+    def _add_to_queues(self, records: Sequence[tuple[int, bytes | None, int]]) -> None:
         for offset, key, due_ms in records:
             if not self._progress.fetch(offset):
                 continue
@@ -172,10 +223,32 @@ class RetryEngine:
 
     def succeeded(self, offset: int) -> None:
         """Note that the handler returned."""
-        item = self._records[offset]
+        call = self._first.end_call(offset)
+        if call is None:
+            self._queued_succeeded(self._records[offset])
+            return
+        self._calls.end()
+        self._progress.finish(offset)
+        if self._health.needs_successes:
+            self._health.succeeded(self._name(call[0], offset), call[1])
+
+    def batch_succeeded(self, offsets: range) -> None:
+        """Note that the handler returned for all records of `begin_batch`."""
+        keys, began_ms = self._first.end_batch()
+        if not keys:
+            for offset in offsets:
+                self.succeeded(offset)
+            return
+        self._calls.end(len(keys))
+        self._progress.finish(offsets.start, len(keys))
+        if self._health.needs_successes:
+            for name in dict.fromkeys(map(self._name, keys, offsets)):
+                self._health.succeeded(name, began_ms)
+
+    def _queued_succeeded(self, item: PendingRecord) -> None:
         self._scheduler.end(item)
         if self._health.needs_successes:
-            self._health.succeeded(self._name(item), item.began_ms)
+            self._health.succeeded(self._name(item.queue.key, item.offset), item.began_ms)
         items = item.queue.items
         behind = items[1] if len(items) > 1 else None
         if item.stage is IN_RETRY_LOG or item.stored is not None:
@@ -186,13 +259,18 @@ class RetryEngine:
             # it.
             self._moves.over(item)
 
-    def failed(self, offset: int, failure: Failure, now_ms: int) -> bool:
-        """Note that the handler raised an exception. Returns whether the record is given up."""
+    def _end_unsuccessful(self, offset: int) -> PendingRecord:
+        self._first.move_all()
         item = self._records[offset]
         self._scheduler.end(item)
+        return item
+
+    def failed(self, offset: int, failure: Failure, now_ms: int) -> bool:
+        """Note that the handler raised an exception. Returns whether the record is given up."""
+        item = self._end_unsuccessful(offset)
         item.tries = item.tries.failed(now_ms, failure.reason)
         if failure.after_ms is None and not failure.non_retryable:
-            self._health.failed(self._name(item), item.began_ms, now_ms)
+            self._health.failed(self._name(item.queue.key, item.offset), item.began_ms, now_ms)
         if failure.non_retryable or item.unwanted or self._is_given_up(item, now_ms, undecodable=failure.undecodable):
             self._moves.give_up(item)
             return True
@@ -217,7 +295,7 @@ class RetryEngine:
         If not, the handler itself fails: this is an outage, in which attempts do not count.
         """
         tries = item.tries
-        others_succeed = self._health.others_succeed(self._name(item), tries.failed_ms)
+        others_succeed = self._health.others_succeed(self._name(item.queue.key, item.offset), tries.failed_ms)
         if others_succeed is not None:
             item.tries = tries = tries._replace(proven=others_succeed)
         is_last = tries.counted >= self._retry.attempts
@@ -234,23 +312,22 @@ class RetryEngine:
         item.tries = tries._replace(excused=tries.calls, how=OUTAGE)
         return tries.calls >= self._retry.attempts and self._health.is_too_long(tries.failed_ms, now_ms)
 
-    def _name(self, item: PendingRecord) -> Hashable:
+    def _name(self, key: bytes | None, offset: int) -> Hashable:
         """Return what distinguishes the record's key from those of other partitions."""
-        key = item.queue.key
-        return (id(self), item.offset) if key is None else key
+        return (id(self), offset) if key is None else key
 
     def await_acknowledgment(self, offset: int, *, has_memory: bool) -> int:
         """Note that the handler has returned, and settles the record later. Returns how many such records there are if
         nothing else can be handled before one of them is settled, else 0. has_memory: whether more may be fetched.
         """
+        self._first.move_all()
         scheduler = self._scheduler
         scheduler.await_acknowledgment(self._records[offset])
         return scheduler.unacknowledged if scheduler.is_idle and (self._is_full or not has_memory) else 0
 
     def returned(self, offset: int) -> None:
         """Note that the caller cancelled the call: it does not count as an attempt."""
-        item = self._records[offset]
-        self._scheduler.end(item)
+        item = self._end_unsuccessful(offset)
         if item.stage is IN_RETRY_LOG or item.stored is not None:
             self._writes.note_attempts(item)
         self._wait(item)
@@ -261,8 +338,7 @@ class RetryEngine:
         This counts as an attempt. But any record in flight may be the reason why the consumer ended, so a record is
         given up for this only if it was the only one, which `alone` says; it gets its last attempt alone.
         """
-        item = self._records[offset]
-        self._scheduler.end(item)
+        item = self._end_unsuccessful(offset)
         tries = item.tries = item.tries._replace(calls=item.tries.calls + 1, how=ABANDONED)
         if tries.counted >= self._retry.attempts:
             if alone:
@@ -314,6 +390,7 @@ class RetryEngine:
 
     def redriven(self, key: bytes | None, wanted: Redrive) -> None:
         """Apply a record of the retry log that redrives or discards dead letters."""
+        self._first.move_all()
         self._moves.redriven(key, wanted)
 
     def close(self) -> None:
@@ -342,11 +419,11 @@ class RetryEngine:
     def needs(self, offset: int) -> bool:
         """Return whether a record's data in the source is still needed: to handle it, or to copy it elsewhere."""
         item = self._records.get(offset)
-        return item is not None and item.stage is not IN_RETRY_LOG
+        return offset in self._first if item is None else item.stage is not IN_RETRY_LOG
 
     def is_finished(self, offset: int) -> bool:
         """Return whether a record was fetched and is finished."""
-        return self._progress.was_fetched(offset) and self._records.get(offset) is None
+        return self._progress.was_fetched(offset) and self._records.get(offset) is None and offset not in self._first
 
     def place_of(self, offset: int) -> RecordLocation | None:
         """Return where the copy of a record in the retry log is now."""
@@ -363,7 +440,7 @@ class RetryEngine:
     @property
     def waiting(self) -> int:
         """The number of unfinished records, in memory and in the retry log."""
-        return len(self._records)
+        return len(self._records) + len(self._first)
 
     @property
     def unacknowledged(self) -> int:
@@ -373,4 +450,4 @@ class RetryEngine:
     @property
     def is_outage(self) -> bool:
         """Whether the handler fails, and not only its records, so that the partition waits."""
-        return self._health.is_outage and len(self._records) > 0
+        return self._health.is_outage and self.waiting > 0

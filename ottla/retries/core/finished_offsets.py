@@ -32,6 +32,9 @@ class FinishedOffsets:
 
     def add(self, start: int, end: int) -> None:
         """Add offsets from start to end, exclusive. None of them may be finished already."""
+        if start == self.low and not self._end_of:
+            self.low = end
+            return
         if start == self.low:
             self.low = self._end_of.pop(end, end)
             self._start_of.pop(self.low, None)

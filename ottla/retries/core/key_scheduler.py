@@ -149,6 +149,11 @@ class KeyScheduler:
         return self._careful > 0
 
     @property
+    def has_keys(self) -> bool:
+        """Whether any key is scheduled."""
+        return bool(self._ready or self._due or self._ready_retries or self._urgent or self._suspect)
+
+    @property
     def has_untried(self) -> bool:
         """Whether keys wait that have not failed."""
         return bool(self._ready)

@@ -36,6 +36,11 @@ class PendingRecords:
         """Return the queue of a key, if it has one."""
         return self._queues.get(name)
 
+    @property
+    def has_queues(self) -> bool:
+        """Whether any key has records here, or is affected by a dead letter."""
+        return bool(self._queues)
+
     def queues(self) -> Iterator[KeyQueue]:
         """Return all queues."""
         yield from self._queues.values()

@@ -66,13 +66,17 @@ class PartitionCalls:
             return False
         return now_ms >= self.hold_ends_ms or not any(each.running for each in process.partitions)
 
-    def begin(self) -> None:
-        """Count a call."""
-        self.running += 1
+    def has_slot(self, slots: int) -> bool:
+        """Return whether fewer than `slots` records run, and no record of the process has to be tried alone."""
+        return self.running < slots and self._process.alone is None
 
-    def end(self) -> None:
-        """Stop counting a call."""
-        self.running -= 1
+    def begin(self, records: int = 1) -> None:
+        """Count the records of a call."""
+        self.running += records
+
+    def end(self, records: int = 1) -> None:
+        """Stop counting the records of a call."""
+        self.running -= records
         if self._process.alone is not None:
             self._process.wake()
         if self._has_left:

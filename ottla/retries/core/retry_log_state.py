@@ -48,6 +48,8 @@ class RetryLogState:
         """The numbers of dead letters that were redriven."""
         self.orphans: dict[int, RetryingRecord] = {}
         """Records that waited in the retry log when their topic was deleted, by offset."""
+        self.last_offset = -1
+        """The highest offset of the source about which the log says anything."""
         self._source = ""
         self._claimed_at = -1
         self._waiting: dict[int, RetryingRecord] = {}
@@ -81,7 +83,7 @@ class RetryLogState:
                 self._redrive(key, redrive.read(value))
 
     def _begin_anew(self, source: str) -> None:
-        self._source = source
+        self._source, self.last_offset = source, -1
         self.orphans |= self._waiting
         for each in (self._waiting, self._stored_for_retry, self._last_of, self.tried, self.closed):
             each.clear()
@@ -98,6 +100,7 @@ class RetryLogState:
     def left_source(self, offset: int, key: bytes | None) -> None:
         """Note that the group need not read a record of the source again."""
         self._stored_for_retry.add(offset)
+        self.last_offset = max(self.last_offset, offset)
         if key is not None:
             self._last_of[key] = max(offset, self._last_of.get(key, -1))
 
@@ -106,6 +109,7 @@ class RetryLogState:
         if waiting is None:
             if mark.offset not in self._stored_for_retry:
                 self.tried[mark.offset] = mark.tries
+                self.last_offset = max(self.last_offset, mark.offset)
         elif waiting.dead_letter == mark.dead_letter:
             waiting.tries = mark.tries
 

@@ -1,5 +1,7 @@
 """How far the records of the source are fetched and finished."""
 
+from collections.abc import Sequence
+
 from ottla.retries.core.finished_offsets import FinishedOffsets, decode, encode
 from ottla.retries.core.retry_summary import RetrySummary
 
@@ -30,10 +32,18 @@ class SourceProgress:
         self.unfinished += 1
         return True
 
-    def finish(self, offset: int) -> None:
-        """Note that the group need not read a fetched record again."""
-        self.unfinished -= 1
-        self._finished.add(offset, offset + 1)
+    def fetch_consecutive(self, offsets: Sequence[int]) -> bool:
+        """Do what `fetch` does for many records, unless some are missing or finished. Returns whether it did."""
+        if offsets[0] != self._next or offsets[0] < self._known_to or offsets[-1] - offsets[0] >= len(offsets):
+            return False
+        self._next += len(offsets)
+        self.unfinished += len(offsets)
+        return True
+
+    def finish(self, offset: int, count: int = 1) -> None:
+        """Note that the group need not read fetched records again, from `offset` on."""
+        self.unfinished -= count
+        self._finished.add(offset, offset + count)
 
     @property
     def first_unfinished(self) -> int:

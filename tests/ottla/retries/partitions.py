@@ -40,7 +40,7 @@ class Partition:
             *(process.retry, retry_state, 0, "", HandlerLimits(process.concurrency)),
             *(process.health, process.calls.join()),
         )
-        self.engine.fetched((offset, key, 0) for offset, key in enumerate(keys))
+        self.engine.fetched([(offset, key, 0) for offset, key in enumerate(keys)])
 
     def write(self) -> None:
         """Carry out what the engine asks for."""

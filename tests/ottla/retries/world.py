@@ -87,6 +87,7 @@ class Owner:
         self.seen = len(world.log)
         self.read_to = committed
         self.running: list[HandlerCall] = []
+        self.batch = range(0)
         self.appending: deque[RetryAction] = deque()
 
     @property
@@ -98,7 +99,10 @@ class Owner:
         """One thing, by chance."""
         world, engine = self.world, self.engine
         rng = world.rng
-        while (run := engine.begin(world.now_ms)) is not None:
+        if self.limits.together and engine.next_batch_size:
+            self.batch = engine.begin_batch(world.now_ms)
+            self.running += [HandlerCall(offset, 1, None) for offset in self.batch]
+        while not self.batch and (run := engine.begin(world.now_ms)) is not None:
             self.running.append(run)
         self.appending.extend(engine.take())
         choice = rng.random()
@@ -119,7 +123,7 @@ class Owner:
         count = min(count, self.engine.room)
         records = self.world.source[self.read_to : self.read_to + count]
         self.read_to += len(records)
-        self.engine.fetched((each.offset, each.key, 0) for each in records)
+        self.engine.fetched([(each.offset, each.key, 0) for each in records])
 
     def _call(self) -> None:
         """One handler comes to its end, with one record or with all."""
@@ -132,6 +136,7 @@ class Owner:
                 world.dies(self)
                 return
         failing = {run.offset for run in batch if world.fails(run.offset)}
+        at_once, self.batch = range(0) if failing else self.batch, range(0)
         firsts: dict[bytes | None, int] = {}
         for run in batch:
             if run.offset in failing:
@@ -147,7 +152,10 @@ class Owner:
             elif run.offset not in followers:
                 assert run.offset not in world.over or self.is_zombie, "an old record came back"
                 world.effects.append(Effect(run.offset, self.generation))
-                self.engine.succeeded(run.offset)
+                if not at_once:
+                    self.engine.succeeded(run.offset)
+        if at_once:
+            self.engine.batch_succeeded(at_once)
 
     def _append(self, act: RetryAction) -> None:
         world = self.world

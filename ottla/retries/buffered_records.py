@@ -1,0 +1,32 @@
+"""The records of a partition that are in memory."""
+
+from collections.abc import Iterable, Sequence
+
+from ottla.records.record import Record
+from ottla.retries.record_lookup import size_of
+
+QUEUED_BYTES = 500
+"""The memory that the queues take per record if each has its own key."""
+
+
+class BufferedRecords:
+    """Keeps records from their fetch until they are finished or in the retry log, and counts their memory."""
+
+    def __init__(self) -> None:
+        self.by_offset: dict[int, Record] = {}
+        self._sizes: dict[int, int] = {}
+        self.size = 0
+        """The memory of all records, in bytes."""
+
+    def keep(self, records: Sequence[Record]) -> None:
+        """Add records that are not here yet."""
+        sizes = {each.offset: QUEUED_BYTES + size_of(each) for each in records}
+        self.by_offset.update(zip(sizes, records, strict=True))
+        self._sizes.update(sizes)
+        self.size += sum(sizes.values())
+
+    def release(self, offsets: Iterable[int]) -> None:
+        """Remove those of the records that are here."""
+        for offset in offsets:
+            if self.by_offset.pop(offset, None) is not None:
+                self.size -= self._sizes.pop(offset)
