@@ -112,25 +112,25 @@ class AsyncTestApp(_OpenApp):
     """`TestApp` with methods for coroutines, of asyncio or trio. The app has an event loop of its own."""
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """See `TestApp.run`."""
+        """Run a coroutine in the event loop of the app and return its result."""
         return await self._apps.thread.run_beside(work)
 
     async def topic(self, name: str, *, partitions: int = 1) -> str:
-        """See `TestApp.topic`."""
+        """Give a topic several partitions, before it has records."""
         return await self.run(self._apps.topic(name, partitions))
 
     async def send(self, topic: str, values: Iterable[Any]) -> None:
-        """See `TestApp.send`."""
+        """Send records. A pair is a key and a value."""
         await self.run(self._apps.send(topic, values))
 
     async def settle(self, limit: Duration = "48h") -> None:
-        """See `TestApp.settle`."""
+        """Run the app until nothing is left to do. Raises TimedOutError after `limit` of simulated time."""
         await self.run(self._apps.settle(limit))
 
     async def advance(self, duration: Duration) -> None:
-        """See `TestApp.advance`."""
+        """Advance the time, for example by "10m", and run what is due."""
         await self.run(self._apps.advance(duration))
 
     async def redrive(self, **wanted: Any) -> int:
-        """See `TestApp.redrive`."""
+        """Redrive all open dead letters, or those that match the filter. Returns their number."""
         return await self.run(self._apps.redrive(self._app, wanted))

@@ -55,5 +55,5 @@ def test_no_sentence_begins_with_a_bare_who() -> None:
 
 
 def test_docstrings_say_something_themselves() -> None:
-    found = [f"{path.relative_to(ROOT)}: {text}" for path, text in _prose() if re.fullmatch(r"See [\w.]+\.", text)]
+    found = [f"{path.relative_to(ROOT)}: {text}" for path, text in _prose() if re.fullmatch(r"See [\w.`]+\.", text)]
     assert len(found) <= SEE_MAX, found[:20]

@@ -1,8 +1,10 @@
 """Ten minutes with clients that do everything wrong, while nodes are restarted one after the other.
 
-OTTLA_ENDURANCE_S is another number of seconds.
+The restarts end after half of the time, because a restart would hide a leak. OTTLA_ENDURANCE_S sets another duration in
+seconds.
 """
 
+import asyncio
 import itertools
 import os
 import random
@@ -33,8 +35,8 @@ from tests.timeouts import LIMIT_S
 DURATION_S = float(os.environ.get("OTTLA_ENDURANCE_S", "600"))
 FIRST_S = min(60.0, DURATION_S / 4)
 """Memory at the end is compared with this first part, in which no node is restarted."""
-GROWTH_MAX = 2.0
-"""What clients left behind made nodes ten times as large. 1.2 is wanted; 1.15 to 1.24 was measured in two minutes."""
+GROWTH_MAX = 1.2 if FIRST_S == 60 else 1.5
+"""In a shorter run, the first part ends before every node has received every kind of request."""
 STOP_S_MAX = 10.0
 BETWEEN_RESTARTS_S = 15.0
 BAD_CLIENTS = 3
@@ -49,14 +51,11 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(DUR
 def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     """Three nodes as processes. They have reason to complain: their logs are not judged."""
     made = LocalCluster.init(tmp_path / "c", base_port=free_base_port(3, random.Random()))
-    made_up = subprocess.run(
-        [sys.executable, "-m", "ottla", "local", "up", "--dir", str(made.folder)],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert made_up.returncode == 0, made_up.stderr
     try:
+        # Started as after a restart: a node that `ottla local up` forks has fewer resident pages of its libraries.
+        for node in made.nodes:
+            made.start(node.node_id)
+        asyncio.run(made.up())
         yield made
     finally:
         made.down()
@@ -210,9 +209,10 @@ def test_nodes_stay_small_stop_soon_and_lose_nothing(cluster: LocalCluster) -> N
             time.sleep(FIRST_S / 2)
             first = memory.usual(FIRST_S / 2)
             nodes = itertools.cycle(each.node_id for each in cluster.nodes)
-            while time.monotonic() < began_s + DURATION_S - FIRST_S:
+            while time.monotonic() < began_s + DURATION_S / 2 or len(stops_s) < len(cluster.nodes):
                 stops_s.append(restarted(cluster, next(nodes)))
                 time.sleep(BETWEEN_RESTARTS_S)
+            time.sleep(max(0.0, began_s + DURATION_S - FIRST_S - time.monotonic()))
             last = memory.usual(FIRST_S)
         finally:
             over.set()
