@@ -4,7 +4,6 @@ The restarts end after half of the time, because a restart would hide a leak. OT
 seconds.
 """
 
-import asyncio
 import itertools
 import os
 import random
@@ -47,15 +46,19 @@ PAUSE_S = 0.02
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(DURATION_S + 5 * LIMIT_S)]
 
 
+def start_nodes(cluster: LocalCluster) -> None:
+    """Start the nodes that do not run. The size of a node depends on how it was started, so this is the only way."""
+    command = [sys.executable, "-m", "ottla", "local", "up", "--dir", str(cluster.folder)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+
+
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     """Three nodes as processes. They have reason to complain: their logs are not judged."""
     made = LocalCluster.init(tmp_path / "c", base_port=free_base_port(3, random.Random()))
     try:
-        # Started as after a restart: a node that `ottla local up` forks has fewer resident pages of its libraries.
-        for node in made.nodes:
-            made.start(node.node_id)
-        asyncio.run(made.up())
+        start_nodes(made)
         yield made
     finally:
         made.down()
@@ -178,7 +181,7 @@ def restarted(cluster: LocalCluster, node_id: int) -> float:
     began_s = time.monotonic()
     cluster.stop(node_id)
     took_s = time.monotonic() - began_s
-    cluster.start(node_id)
+    start_nodes(cluster)
     return took_s
 
 
