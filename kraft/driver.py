@@ -214,7 +214,7 @@ class RaftDriver:
         """Drive the node until `stop`. Raises RaftStorageError after an I/O error: the process should then end."""
         error: Exception | None = None
         try:
-            self._begin()
+            self._restore_state()
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._writer.run())
                 await self._turn_until_stopped()
@@ -228,7 +228,7 @@ class RaftDriver:
         if error is not None:
             raise RaftStorageError(f"node {self._config.node_id} stops, its metadata log failed: {error}") from error
 
-    def _begin(self) -> None:
+    def _restore_state(self) -> None:
         snapshot = self._store.snapshot
         if snapshot is not None:
             self._machine.restore(self._store.snapshot_data(), snapshot.index, snapshot.term)

@@ -200,7 +200,7 @@ class LogDirectory:
         """Create empty logs and make them durable together. If one cannot be created, the result has the error of
         `create_log` instead.
         """
-        made = [self._begin(identity, config, now_ms) for identity, config in wanted]
+        made = [self._start_creation(identity, config, now_ms) for identity, config in wanted]
         begun = [each for each in made if isinstance(each, _Begun)]
         try:
             await self.disk.sync([each.file for each in begun])
@@ -216,7 +216,7 @@ class LogDirectory:
                 each.file.close()
         return [_outcome(each) for each in made]
 
-    def _begin(self, identity: LogIdentity, config: LogConfig, now_ms: int) -> "_Begun | OttlaError":
+    def _start_creation(self, identity: LogIdentity, config: LogConfig, now_ms: int) -> "_Begun | OttlaError":
         key, folder = LogKey(identity.topic_id, identity.partition), identity.folder
         assert key not in self.logs, f"{folder} exists already"
         if self.disk.exists(f"{folder}/{IDENTITY_FILE}"):

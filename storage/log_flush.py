@@ -6,8 +6,8 @@ from ottla.storage.segment_files import SegmentFiles
 
 
 class FlushTicket:
-    """One sync of a log: the files to sync, and what is durable afterwards. `begin` creates it, and it must be passed
-    exactly once to `complete` or `forget`.
+    """One sync of a log: the files to sync, and what is durable afterwards. `start_flush` creates it, and it must be
+    passed exactly once to `complete` or `forget`.
 
     files: those to sync, with their names. end_offset: everything before it is durable afterwards; a truncation lowers
     it.
@@ -38,7 +38,7 @@ class FlushState:
         last = self._segments[-1]
         return self.synced_offset < last.end_offset or not last.named
 
-    def begin(self) -> FlushTicket:
+    def start_flush(self) -> FlushTicket:
         """Return what may be synced now: everything up to the first segment whose predecessor is not durable yet."""
         segments, end = self._segments, self._segments[-1].end_offset
         for index, segment in enumerate(segments):

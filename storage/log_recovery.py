@@ -65,7 +65,7 @@ def begin(disk: Disk, folder: str, config: LogConfig, start_offset: int, *, now_
     files = SegmentFiles(disk, folder)
     try:
         disk.make_folder(folder)
-        segment = files.begin(name, config.index_interval_bytes, now_ms)
+        segment = files.create_segment(name, config.index_interval_bytes, now_ms)
     except OSError as error:
         short = shortage(f"create {folder}", error)
         raise short or LogOfflineError(f"{folder} cannot be created: {error}") from error

@@ -202,7 +202,7 @@ class LogState:
         provisional = not resets and self.flush_state.synced_offset < base_offset
         name = SegmentName(base_offset, self.sequence + 1, 0, resets, self.gaps, provisional)
         try:
-            segment = self.files.begin(name, self.config.index_interval_bytes, now_ms)
+            segment = self.files.create_segment(name, self.config.index_interval_bytes, now_ms)
         except OSError as error:
             raise self.failed("begin a segment of", error) from error
         self.sequence += 1
@@ -298,7 +298,7 @@ class LogState:
     def begin_flush(self) -> FlushTicket:
         """Return what the next sync must cover. Raises LogOfflineError."""
         self.check_online()
-        return self.flush_state.begin()
+        return self.flush_state.start_flush()
 
     def complete_flush(self, ticket: FlushTicket) -> None:
         """Note that the ticket's files are synced. Raises LogOfflineError."""

@@ -30,7 +30,7 @@ class SegmentFiles:
         """Return the names of all segments in the folder, including those that are no longer part of the log."""
         return [name for name in map(parse, self.disk.list(self.folder)) if name is not None]
 
-    def begin(self, name: SegmentName, interval: int, now_ms: int) -> Segment:
+    def create_segment(self, name: SegmentName, interval: int, now_ms: int) -> Segment:
         """Create a segment. Raises OSError."""
         file = self.disk.open(f"{self.folder}/{name.file_name}", create=True)
         segment = Segment(self.disk, self.folder, name, file, interval)

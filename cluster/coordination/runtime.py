@@ -78,7 +78,7 @@ class CoordinatorRuntime(Generic[MachineT]):
                 shard.close()
         for identity in led:
             if identity not in self._shards:
-                self._begin(identity)
+                self._start_shard(identity)
 
     def lease_ended(self) -> None:
         """Close all shards, so that waiting clients look for the next coordinator.
@@ -98,7 +98,7 @@ class CoordinatorRuntime(Generic[MachineT]):
             if partition is not None and isinstance(partition.role, LeaderState):
                 yield identity, partition.leader_epoch
 
-    def _begin(self, identity: TopicIdPartition) -> None:
+    def _start_shard(self, identity: TopicIdPartition) -> None:
         partition = self._replicas.partitions[identity]
         shard = CoordinatorShard(partition, self._guest.new_machine(), self._replicas, self._clock)
         shard.on_kept = self.on_kept

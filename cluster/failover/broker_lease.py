@@ -232,11 +232,11 @@ class BrokerLease:
                 await asyncio.sleep(REGISTER_PAUSE_S)
                 continue
             assert isinstance(reply, BrokerRegistered), reply
-            anew = self._incarnation.broker_epoch != reply.broker_epoch
+            is_new_epoch = self._incarnation.broker_epoch != reply.broker_epoch
             self._incarnation.broker_epoch = reply.broker_epoch
             self.registered.set()
             log.info("registered", broker_epoch=reply.broker_epoch, cluster_id=reply.cluster_id)
-            if anew:
+            if is_new_epoch:
                 self.on_registration.run()
             return
 

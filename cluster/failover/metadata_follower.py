@@ -52,7 +52,9 @@ class _Leaving(NamedTuple):
 
 
 class MetadataFollower:
-    """Applies images to the replicas, but only after `begin`: a restarted broker must not act on outdated metadata."""
+    """Applies images to the replicas, but only after `start_following`: a restarted broker must not act on outdated
+    metadata.
+    """
 
     def __init__(self, node_id: int, replicas: ReplicaManager, static: Mapping[str, str], clock: Clock) -> None:
         self.on_roles: Callbacks[MetadataImage] = Callbacks()
@@ -73,7 +75,7 @@ class MetadataFollower:
         self._wake = asyncio.Event()
         self._lines = RepeatedLines(log)
 
-    def begin(self) -> None:
+    def start_following(self) -> None:
         """Apply the newest image and all later ones, now that this broker is registered."""
         self.begun = True
         self._take(self._newest)

@@ -69,7 +69,7 @@ class Lifecycle:
             await broker.metadata.applied(broker.incarnation.broker_epoch)
             await broker.directory.set_cluster_id(broker.image.cluster_id)
             self._tell_ignored_settings()
-            broker.follower.begin()
+            broker.follower.start_following()
 
     def _tell_ignored_settings(self) -> None:
         static = self._broker.config.static

@@ -23,7 +23,7 @@ class Grants:
         self._line = QuotaLine(quota, self._grant)
         self._news: dict[TopicIdPartition, int] = {}
 
-    def begin(self, identity: TopicIdPartition) -> int:
+    def add_subscription(self, identity: TopicIdPartition) -> int:
         """Register a new subscription and return its first grant in bytes, or NO_LIMIT."""
         self.end(identity)
         if not self._quota.slows(identity):

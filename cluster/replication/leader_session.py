@@ -158,9 +158,9 @@ class LeaderSession:
         if request.offset < log_.log_start_offset or beyond:
             self._answer(request, partition, error=ErrorCode.OFFSET_OUT_OF_RANGE)
             return
-        self._begin(request, partition, identity)
+        self._open_subscription(request, partition, identity)
 
-    def _begin(self, request: Subscribe, partition: Partition, identity: TopicIdPartition) -> None:
+    def _open_subscription(self, request: Subscribe, partition: Partition, identity: TopicIdPartition) -> None:
         number = request.subscription
         subscription = _Subscription(
             number, partition, request.leader_epoch, request.offset, request.granted, request.waits_for_room

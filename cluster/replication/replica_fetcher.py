@@ -250,7 +250,7 @@ class ReplicaFetcher:
             offset=log_.log_end_offset,
             last_epoch=log_.latest_epoch,
             flushed_offset=log_.flushed_offset,
-            granted=self._grants.begin(identity),
+            granted=self._grants.add_subscription(identity),
             waits_for_room=following.waits_for_room,
         )
 

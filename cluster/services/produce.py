@@ -1,8 +1,8 @@
 """Produce: appends records in one synchronous step, then waits for the replicas. All listeners call it.
 
-A connection may call `begin` for several requests in order before any of them is finished: this keeps the sequence
-numbers of pipelined idempotent producers in order. For the same reason, after a request that `takes_long` it begins
-nothing more until `begin_in_turn` returns.
+A connection may call `append_records` for several requests in order before any of them is committed: this keeps the
+sequence numbers of pipelined idempotent producers in order. For the same reason, after a request that `takes_long` it
+appends nothing more until `append_records_in_steps` returns.
 """
 
 import asyncio
@@ -56,7 +56,7 @@ class Produced(msgspec.Struct):
 
 
 def merge_rejected(results: list[Produced], refused: Mapping[int, Produced]) -> list[Produced]:
-    """Return the results in request order. `refused` maps indexes to partitions that were refused before `begin`."""
+    """Return the results in request order. `refused` maps indexes to partitions that were not appended."""
     for index, result in sorted(refused.items()):
         results.insert(index, result)
     return results
@@ -72,38 +72,37 @@ class ProduceService:
         self._now_ms = clock.now_ms
         self._now_wall_ms = clock.wall_ms
 
-    def begin(self, caller: Caller, requests: Sequence[PartitionBatches], acks: int) -> list[Produced]:
+    def append_records(self, caller: Caller, requests: Sequence[PartitionBatches], acks: int) -> list[Produced]:
         """Append each partition's batches. Errors are returned in the results, not raised."""
-        return [self._append(caller, each, acks) for each in requests]
+        return [self._append_to_partition(caller, each, acks) for each in requests]
 
     def takes_long(self, caller: Caller, requests: Sequence[PartitionBatches]) -> bool:
-        """Whether `begin` would block the event loop: for many partitions, or batches that take long to validate."""
+        """Whether appending would block the event loop: for many partitions, or batches that take long to validate."""
         return len(requests) > AT_ONCE_PARTITIONS or any(
-            may_take_long(each.batches) and self._validation_s(caller, each) is not None for each in requests
+            may_take_long(each.batches) and self._slow_validation(caller, each) is not None for each in requests
         )
 
-    async def begin_in_turn(self, caller: Caller, requests: Sequence[PartitionBatches], acks: int) -> list[Produced]:
-        """Do the same as `begin`, but validate in a thread and yield to the event loop. The client's next request must
-        not begin before this returns.
+    async def append_records_in_steps(
+        self, caller: Caller, requests: Sequence[PartitionBatches], acks: int
+    ) -> list[Produced]:
+        """Append like `append_records`, but validate in a thread and yield to the event loop. The client's next request
+        must not begin before this returns.
         """
         results: list[Produced] = []
         yield_budget = YieldBudget()
         for each in requests:
-            judge = self._validation_s(caller, each) if may_take_long(each.batches) else None
+            validate = self._slow_validation(caller, each) if may_take_long(each.batches) else None
             try:
-                found = None if judge is None else await self._in_thread(judge)
+                found = None if validate is None else await run_in_cpu_thread(validate)
             except OttlaError as error:
                 results.append(self._refused(Produced(each.topic, each.partition), error))
             else:
-                results.append(self._append(caller, each, acks, found))
+                results.append(self._append_to_partition(caller, each, acks, found))
             await yield_budget.pause()
         return results
 
-    async def _in_thread(self, judge: Callable[[], ValidatedBatches]) -> ValidatedBatches:
-        return await run_in_cpu_thread(judge)
-
-    def _validation_s(self, caller: Caller, request: PartitionBatches) -> Callable[[], ValidatedBatches] | None:
-        """Return the slow validation of these batches. None if there is none to do; `begin` then finds all errors."""
+    def _slow_validation(self, caller: Caller, request: PartitionBatches) -> Callable[[], ValidatedBatches] | None:
+        """Return the slow validation of these batches. None if there is none to do; the append finds all errors."""
         try:
             partition = self.partition(caller, request)
             partition.leader()
@@ -114,7 +113,7 @@ class ProduceService:
             return None
         return partial(validate_batches, request.batches, config, now_ms)
 
-    def _append(
+    def _append_to_partition(
         self, caller: Caller, request: PartitionBatches, acks: int, found: ValidatedBatches | None = None
     ) -> Produced:
         produced = Produced(request.topic, request.partition)
@@ -159,7 +158,7 @@ class ProduceService:
         return produced
 
     @staticmethod
-    async def finish(results: Sequence[Produced], timeout_s: float) -> None:
+    async def wait_for_replicas(results: Sequence[Produced], timeout_s: float) -> None:
         """Wait until every partition's records are committed. If that is not known in time, `error` has the reason."""
         waiting = [each.done for each in results if each.done is not None]
         if not waiting:
@@ -171,8 +170,8 @@ class ProduceService:
                 _settle(each, timeout_s)
 
 
-def when_finished(results: Sequence[Produced], timeout_s: float, finished: Callable[[], None]) -> None:
-    """Do the same as `ProduceService.finish` without a task; `finished` is called once."""
+def call_when_replicated(results: Sequence[Produced], timeout_s: float, finished: Callable[[], None]) -> None:
+    """Do the same as `ProduceService.wait_for_replicas` without a task; `finished` is called once."""
     waiting = [each.done for each in results if each.done is not None and not each.done.done()]
     left = len(waiting)
 

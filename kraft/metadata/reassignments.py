@@ -48,7 +48,7 @@ def alter_reassignments(draft: Draft, request: AlterPartitionReassignments) -> C
         try:
             topic_id, partition = draft.known_partition(wanted.topic, wanted.partition)
             if wanted.replicas:
-                _begin(draft, topic_id, partition, wanted)
+                _start_reassignment(draft, topic_id, partition, wanted)
             else:
                 _cancel(draft, topic_id, partition, wanted)
         except MetadataError as error:
@@ -57,7 +57,7 @@ def alter_reassignments(draft: Draft, request: AlterPartitionReassignments) -> C
     return draft.result(ReassignmentsAltered(partitions=tuple(altered)))
 
 
-def _begin(draft: Draft, topic_id: UUID, partition: PartitionRegistration, wanted: Reassignment) -> None:
+def _start_reassignment(draft: Draft, topic_id: UUID, partition: PartitionRegistration, wanted: Reassignment) -> None:
     """Begin a reassignment, or replace the present one. Replicas that the present one was adding are removed at once,
     unless they are still wanted or are in the ISR or ELR.
     """

@@ -69,14 +69,14 @@ class BatchExecutor(TaskExecutor):
             messages = [as_message(records[each], dispatcher, 1) for each in offsets]
             errors = await self._call(messages)
             if errors:
-                self._tell(messages, errors)
+                self._report_results(messages, errors)
             else:
                 self._route.batch_succeeded(dispatcher, offsets)
         finally:
             self.busy = 0
 
     def _take(self) -> list[HandlerCall]:
-        first, self._alone = self._alone or self._dispatcher.begin(), None
+        first, self._alone = self._alone or self._dispatcher.begin_call(), None
         if first is None:
             return []
         runs = [first]
@@ -86,7 +86,7 @@ class BatchExecutor(TaskExecutor):
 
     def _fill(self, runs: list[HandlerCall]) -> None:
         """Add first attempts to a batch, until a record is due that has failed before."""
-        while len(runs) < self._most and (run := self._dispatcher.begin()) is not None:
+        while len(runs) < self._most and (run := self._dispatcher.begin_call()) is not None:
             if run.attempt > 1:
                 self._alone = run
                 return
@@ -99,7 +99,7 @@ class BatchExecutor(TaskExecutor):
             record = dispatcher.here(run.offset) or await read(dispatcher, run)
             if record is not None:
                 messages.append(as_message(record, dispatcher, run.attempt))
-        self._tell(messages, await self._call(messages))
+        self._report_results(messages, await self._call(messages))
 
     async def _call(self, messages: Sequence[Message]) -> Sequence[BaseException | None]:
         """Call the handler. Returns the error of each message, or nothing if all have succeeded."""
@@ -124,7 +124,7 @@ class BatchExecutor(TaskExecutor):
             counts.called(perf_counter_ns() - began_ns)
         return errors
 
-    def _tell(self, messages: Sequence[Message], errors: Sequence[BaseException | None]) -> None:
+    def _report_results(self, messages: Sequence[Message], errors: Sequence[BaseException | None]) -> None:
         """Report the results. After the first failure of a key, its later records are retried, too, to keep their
         order.
         """

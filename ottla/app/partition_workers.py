@@ -101,7 +101,7 @@ class PartitionWorkers:
         self.is_late = False
         """Whether a handler has not finished in time, so that a thread may still be running."""
 
-    def begin(self, member: ConsumerPort) -> None:
+    def set_member(self, member: ConsumerPort) -> None:
         """Work for a new member of the group."""
         self._member, self.failed = member, asyncio.get_running_loop().create_future()
 

@@ -104,7 +104,7 @@ class RecordExecutor:
         dispatcher, call, task = self._dispatcher, self._caller.call, asyncio.current_task()
         assert task is not None, "runs in a task"
         while not self._closed:
-            run = dispatcher.begin()
+            run = dispatcher.begin_call()
             if run is None:
                 woken = asyncio.Event()
                 self._idle.append(woken)

@@ -32,7 +32,7 @@ class RequestReply:
         """Send a request and return the decoded reply. Raises NoAnswerError, or PayloadError for an invalid reply."""
         async with self._beginning:
             if self._reading is None:
-                await self._begin()
+                await self._open_reply_topic()
         number = uuid.uuid4().bytes
         found = self._open[number] = asyncio.get_running_loop().create_future()
         headers = [(REPLY_TOPIC, self._topic.encode()), (REPLY_PARTITION, FIRST_PARTITION), (CORRELATION, number)]
@@ -53,7 +53,7 @@ class RequestReply:
             self._reading.cancel()
             await asyncio.wait([self._reading])
 
-    async def _begin(self) -> None:
+    async def _open_reply_topic(self) -> None:
         await self._cluster.make_topic(self._topic, None)
         self._next = await self._cluster.logs.end(self._topic, 0)
         work = through_outages(f"replies in {self._topic} cannot be read", self._read)

@@ -121,7 +121,7 @@ class GroupWorker:
         await self._make_topics()
         topics = subscribed_topics(self._subscriptions)
         member = self._member = await self._cluster.join(self._group, topics)
-        self.partitions.begin(member)
+        self.partitions.set_member(member)
         try:
             await member.subscribe(topics, listener=self.partitions)
         except BaseException:

@@ -67,7 +67,7 @@ def reassign(
         async with Admin(bootstrap) as admin:
             planned = moves is None
             wanted = await _planned(admin, topic, move_off, replication_factor) if planned else moves
-            rows = await _begin(admin, wanted or {})
+            rows = await _start_moves(admin, wanted or {})
             if wait:
                 await _wait(admin, await _awaited(admin, rows, topic, planned=planned))
             return rows
@@ -87,7 +87,7 @@ def _by_hand(topic: str, partition: int | None, replicas: str, *, cancel: bool) 
     return {(topic, partition): _ids(replicas)}
 
 
-async def _begin(admin: "Admin", moves: Moves) -> list[dict[str, Any]]:
+async def _start_moves(admin: "Admin", moves: Moves) -> list[dict[str, Any]]:
     answers = await admin.reassign_many(moves) if moves else []
     return [
         {

@@ -32,7 +32,7 @@ class GroupOffsets:
         self._begun = 0
         self._done = 0
 
-    def begin(self) -> int:
+    def next_commit_number(self) -> int:
         """Return a sequence number for a commit of the current offsets. Commits with lower numbers are then no longer
         sent.
         """
@@ -42,12 +42,12 @@ class GroupOffsets:
     async def commit(
         self, offsets: Mapping[TopicPartition, OffsetAndMetadata], who: CommitAs, max_wait_s: float, number: int = 0
     ) -> bool:
-        """Commit offsets durably. `number`: from `begin`. Returns False, without a commit, if a later number was
-        already committed.
+        """Commit offsets durably. `number`: from `next_commit_number`. Returns False, without a commit, if a later
+        number was already committed.
 
         Raises BrokerError for the first failure, NoBrokerError.
         """
-        number = number or self.begin()
+        number = number or self.next_commit_number()
         request = pb.CommitOffsetsRequest(
             group_id=self._group_id,
             member_epoch=who.epoch if who.epoch >= 0 else None,

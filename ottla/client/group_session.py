@@ -251,7 +251,7 @@ class GroupSession:
 
     async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
         """Commit offsets. Raises the first BrokerError, NotMemberError, or NoBrokerError."""
-        await self._commit(offsets, COMMIT_MAX_WAIT_S, self.offsets.begin())
+        await self._commit(offsets, COMMIT_MAX_WAIT_S, self.offsets.next_commit_number())
 
     async def committed(
         self, partitions: Collection[TopicPartition], max_wait_s: float = COMMIT_MAX_WAIT_S
@@ -305,14 +305,14 @@ class GroupSession:
     async def _auto_commit(self, max_wait_s: float) -> None:
         if self._commit_every_s is None or not self._may_commit:
             return
-        await self._quietly(self._uncommitted(), max_wait_s, self.offsets.begin())
+        await self._quietly(self._uncommitted(), max_wait_s, self.offsets.next_commit_number())
 
     def _commit_in_background(self, now_s: float) -> None:
         assert self._commit_every_s is not None
         self._next_commit_s = now_s + self._commit_every_s
         offsets = self._uncommitted()
         if offsets and self._may_commit:
-            work = self._quietly(offsets, self._commit_every_s, self.offsets.begin())
+            work = self._quietly(offsets, self._commit_every_s, self.offsets.next_commit_number())
             self._background.spawn(work)
 
     async def _quietly(

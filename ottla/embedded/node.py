@@ -41,7 +41,7 @@ class EmbeddedNode:
         """The running node, or None."""
         return self._node
 
-    def begin(self) -> None:
+    def launch(self) -> None:
         """Start the node."""
         assert self._task is None, f"node {self.node_id} is already running"
         context = contextvars.copy_context()

@@ -127,7 +127,7 @@ class EmbeddedNodes:
         """Start nodes, and wait until they serve."""
         starting = [self._nodes[node] for node in nodes if self._nodes[node].node is None]
         for each in starting:
-            each.begin()
+            each.launch()
         if len(self.reachable) <= len(self._nodes) // 2:
             return
         # A node that another fault disconnects may not serve before that fault ends.
@@ -181,7 +181,7 @@ class EmbeddedNodes:
 
     def intercept(self, interception: Interception) -> None:
         """Intercept responses to Kafka clients."""
-        self._interceptions.begin(interception)
+        self._interceptions.activate(interception)
 
     def let_through(self, interception: Interception) -> None:
         """Remove an interception."""

@@ -59,7 +59,7 @@ class ActiveFault(Generic[F]):
         """Start the fault. If it does not take effect, heal it and raise."""
         self._nodes.note(self._what)
         try:
-            await self._fault.begin()
+            await self._fault.inject()
         except BaseException:
             await self._fault.end()
             raise

@@ -1,6 +1,6 @@
 """The faults that can be injected into a cluster.
 
-`begin` returns when the fault has taken effect, `end` when the cluster has recovered from it. Both need a majority of
+`inject` returns when the fault has taken effect, `end` when the cluster has recovered from it. Both need a majority of
 nodes that can reach each other; without one there is no leader, and they return without waiting. `strike` injects a
 fault and does not wait for its effect. The schedules of simulated clusters use it (`schedules.py`).
 """
@@ -23,7 +23,7 @@ class Fault(Protocol):
         """Inject the fault. Raises FaultUnavailableError."""
         ...
 
-    async def begin(self) -> None:
+    async def inject(self) -> None:
         """Inject the fault, and wait until it has taken effect. Raises FaultUnavailableError, TimedOutError."""
         ...
 
@@ -42,7 +42,7 @@ class Kill:
     async def strike(self) -> None:
         await self._nodes.kill(*self._victims)
 
-    async def begin(self) -> None:
+    async def inject(self) -> None:
         """Kill the nodes, and wait until other nodes lead their partitions."""
         await self.strike()
         await led_by_others(self._nodes, self._victims)
@@ -64,7 +64,7 @@ class PowerCut:
     async def strike(self) -> None:
         await self._nodes.cut_power(*self._victims)
 
-    async def begin(self) -> None:
+    async def inject(self) -> None:
         """Cut the power."""
         await self.strike()
 
@@ -84,7 +84,7 @@ class Pause:
     async def strike(self) -> None:
         self._nodes.pause(self._victim)
 
-    async def begin(self) -> None:
+    async def inject(self) -> None:
         """Pause the node, and wait until other nodes lead its partitions."""
         await self.strike()
         await led_by_others(self._nodes, [self._victim])
@@ -107,7 +107,7 @@ class Isolate:
         for way in self._ways:
             self._nodes.cut(*way)
 
-    async def begin(self) -> None:
+    async def inject(self) -> None:
         """Cut the node off, and wait until other nodes lead its partitions."""
         await self.strike()
         await led_by_others(self._nodes, [self._victim])
@@ -130,7 +130,7 @@ class Cut:
         for way in both_ways(self._ends[0], self._ends):
             self._nodes.cut(*way)
 
-    async def begin(self) -> None:
+    async def inject(self) -> None:
         """Cut the connection."""
         await self.strike()
 
@@ -152,7 +152,7 @@ class Slow:
     async def strike(self) -> None:
         self._add(self._by_s)
 
-    async def begin(self) -> None:
+    async def inject(self) -> None:
         """Add the delay."""
         await self.strike()
 
@@ -176,7 +176,7 @@ class FullDisk:
     async def strike(self) -> None:
         self._nodes.fill_disk(self._victim)
 
-    async def begin(self) -> None:
+    async def inject(self) -> None:
         """Fill the disk."""
         await self.strike()
 
@@ -201,7 +201,7 @@ class Intercept:
     async def strike(self) -> None:
         self._nodes.intercept(self._interception)
 
-    async def begin(self) -> None:
+    async def inject(self) -> None:
         """Start to intercept requests."""
         await self.strike()
 

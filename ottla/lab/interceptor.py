@@ -32,7 +32,7 @@ class Interceptions:
         self._listeners[node_id] = (listener, node)
         return self._before(node)
 
-    def begin(self, interception: Interception) -> None:
+    def activate(self, interception: Interception) -> None:
         """Activate an interception. It takes precedence over older ones."""
         self._live.insert(0, interception)
         self._exchange()
@@ -113,17 +113,17 @@ class _Produce:
         self._node = node
         self._live = live
 
-    def begin(
+    def handle_produce(
         self, client: Client, header: RequestHeader, frame: memoryview, slot: ResponseSlot, close: Callable[[], None]
     ) -> Coroutine[Any, Any, None] | None:
         """Begin a Produce request at the node, or refuse it as the interception demands."""
         met = _met(self._live, header)
         if met is None:
-            return self._node.begin(client, header, frame, slot, close)
+            return self._node.handle_produce(client, header, frame, slot, close)
         if met.reply.error is None:
             met.count += 1
             held = _HeldSlot(slot, met.reply.delay_s, client)
-            return self._node.begin(client, header, frame, held, close)
+            return self._node.handle_produce(client, header, frame, held, close)
         refused = _refused(met, met.reply.error, header, frame)
         if _read(ProduceRequest, header, frame).acks:
             slot.answer([refused])
@@ -155,7 +155,7 @@ class _HeldSlot:
 class _AllPolls:
     """An IdlePollResponder that answers no poll itself, so that all polls pass through the Interceptor."""
 
-    def begin(self, _poll: IdlePoll, _frame: memoryview, _asker: PollingClient) -> None:
+    def wait_for_records(self, _poll: IdlePoll, _frame: memoryview, _asker: PollingClient) -> None:
         """Do nothing: the poll takes the normal path."""
 
 

@@ -81,7 +81,7 @@ class PartitionState(NamedTuple):
 class Dispatcher:
     """Owns a partition from `claim` on, as long as `run` runs.
 
-    The caller gets the next call of a handler from `begin`, and reports the result of each.
+    The caller gets the next call of a handler from `begin_call`, and reports the result of each.
     """
 
     def __init__(
@@ -160,16 +160,16 @@ class Dispatcher:
         self.buffered.keep(records if needs_all else [each for each in records if engine.needs(each.offset)])
         self._notice()
 
-    def begin(self) -> HandlerCall | None:
+    def begin_call(self) -> HandlerCall | None:
         """Return the next call of a handler; None if every record has to wait: see `wait`."""
-        run = self._engine.begin(self._clock.now_ms())
-        if self._engine.has_acts:
+        run = self._engine.begin_call(self._clock.now_ms())
+        if self._engine.has_actions:
             self._to_write.set()
         return run
 
     @property
     def next_batch_size(self) -> int:
-        """How many records `begin_batch` would return. If there are none, `begin` may still return some."""
+        """How many records `begin_batch` would return. If there are none, `begin_call` may still return some."""
         return self._engine.next_batch_size
 
     def begin_batch(self) -> range:
@@ -183,9 +183,10 @@ class Dispatcher:
         self._notice()
 
     async def wait(self) -> None:
-        """Wait until `begin` may have a new call."""
+        """Wait until `begin_call` may have a new call."""
         due_ms = self._engine.next_due_ms
-        # While all handlers are busy, or after the last call, nobody calls `begin`. So return once for each due time.
+        # While all handlers are busy, or after the last call, nobody calls `begin_call`. So return once for each due
+        # time.
         woken_ms = min(self._woken_ms, self._clock.now_ms())
         await self._clock.wait(self._changed, due_ms if due_ms > woken_ms else NEVER_MS)
         self._changed.clear()
@@ -219,7 +220,7 @@ class Dispatcher:
         """Report that a record was handled."""
         self._engine.succeeded(offset)
         self.buffered.release((offset,))
-        if self._engine.has_acts:
+        if self._engine.has_actions:
             self._to_write.set()
 
     def failed(self, offset: int, reason: FailureReason, failure: Failure) -> int | None:
@@ -311,7 +312,7 @@ class Dispatcher:
         """Wait until everything decided so far is written. Returns False if `run` has ended, so that this
         is unknown.
         """
-        while not self._ended and (self._engine.has_acts or self._writes):
+        while not self._ended and (self._engine.has_actions or self._writes):
             self._settled.clear()
             await self._settled.wait()
         return not self._ended
@@ -328,13 +329,13 @@ class Dispatcher:
         await (await self._retry_log.send(RetryLogRecord(RetryRecordType.LEFT)))
 
     def _notice(self) -> None:
-        if self._engine.has_acts:
+        if self._engine.has_actions:
             self._to_write.set()
         self._changed.set()
 
     def _forget(self, offset: int) -> None:
         """Release a record's memory once it is finished or in the retry log."""
-        if self._engine.has_acts:
+        if self._engine.has_actions:
             self._to_write.set()
         if not self._engine.needs(offset):
             self.buffered.release((offset,))
@@ -459,7 +460,7 @@ class Dispatcher:
         # The user who redrove them may not have written this decision yet.
         back = set(engine.redriven_dead_letters)
         await self._dead_letters.decide(DeadLetterVerdict.REDRIVEN, sorted(back))
-        await retry_log.claim_anew(engine.position()[0])
+        await retry_log.renew_claim(engine.position()[0])
         if engine.redriven_dead_letters != back:
             # More dead letters were redriven since. If their records were deleted now, they might be redriven twice.
             return

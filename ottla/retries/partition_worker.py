@@ -83,7 +83,7 @@ class PartitionWorker:
         self,
         source: SourcePartition,
         settings: DispatchSettings,
-        holder: PartitionOwner,
+        owner: PartitionOwner,
         logs: Logs,
         dead_letters: DeadLetterTopic,
         clock: DueClock,
@@ -92,7 +92,7 @@ class PartitionWorker:
         """drain_s: how long running handlers may take to finish when they have to stop."""
         self.source = source
         self._settings = settings
-        self._owner = holder
+        self._owner = owner
         self._logs = logs
         self._dead_letters = dead_letters
         self._clock = clock
@@ -238,11 +238,11 @@ class PartitionWorker:
         if found is None:
             return
         dispatcher, offset = found
-        hands = self._owner.open(dispatcher, offset)
-        self._dispatcher, self._executor, self._former = dispatcher, hands, None
+        executor = self._owner.open(dispatcher, offset)
+        self._dispatcher, self._executor, self._former = dispatcher, executor, None
         max_wait_s = self._drain_s
         try:
-            await run_until_first_ends(dispatcher.run(), self._wake(dispatcher, hands), _raise(hands))
+            await run_until_first_ends(dispatcher.run(), self._wake(dispatcher, executor), _raise(executor))
         except asyncio.CancelledError:
             if cancelled_by_us():
                 # A caller that wants the handlers to finish has called `leave` before.
@@ -251,7 +251,7 @@ class PartitionWorker:
         finally:
             # It refers to this object. Without the reference cycle, a node frees the memory of its records at once.
             self._dispatcher, self._former = None, dispatcher if max_wait_s else None
-            await hands.drain(max_wait_s)
+            await executor.drain(max_wait_s)
             self._executor = None
             if not self._leaving.is_set():
                 self._owner.close()
@@ -271,11 +271,11 @@ class PartitionWorker:
         await dispatcher.claim(position, f"{self._owner.member_id}/{self._claims}", topic_id)
         return dispatcher, position[0]
 
-    async def _wake(self, dispatcher: Dispatcher, hands: Executor) -> None:
-        hands.wake()
+    async def _wake(self, dispatcher: Dispatcher, executor: Executor) -> None:
+        executor.wake()
         while True:
             await dispatcher.wait()
-            hands.wake()
+            executor.wake()
 
 
 def _may_pass(error: BaseException) -> bool:
@@ -283,5 +283,5 @@ def _may_pass(error: BaseException) -> bool:
     return isinstance(error, OttlaError) or is_outage(error)
 
 
-async def _raise(hands: Executor) -> None:
-    await hands.failed
+async def _raise(executor: Executor) -> None:
+    await executor.failed

@@ -52,7 +52,7 @@ class RetryLog:
         self._claim_seen = self._claimed_at
         return retry_state
 
-    async def claim_anew(self, committed: int) -> None:
+    async def renew_claim(self, committed: int) -> None:
         """Write a new claim, so that the log is valid without the records before it. Returns when the task that waits
         for `redriven` has seen everything written before.
         """

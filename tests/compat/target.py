@@ -137,7 +137,7 @@ class Target:
         return self._first()
 
     def leader(self, topic: str, partition: int = 0) -> tuple[str, int]:
-        """Who leads a partition."""
+        """Return the node that leads a partition."""
         found = self.metadata(topic)
         leads = next(each.leader_id for each in found.topics[0].partitions if each.partition_index == partition)
         return next((each.host, each.port) for each in found.brokers if each.node_id == leads)
@@ -148,7 +148,7 @@ class Target:
         return next((each.host, each.port) for each in self.metadata().brokers if (each.host, each.port) != leads)
 
     def coordinator(self, group: str) -> tuple[str, int]:
-        """Who coordinates a group, once somebody does."""
+        """Return the node that coordinates a group, once somebody does."""
         found: list[tuple[str, int]] = []
 
         def known() -> bool:

@@ -1,9 +1,9 @@
-"""`make fuzz`: strangers' bytes at the Kafka door, under a coverage-guided fuzzer, and calls at the gRPC door.
+"""`make fuzz`: strangers' bytes at the Kafka listener, under a coverage-guided fuzzer, and calls at the gRPC listener.
 
     python -m tests.fuzz.run --count 1000000 [--only dispatch] [--seed 1]
 
 The first begins from every message in every version, filled at random. What a target does not survive is kept in
-tests/fuzz/crashes and is a test from then on. The second is `grpc_door`.
+tests/fuzz/crashes and is a test from then on. The second is `grpc_listener`.
 """
 
 import argparse
@@ -13,7 +13,7 @@ import time
 
 from tests.fuzz.targets import TARGETS
 
-GRPC_LISTENER = "grpc_door"
+GRPC_LISTENER = "grpc_listener"
 
 
 def main() -> int:
@@ -31,7 +31,7 @@ def main() -> int:
 
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser()
-    parser.add_argument("--count", type=int, default=1_000_000, help="inputs, for each door")
+    parser.add_argument("--count", type=int, default=1_000_000, help="inputs, for each listener")
     parser.add_argument("--only", default="", help="part of a target's name")
     parser.add_argument("--seed", type=int, default=1)
     return parser.parse_args()

@@ -223,7 +223,7 @@ def dispatch(data: bytes) -> None:
         client = Client(ANYBODY._replace(client_id=header.client_id), header.api_version)
         if header.api_key == ApiKey.PRODUCE:
             slot: Any = _Slot()
-            dispatcher.produce.begin(client, header, frame, slot, lambda: None)
+            dispatcher.produce.handle_produce(client, header, frame, slot, lambda: None)
             return
         if header.api_key == ApiKey.API_VERSIONS:
             dispatcher.api_versions(header, frame)

@@ -1,4 +1,4 @@
-"""A little of the gRPC door's fuzzer in every test run."""
+"""A little of the gRPC listener's fuzzer in every test run."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Members of groups, of both doors, and the account of what each has read."""
+"""Members of groups, of both listeners, and the account of what each has read."""
 
 import asyncio
 import random

@@ -85,7 +85,7 @@ async def read_all(bootstrap: str, topic: str, count: int) -> list[tuple[int, in
 
 
 async def leader(admin: Admin, topic: str) -> int:
-    """Who leads partition 0; waits for one."""
+    """Return the node that leads partition 0; waits for one."""
     async with asyncio.timeout(LIMIT_S):
         while True:
             found = (await admin.topics([topic]))[0].partitions[0].leader_id

@@ -141,7 +141,7 @@ class Network:
 
     @property
     def bootstrap(self) -> str:
-        """All gRPC doors."""
+        """All gRPC listeners."""
         return ",".join(host.grpc for host in self.hosts.values())
 
     def isolate(self, node_id: int) -> None:

@@ -195,7 +195,7 @@ def test_a_senseless_sequence_is_refused_and_the_stream_goes_on(
     play(story)
 
 
-def test_an_empty_request_is_a_sign_of_life(play: Play) -> None:
+def test_an_empty_request_is_a_heartbeat(play: Play) -> None:
     """Both ways: a proxy that hears nothing ends the call."""
 
     async def story(_: Any, log: Any) -> None:

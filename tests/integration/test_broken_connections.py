@@ -19,7 +19,7 @@ SESSION_S = 300
 """Longer than anything here may take: nobody is out because a session is over."""
 
 POLLS = 15
-"""Of 0.2 s each: then it has given signs of life often enough for it to be known when the next one is due."""
+"""Of 0.2 s each: then it has given heartbeats often enough for it to be known when the next one is due."""
 
 OVER_GRPC = f"""
 import asyncio, sys

@@ -92,7 +92,7 @@ def kill_coordinators(cluster: LocalCluster, times: int) -> None:
 
 
 def coordinator(cluster: LocalCluster) -> int:
-    """Who coordinates the group, once somebody does."""
+    """Return the node that coordinates the group, once somebody does."""
     target = Target(kafka_addresses(cluster), "groups")
     try:
         host, port = target.coordinator(GROUP)

@@ -47,7 +47,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 def test_the_last_of_three_nodes_says_who_is_missing(own_cluster: LocalCluster) -> None:
-    """Both doors say the same, also when the others are back."""
+    """Both listeners say the same, also when the others are back."""
     last = own_cluster.nodes[2]
 
     async def run() -> None:

@@ -1,5 +1,5 @@
-"""The Kafka door with every number and text of every request at its extremes, one at a time: no bug of ours, and a node
-that serves on.
+"""The Kafka listener with every number and text of every request at its extremes, one at a time: no bug of ours, and a
+node that serves on.
 """
 
 import asyncio

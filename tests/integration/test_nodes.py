@@ -144,7 +144,7 @@ def test_a_second_sigterm_ends_a_node_at_once(tmp_path: Path, port: int) -> None
     assert processes.wait_gone(node, 5)
 
 
-def test_garbage_at_every_door_is_survived(single: LocalCluster) -> None:
+def test_garbage_at_every_listener_is_survived(single: LocalCluster) -> None:
     peer = single.node(1).addresses()["PEER"]
     for address in (single.node(1).grpc, peer):
         host, _, number = address.partition(":")
@@ -154,7 +154,7 @@ def test_garbage_at_every_door_is_survived(single: LocalCluster) -> None:
     asyncio.run(single.wait_serving([1]))
 
 
-def test_a_client_at_the_peer_door_is_told_so(single: LocalCluster) -> None:
+def test_a_client_at_the_peer_listener_is_told_so(single: LocalCluster) -> None:
     with grpc.insecure_channel(single.node(1).addresses()["PEER"]) as channel:
         call: Any = channel.unary_unary("/ottla.peer.v1.PeerService/Controller")
         with pytest.raises(grpc.RpcError) as refused:

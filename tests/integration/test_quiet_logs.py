@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 TOPIC = "t"
 LIMIT_S = 60.0
-SENDS_FOR_EVER = """
+SENDS_FOREVER = """
 import asyncio, sys, ottla
 async def main():
     async with ottla.Producer(sys.argv[1]) as producer, ottla.Consumer(sys.argv[1]) as consumer:
@@ -47,7 +47,7 @@ def test_clients_that_die_while_they_wait_for_replicas(own_cluster: LocalCluster
     leads = asyncio.run(prepare())
     others = [node.node_id for node in own_cluster.nodes if node.node_id != leads]
     clients = [
-        subprocess.Popen([sys.executable, "-c", SENDS_FOR_EVER, own_cluster.bootstrap], stdout=subprocess.PIPE)
+        subprocess.Popen([sys.executable, "-c", SENDS_FOREVER, own_cluster.bootstrap], stdout=subprocess.PIPE)
         for _ in range(2)
     ]
     for client in clients:

@@ -1,4 +1,4 @@
-"""Consumer groups of the SDK, and groups with members of both doors, against real processes."""
+"""Consumer groups of the SDK, and groups with members of both listeners, against real processes."""
 
 import asyncio
 import json
@@ -109,7 +109,7 @@ def test_a_killed_member_is_replaced_within_the_session_timeout(cluster: LocalCl
     asyncio.run(run())
 
 
-def test_members_of_both_doors_share_a_group_and_read_every_record_once(cluster: LocalCluster) -> None:
+def test_members_of_both_listeners_share_a_group_and_read_every_record_once(cluster: LocalCluster) -> None:
     async def run() -> None:
         topic = group = "mixed"
         async with Admin(cluster.bootstrap) as admin:
@@ -136,7 +136,7 @@ def test_members_of_both_doors_share_a_group_and_read_every_record_once(cluster:
     asyncio.run(run())
 
 
-def test_cooperative_members_of_both_doors_share_a_group(cluster: LocalCluster) -> None:
+def test_cooperative_members_of_both_listeners_share_a_group(cluster: LocalCluster) -> None:
     async def run() -> None:
         topic = group = "mixed-cooperative"
         async with Admin(cluster.bootstrap) as admin:
@@ -177,7 +177,7 @@ def test_kafka_python_and_librdkafka_and_the_sdk_share_a_group(cluster: LocalClu
     asyncio.run(run())
 
 
-def test_positions_of_one_door_are_those_of_the_other(cluster: LocalCluster) -> None:
+def test_positions_of_one_listener_are_those_of_the_other(cluster: LocalCluster) -> None:
     async def run() -> None:
         topic = group = "positions"
         where = TopicPartition(topic, 0)

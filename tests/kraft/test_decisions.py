@@ -69,12 +69,12 @@ def test_requests_complete_although_the_metadata_keeps_changing() -> None:
         cluster = SimCluster(2)
         broker = await _controller(cluster)
 
-        async def change_for_ever() -> None:
+        async def change_forever() -> None:
             epoch = broker.image.brokers[broker.node_id].broker_epoch
             while True:
                 await broker.controller.submit(AllocateProducerIds(node_id=broker.node_id, broker_epoch=epoch))
 
-        restless = asyncio.create_task(change_for_ever())
+        restless = asyncio.create_task(change_forever())
         request = CreateTopics(topics=(NewTopic(name="t", partitions=3, replication_factor=3),))
         async with asyncio.timeout(5):
             await broker.controller.submit(request)

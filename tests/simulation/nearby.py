@@ -1,4 +1,4 @@
-"""Readers that are sent to the replica in their rack, as clients of the Kafka door are (KIP-392)."""
+"""Readers that are sent to the replica in their rack, as clients of the Kafka listener are (KIP-392)."""
 
 import asyncio
 import random
@@ -33,7 +33,7 @@ class NearbyReader:
         self._rng = cluster.stream(f"reader {partition} in rack {home}")
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Read on until told to stop, and begin anew now and then."""
+        """Read on until told to stop, and begin again now and then."""
         rng = self._rng
         while not stop.is_set():
             broker = self._broker(rng)

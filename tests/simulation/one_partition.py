@@ -22,8 +22,8 @@ def batch(value: bytes) -> bytes:
 
 
 async def produce(broker: Broker, acks: int, timeout_s: float, value: bytes = b"x") -> None:
-    results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, batch(value))], acks)
-    await ProduceService.finish(results, timeout_s)
+    results = broker.produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch(value))], acks)
+    await ProduceService.wait_for_replicas(results, timeout_s)
     if results[0].error is not None:
         raise results[0].error
 
@@ -48,7 +48,7 @@ def new_isr(cluster: SimCluster) -> tuple[int, ...]:
 
 
 async def leading(cluster: SimCluster) -> Broker:
-    """Who leads partition 0, once it knows."""
+    """Return the node that leads partition 0, once it knows."""
 
     def found() -> Broker | None:
         broker = cluster.node(leader_id(cluster) or 1).broker

@@ -1,4 +1,4 @@
-"""Topics that are deleted and made anew under the same name, under faults: identity is the topic's id (I8).
+"""Topics that are deleted and recreated under the same name, under faults: identity is the topic's id (I8).
 
 Clients go by name, so a client may write to the old topic while the new one is there already. What must hold goes by
 id: what was acknowledged under an id is in that topic's log, and nothing is in it that was not written under its id.
@@ -109,11 +109,11 @@ async def _send(cluster: SimCluster, broker: Broker, lives: Lives, value: str) -
     builder = BatchBuilder()
     builder.append(cluster.wall_ms(), None, value.encode())
     topic_id = _id(broker)
-    results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, builder.build())], ACKS_ALL)
+    results = broker.produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, builder.build())], ACKS_ALL)
     if topic_id is None or results[0].error is not None:
         return
     lives.sent.setdefault(topic_id, set()).add(value)
-    await ProduceService.finish(results, 1.0)
+    await ProduceService.wait_for_replicas(results, 1.0)
     if results[0].error is None:
         lives.acked.setdefault(topic_id, {})[value] = results[0].base_offset
 

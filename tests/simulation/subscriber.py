@@ -1,4 +1,4 @@
-"""Readers by subscription, as clients of the gRPC door are: what they are not told they never learn."""
+"""Readers by subscription, as clients of the gRPC listener are: what they are not told they never learn."""
 
 import asyncio
 

@@ -25,7 +25,7 @@ def _is_led(cluster: SimCluster, partition: int) -> bool:
         return False
 
 
-async def _keep_house(cluster: SimCluster) -> None:
+async def _run_housekeeping(cluster: SimCluster) -> None:
     rng = cluster.stream("checkpoints")
     while True:
         for broker in cluster.brokers():
@@ -56,7 +56,7 @@ def test_a_checkpoint_that_syncs_first_holds_up_no_acknowledgement(seed: int) ->
         await peace(cluster, PARTITIONS)
         for partition in range(PARTITIONS):
             await until(lambda at=partition: _is_led(cluster, at), 10, "a leader that serves")
-        housekeeping = asyncio.create_task(_keep_house(cluster))
+        housekeeping = asyncio.create_task(_run_housekeeping(cluster))
         async with asyncio.TaskGroup() as tasks:
             for partition in range(PARTITIONS):
                 tasks.create_task(_produce(cluster, partition))

@@ -47,7 +47,7 @@ async def produce(cluster: SimCluster, broker: Broker, value: bytes) -> None:
 
 
 async def leading(cluster: SimCluster) -> Broker:
-    """Who leads the topic, once all nodes serve and their clocks agree."""
+    """Return the node that leads the topic, once all nodes serve and their clocks agree."""
 
     def all_serve() -> bool:
         brokers = cluster.brokers()
@@ -67,8 +67,8 @@ def batch_of(value: bytes, timestamp_ms: int) -> bytes:
 
 async def send(broker: Broker, batch: bytes) -> int:
     """Returns its offset."""
-    results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, batch)], ACKS_ALL)
-    await ProduceService.finish(results, 5.0)
+    results = broker.produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch)], ACKS_ALL)
+    await ProduceService.wait_for_replicas(results, 5.0)
     if results[0].error is not None:
         raise results[0].error
     return results[0].base_offset

@@ -24,8 +24,8 @@ async def write(cluster: SimCluster, partition: int, records: int) -> Broker:
         builder = BatchBuilder()
         builder.append(cluster.wall_ms(), None, b"x")
         batches = PartitionBatches(TOPIC, partition, builder.build())
-        results = leader.produce.begin(ANYBODY, [batches], ACKS_ALL)
-        await ProduceService.finish(results, 10)
+        results = leader.produce.append_records(ANYBODY, [batches], ACKS_ALL)
+        await ProduceService.wait_for_replicas(results, 10)
         assert results[0].error is None
     return leader
 

@@ -264,9 +264,9 @@ def test_a_leader_that_dies_is_replaced_in_a_third_of_a_second() -> None:
         await cluster.node(old_id).kill()
         while True:
             for broker in cluster.brokers():
-                results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"y"))], ACKS_ALL)
+                results = broker.produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"y"))], ACKS_ALL)
                 if results[0].error is None:
-                    await ProduceService.finish(results, 5.0)
+                    await ProduceService.wait_for_replicas(results, 5.0)
                     if results[0].error is None:
                         took_s = loop.time() - died_s
                         await cluster.stop()

@@ -49,7 +49,7 @@ def _serves(node: SimNode) -> bool:
 
 
 async def _one_cluster_only(cluster: SimCluster) -> None:
-    """Watch it for ever."""
+    """Watch it forever."""
     seen: set[str] = set()
     while True:
         seen |= _clusters(cluster)
@@ -220,7 +220,7 @@ def test_nodes_that_come_back_at_another_address_are_let_in(moved: tuple[int, ..
 
 @pytest.mark.parametrize("seed", range(histories(30)))
 def test_nodes_find_each_other_whoever_has_moved_and_starts_first(seed: int) -> None:
-    """Issue 25, row 11: a node heard the leader that had found it, could not answer it, and stayed out for ever."""
+    """Issue 25, row 11: a node heard the leader that had found it, could not answer it, and stayed out forever."""
 
     async def work(cluster: SimCluster) -> None:
         rng = cluster.stream("moves")

@@ -168,7 +168,7 @@ def test_the_next_controller_finishes_a_fencing(monkeypatch: pytest.MonkeyPatch)
     settle = QuorumController._settle_some
     stuck: list[QuorumController] = []
 
-    async def for_ever(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
+    async def forever(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
         if isinstance(request, SettleBroker) and self in stuck:
             await asyncio.Event().wait()
         await settle(self, request)
@@ -178,7 +178,7 @@ def test_the_next_controller_finishes_a_fencing(monkeypatch: pytest.MonkeyPatch)
         controller, dies = await _with_many(cluster, partitions=1800, replication_factor=2)
         first = controller.node_id
         stuck.append(controller.controller)
-        monkeypatch.setattr(QuorumController, "_settle_some", for_ever)
+        monkeypatch.setattr(QuorumController, "_settle_some", forever)
         await cluster.node(dies).kill()
         await until(lambda: dies in _fenced(controller), 10, "its fencing")
         # Some of the 700 that are left are not the first controller's, whose own fencing would settle those.

@@ -20,8 +20,8 @@ RECORDS = 10
 
 async def produce(cluster: SimCluster, broker: Broker) -> None:
     old = batch(b"x" * 200_000, timestamp_ms=cluster.wall_ms() - MONTH_MS)
-    results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, old)], ACKS_ALL)
-    await ProduceService.finish(results, 5.0)
+    results = broker.produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, old)], ACKS_ALL)
+    await ProduceService.wait_for_replicas(results, 5.0)
     assert results[0].error is None
 
 

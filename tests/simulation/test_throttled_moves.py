@@ -28,8 +28,8 @@ SECONDS = 10
 
 async def _fill(leader: Broker) -> None:
     for _ in range(SECONDS):
-        results = leader.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"x" * RATE))], ACKS_ALL)
-        await ProduceService.finish(results, 5.0)
+        results = leader.produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"x" * RATE))], ACKS_ALL)
+        await ProduceService.wait_for_replicas(results, 5.0)
         assert results[0].error is None
 
 

@@ -112,7 +112,7 @@ async def create_topic(cluster: SimCluster, rng: random.Random, partitions: int,
 
 
 def leader_of(cluster: SimCluster, partition: int, rng: random.Random) -> Broker | None:
-    """Who leads, as some living node knows it: it may be wrong."""
+    """Return the node that leads, as some living node knows it: it may be wrong."""
     brokers = cluster.brokers()
     if not brokers:
         return None
@@ -164,15 +164,15 @@ async def _until_acked(
 
 
 async def produce_once(broker: Broker, partition: int, batch: bytes) -> int:
-    results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, partition, batch)], ACKS_ALL)
-    await ProduceService.finish(results, 1.0)
+    results = broker.produce.append_records(ANYBODY, [PartitionBatches(TOPIC, partition, batch)], ACKS_ALL)
+    await ProduceService.wait_for_replicas(results, 1.0)
     if results[0].error is not None:
         raise results[0].error
     return results[0].base_offset
 
 
 async def read(cluster: SimCluster, history: History, partition: int, stop: asyncio.Event) -> None:
-    """A reader that begins anew now and then."""
+    """A reader that begins again now and then."""
     rng = cluster.stream(f"reader {partition}")
     offset = 0
     while not stop.is_set():

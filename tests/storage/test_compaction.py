@@ -299,7 +299,7 @@ async def delete_records(log: PartitionLog) -> None:
     await log.delete_expired(NOW_MS, 15)
 
 
-async def begin_anew(log: PartitionLog) -> None:
+async def begin_again(log: PartitionLog) -> None:
     """Restart the log like a follower that is behind its leader's log start."""
     log.truncate_fully_and_start_at(100)
 
@@ -324,7 +324,7 @@ Meanwhile = Callable[[PartitionLog], Coroutine[Any, Any, None]]
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("meanwhile", [cut, cut_the_last, delete_records, begin_anew, append, close])
+@pytest.mark.parametrize("meanwhile", [cut, cut_the_last, delete_records, begin_again, append, close])
 def test_changes_during_a_compaction_have_the_same_result_as_without_it(meanwhile: Meanwhile) -> None:
     """Tries the change after different numbers of iterations of the event loop."""
     swapped = list[int]()

@@ -156,7 +156,7 @@ class LogMachine(RuleBasedStateMachine):
             self.changed(kept, max(end, self.log_start))
 
     @rule(ahead=st.integers(0, 50))
-    def start_anew(self, ahead: int) -> None:
+    def start_again(self, ahead: int) -> None:
         """Restart the log at a higher offset, like a follower behind its leader's log start, or a snapshot."""
         offset = self.end + ahead
         self.log.truncate_fully_and_start_at(offset)

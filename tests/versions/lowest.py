@@ -1,7 +1,8 @@
 """`make lowest`: does the wheel work with the lowest versions that it says it works with?
 
 Installs them into an environment of its own and runs tests there that go through every library: a cluster of real
-processes, clients of both doors, all codecs. What this Python has no build of is named by pip; then the range is wrong.
+processes, clients of both listeners, all codecs. What this Python has no build of is named by pip; then the range is
+wrong.
 """
 
 import os

@@ -189,30 +189,30 @@ class ConsumerGroup:
         is_new = before.member_id not in self.current.members
         if is_new or after != before:
             self.emit(changes.subscription(self.group_id, after))
-        anew = is_new or (after.topics, after.regex) != (before.topics, before.regex)
-        self.follow_topics(now, anew=anew)
+        bump_epoch = is_new or (after.topics, after.regex) != (before.topics, before.regex)
+        self.follow_topics(now, bump_epoch=bump_epoch)
 
     @property
     def has_new_topics(self) -> bool:
         """Return whether any topics have changed since the last check, which happens on a member's heartbeat."""
         return self._checked_topics is not self._conditions.topics
 
-    def follow_topics(self, now: Timestamps, *, anew: bool) -> None:
+    def follow_topics(self, now: Timestamps, *, bump_epoch: bool) -> None:
         """Start a new group epoch when the subscriptions or the subscribed topics have changed."""
         topics, state = self._conditions.topics, self.current
-        if not anew and not self.has_new_topics:
+        if not bump_epoch and not self.has_new_topics:
             return
         self._checked_topics = topics
         used = state.used_regexes()
         for regex in sorted(used):
             found = topics.matching(regex)
             if state.regexes.get(regex) != found:
-                anew = True
+                bump_epoch = True
                 self.emit(changes.regex(self.group_id, regex, found, topics.offset, now.wall_ms))
         for regex in sorted(state.regexes.keys() - used):
             self.emit(changes.no_regex(self.group_id, regex))
         topics_hash = topics.metadata_hash(state.subscribed_topics())
-        if anew or topics_hash != state.metadata_hash:
+        if bump_epoch or topics_hash != state.metadata_hash:
             self.emit(changes.epoch(self.group_id, state.epoch + 1, topics_hash))
 
     def _assign(self) -> None:
@@ -281,7 +281,7 @@ class ConsumerGroup:
             self.emit(*changes.no_member(self.group_id, member_id))
             self.sessions.has_moved(member_id)
         if not (had_new and self._successor.takes_over(self, now)):
-            self.follow_topics(now, anew=True)
+            self.follow_topics(now, bump_epoch=True)
 
     def expire(self, now: Timestamps) -> GroupStep:
         """Remove members whose session has expired or that have not revoked partitions in time."""

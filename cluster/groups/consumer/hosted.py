@@ -36,13 +36,13 @@ def to_wake(state: ConsumerGroupState) -> Iterator[tuple[HostNode, str]]:
     These are members whose assignment differs from their target. If the target must be recomputed, the first member
     is enough: its heartbeat triggers the computation.
     """
-    anew = state.epoch > state.assignment_epoch
+    is_stale = state.epoch > state.assignment_epoch
     for member_id, member in state.members.items():
-        if anew or state.targets.get(member_id, NOTHING) != member.assigned:
+        if is_stale or state.targets.get(member_id, NOTHING) != member.assigned:
             host = host_of(member_id)
             if host is not None:
                 yield host, member_id
-                if anew:
+                if is_stale:
                     return
 
 

@@ -149,7 +149,7 @@ class ClassicBridge:
         _check_generation(group, member, request.generation_id)
         group.heard(member, now)
         # There is no leader that would notice topic changes.
-        group.follow_topics(now, anew=False)
+        group.follow_topics(now, bump_epoch=False)
         if _has_to_join(group.current, member):
             return group.finish(GroupStep().answer(pending_reply, self._join_again(group, member, now)))
         return group.finish(GroupStep().answer(pending_reply, HeartbeatResponse()))

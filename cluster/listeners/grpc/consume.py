@@ -63,23 +63,23 @@ class GrpcConsume:
     """Opens a consumer for each Consume stream."""
 
     def __init__(
-        self, deliveries: ConsumerRegistry, admin: AdminService, authorizer: Authorizer, memory: int | None = None
+        self, consumers: ConsumerRegistry, admin: AdminService, authorizer: Authorizer, memory: int | None = None
     ) -> None:
         """memory: bytes that the process may use, None for no limit."""
-        self._deliveries = deliveries
+        self._consumers = consumers
         self._admin = admin
         self._authorizer = authorizer
-        self._places = StreamLimiter(memory)
+        self._streams = StreamLimiter(memory)
         self._keepalive_timers = CoarseTimers(KEEPALIVES_AT_ONCE)
         self._ends = RoundLimiter()
 
     async def serve(self, caller: Caller, context: Context) -> None:
         """Serve until the client disconnects, has drained its stream, or sends an invalid request."""
-        async with self._places.place(context, "Consume"):
+        async with self._streams.place(context, "Consume"):
             first: object = await context.read()
             try:
                 wanted = _subscription(first)
-                consumer = self._deliveries.open(caller, await self._terms(wanted, caller))
+                consumer = self._consumers.open(caller, await self._options(wanted, caller))
             except OttlaError as error:
                 await abort(context, error)
             session = _ConsumeSession(consumer, wanted, context, self._keepalive_timers, self._ends)
@@ -94,7 +94,7 @@ class GrpcConsume:
             if session.refusal is not None:
                 await abort(context, session.refusal)
 
-    async def _terms(self, wanted: pb.Subscription, caller: Caller) -> ConsumerOptions:
+    async def _options(self, wanted: pb.Subscription, caller: Caller) -> ConsumerOptions:
         """Return the consumer's options. Raises InvalidRequestError, AuthorizationError, UnknownTopicError."""
         check_entries(wanted)
         for name in ("max_outstanding_records", "max_outstanding_bytes", "max_response_bytes"):
@@ -130,23 +130,23 @@ class _ConsumeSession:
         consumer: HostedConsumer,
         wanted: pb.Subscription,
         context: Context,
-        signs: CoarseTimers,
+        keepalive_timers: CoarseTimers,
         ends: RoundLimiter,
     ) -> None:
-        """signs: the timers of keepalives. ends: limits how many consumers leave at once."""
+        """ends: limits how many consumers leave at once."""
         self._consumer = consumer
         self._context = context
         self._text = wanted.text
-        self._shows = wanted.show_assignments
+        self._sends_assignments = wanted.show_assignments
         self._max_bytes = min(wanted.max_response_bytes or USUAL_RESPONSE_BYTES, RESPONSE_BYTES_MAX)
         self._now_s = asyncio.get_running_loop().time
-        self._spoke_s = self._now_s()
-        self._keepalive_timers = signs
+        self._sent_s = self._now_s()
+        self._keepalive_timers = keepalive_timers
         self._ends = ends
-        self._sign = signs.add(self, self._spoke_s, KEEPALIVE_S)
-        self._must_speak = False
-        self._told_assignments = 0
-        self._has_spoken = self._is_read_only = self._told_leaving = False
+        self._keepalive = keepalive_timers.add(self, self._sent_s, KEEPALIVE_S)
+        self._keepalive_due = False
+        self._sent_assignments = 0
+        self._has_requests = self._is_read_only = self._sent_leaving = False
         self._gives_up = wanted.max_deliveries > 0
         self._too_large: RecordExceedsResponseError | None = None
         self.refusal: OttlaError | None = None
@@ -159,18 +159,18 @@ class _ConsumeSession:
             message: object = await self._context.read()
             if not isinstance(message, pb.ConsumeRequest):
                 break
-            self._has_spoken = True
+            self._has_requests = True
             try:
-                self._take(message)
+                self._apply_request(message)
             except InvalidRequestError as error:
                 self.refusal = error
                 consumer.news.set()
                 return
         # The client can no longer acknowledge anything.
-        await self._turn_to_leave()
-        if self._has_spoken:
+        await self._wait_to_leave()
+        if self._has_requests:
             # Records in flight become available to other consumers at once. The client left, so it needs no `leaving`.
-            self._told_leaving = True
+            self._sent_leaving = True
             consumer.abandon()
         else:
             # The client still gets the records that are available now, for reading only.
@@ -178,7 +178,7 @@ class _ConsumeSession:
             self.close()
             consumer.news.set()
 
-    def _take(self, message: pb.ConsumeRequest) -> None:
+    def _apply_request(self, message: pb.ConsumeRequest) -> None:
         check_entries(message)
         if message.HasField("subscribe"):
             raise InvalidRequestError(
@@ -202,18 +202,18 @@ class _ConsumeSession:
         while self.refusal is None and consumer.refusal is None and not consumer.has_ended:
             consumer.news.clear()
             response = self._response()
-            if response is None and self._must_speak:
+            if response is None and self._keepalive_due:
                 response = pb.ConsumeResponse()
             if response is not None:
                 await self._context.write(response)
-                self._spoke_s, self._must_speak = self._now_s(), False
+                self._sent_s, self._keepalive_due = self._now_s(), False
             elif consumer.records.is_stopped and not consumer.is_leaving and consumer.is_settled:
                 return
             elif self._too_large is not None and consumer.is_settled:
                 # Nothing else is in flight, so ending the call with an error does no harm.
                 self.refusal = self._too_large
             elif not self._is_read_only:
-                await self._news()
+                await self._wait_for_changes()
             elif await self._wait_for_more():
                 return
         self.refusal = self.refusal or consumer.refusal
@@ -225,14 +225,14 @@ class _ConsumeSession:
             # Send the outcomes of the last acknowledgements.
             await self._context.write(self._response() or pb.ConsumeResponse())
 
-    async def _news(self) -> None:
+    async def _wait_for_changes(self) -> None:
         try:
             await self._consumer.news.wait()
         except asyncio.CancelledError:
-            await self._turn_to_leave()
+            await self._wait_to_leave()
             raise
 
-    async def _turn_to_leave(self) -> None:
+    async def _wait_to_leave(self) -> None:
         """Wait until this consumer may leave its group.
 
         When a proxy stops, thousands of clients leave at once, and cleaning up after each takes a millisecond.
@@ -247,15 +247,15 @@ class _ConsumeSession:
         Only idle streams are woken, because there are thousands of streams.
         """
         now_s = self._now_s()
-        left_s = self._spoke_s + KEEPALIVE_S - now_s
+        left_s = self._sent_s + KEEPALIVE_S - now_s
         if left_s <= 0:
-            self._must_speak, left_s = True, KEEPALIVE_S
+            self._keepalive_due, left_s = True, KEEPALIVE_S
             self._consumer.news.set()
-        self._sign = self._keepalive_timers.add(self, now_s, left_s)
+        self._keepalive = self._keepalive_timers.add(self, now_s, left_s)
 
     def close(self) -> None:
         """Stop sending keepalives."""
-        self._sign.pop(self, None)
+        self._keepalive.pop(self, None)
 
     def end(self) -> None:
         """Close the consumer after the end of the stream."""
@@ -290,13 +290,13 @@ class _ConsumeSession:
             acked, lost = consumer.commits.take_outcomes()
             response.acked.extend(acked)
             response.ack_lost.extend(lost)
-        if self._shows and self._told_assignments != consumer.partitions.changes:
-            self._told_assignments = consumer.partitions.changes
+        if self._sends_assignments and self._sent_assignments != consumer.partitions.changes:
+            self._sent_assignments = consumer.partitions.changes
             for topic, partition in consumer.partitions.names:
                 response.assigned.add(topic=topic, partition=partition)
             return response
-        if consumer.is_leaving and not self._told_leaving:
-            response.leaving = self._told_leaving = True
+        if consumer.is_leaving and not self._sent_leaving:
+            response.leaving = self._sent_leaving = True
         return response if response.ListFields() else None
 
     def _refuse(self, delivery: DeliveredRecord, size: int) -> None:

@@ -68,7 +68,7 @@ class GrpcProduce:
         """Append the records and wait for the replicas. The call's deadline shortens the wait."""
         began_ns = perf_counter_ns()
         results = await self.take(caller, request)
-        await self._handler.finish(results, _timeout_s(request, time_left_s))
+        await self._handler.wait_for_replicas(results, _timeout_s(request, time_left_s))
         return await self.respond(results, began_ns)
 
     async def stream(
@@ -98,9 +98,9 @@ class GrpcProduce:
                 parts.append(PartitionBatches(each.topic, each.partition, batches))
         acks = _ACKS.get(request.acks, int(request.acks))
         if self._handler.takes_long(caller, parts):
-            results = await self._handler.begin_in_turn(caller, parts, acks)
+            results = await self._handler.append_records_in_steps(caller, parts, acks)
         else:
-            results = self._handler.begin(caller, parts, acks)
+            results = self._handler.append_records(caller, parts, acks)
         return merge_rejected(results, refused)
 
     async def packed(self, request: pb.ProduceRequest) -> list[Buffer | OttlaError]:
@@ -172,7 +172,7 @@ class _StreamSession:
     async def _finish(
         self, message: pb.StreamProduceRequest, results: list[Produced], size: int, began_ns: int
     ) -> None:
-        await ProduceService.finish(results, _timeout_s(message.request, None))
+        await ProduceService.wait_for_replicas(results, _timeout_s(message.request, None))
         await self._complete(message, results, size, began_ns)
 
     async def _complete(

@@ -95,7 +95,7 @@ class _FetchStream:
 
     async def take_first(self, first: pb.StreamFetchRequest) -> None:
         """Process the first request, which also has the options for the stream."""
-        await self._try(self._begin, first)
+        await self._try(self._apply_first_request, first)
 
     async def _try(
         self, take: Callable[[pb.StreamFetchRequest], Awaitable[None]], message: pb.StreamFetchRequest
@@ -106,7 +106,7 @@ class _FetchStream:
             self.refusal = error
             self._ask()
 
-    async def _begin(self, first: pb.StreamFetchRequest) -> None:
+    async def _apply_first_request(self, first: pb.StreamFetchRequest) -> None:
         if first.credit_bytes == 0:
             raise InvalidRequestError(NO_CREDIT)
         check_form(first.form)

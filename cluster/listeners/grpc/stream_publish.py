@@ -74,12 +74,12 @@ class _PublishStream:
             if not isinstance(message, pb.StreamPublishRequest):
                 await self._waiting.put(None)
                 return
-            waiting = await self._begin(message)
+            waiting = await self._start_publish(message)
             await self._waiting.put(waiting)
             if waiting.refusal is not None:
                 return
 
-    async def _begin(self, message: pb.StreamPublishRequest) -> _PendingPublish:
+    async def _start_publish(self, message: pb.StreamPublishRequest) -> _PendingPublish:
         began_ns, size = perf_counter_ns(), message.ByteSize()
         self._in_flight.take(size)
         if not message.HasField("publish"):

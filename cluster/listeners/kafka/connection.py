@@ -91,7 +91,7 @@ class OrderedResponseSlot:
         """Pass the response on; it is sent after all earlier ones."""
         assert self.pieces is None, "answered twice"
         self.pieces = pieces
-        self._connection.took(self._api_key, perf_counter_ns() - self._began_ns)
+        self._connection.record_duration(self._api_key, perf_counter_ns() - self._began_ns)
         self._connection.answered()
 
     def mute(self, seconds: float) -> None:
@@ -107,12 +107,12 @@ class KafkaConnection(asyncio.BufferedProtocol):
         "_fetch_due_s",
         "_frames",
         "_held",
-        "_inbox",
         "_listener",
         "_muted",
         "_paced",
         "_paused",
-        "_pumping",
+        "_processing",
+        "_queued",
         "_sending",
         "_slots",
         "_starved",
@@ -128,10 +128,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._listener = listener
         self._frames = FrameAssembler(listener.scratch, listener.max_request_bytes)
         self._transport: asyncio.Transport | None = None
-        self._inbox: deque[memoryview] | None = None
+        self._queued: deque[memoryview] | None = None
         self._slots: deque[OrderedResponseSlot] | None = None
         self._busy = 0
-        self._waits = self._paused = self._pumping = self._write_paused = False
+        self._waits = self._paused = self._processing = self._write_paused = False
         self._held = self._starved = self._paced = self._sending = False
         self._muted: asyncio.TimerHandle | None = None
         self.active_s = 0.0
@@ -173,7 +173,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def connection_lost(self, _exc: Exception | None) -> None:
         """Drop the remaining requests. Answers to running ones are discarded."""
         self._transport = None
-        self._inbox = None
+        self._queued = None
         if self._muted is not None:
             self._muted.cancel()
         self._listener.left(self)
@@ -195,19 +195,19 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._held = bool(held_bytes)
             self._starved = not self._listener.budget.update(self, held_bytes)
         if not frames:
-            self._throttle()
+            self._pause_or_resume_reading()
             return
-        if self.quiet is not None and len(frames) == 1 and self._begin_quietly(frames[0]):
+        if self.quiet is not None and len(frames) == 1 and self._repeat_idle_poll(frames[0]):
             return
-        if self._inbox is None:
-            self._inbox = deque()
-        self._inbox.extend(frames)
-        self._pump()
+        if self._queued is None:
+            self._queued = deque()
+        self._queued.extend(frames)
+        self._process_requests()
 
     def resume_reading(self) -> None:
         """Continue to read: there is memory for this connection's requests again."""
         self._starved = False
-        self._throttle()
+        self._pause_or_resume_reading()
 
     def mute(self, seconds: float) -> None:
         """Throttle the client: responses are sent, but nothing is read (KIP-219)."""
@@ -217,11 +217,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 return
             self._muted.cancel()
         self._muted = asyncio.get_running_loop().call_at(until_s, self._unmute)
-        self._throttle()
+        self._pause_or_resume_reading()
 
     def _unmute(self) -> None:
         self._muted = None
-        self._pump()
+        self._process_requests()
 
     def eof_received(self) -> bool:
         """Close the connection when the client closes its side."""
@@ -237,7 +237,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Begin requests again: the client has caught up."""
         self._write_paused = False
         self._listener.unsent.update(self, 0)
-        self._pump()
+        self._process_requests()
 
     def refuse(self, reason: str) -> None:
         """Log the error and close the connection: after an invalid request the rest of the stream cannot be trusted."""
@@ -257,7 +257,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if self._transport is not None:
             self._transport.close()
 
-    def took(self, api_key: int, duration_ns: int) -> None:
+    def record_duration(self, api_key: int, duration_ns: int) -> None:
         """Record the duration of a request."""
         self._listener.requests.took(NAMES[api_key], duration_ns)
 
@@ -265,21 +265,21 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Send available responses. Those that become available together are sent with one system call, because the
         call takes longer than creating a response.
         """
-        if self._pumping or self._sending:
+        if self._processing or self._sending:
             return
         if self._slots is not None and len(self._slots) > 1:
             self._sending = True
             asyncio.get_running_loop().call_soon(self._send_together)
         else:
-            self._send()
-            self._pump()
+            self._send_responses()
+            self._process_requests()
 
     def _send_together(self) -> None:
         self._sending = False
-        self._send()
-        self._pump()
+        self._send_responses()
+        self._process_requests()
 
-    def _send(self) -> None:
+    def _send_responses(self) -> None:
         """Send all available responses in order."""
         slots = self._slots
         pieces: list[Buffer] = []
@@ -298,30 +298,30 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 # `writelines` of CPython 3.12.0 to 3.13.1 does not report a full buffer (CVE-2024-12254).
                 self._transport.set_write_buffer_limits(high=WRITE_HIGH_WATER)
 
-    def _pump(self) -> None:
+    def _process_requests(self) -> None:
         """Begin as many requests as allowed, and pause reading if some are left."""
-        self._pumping = True
+        self._processing = True
         try:
-            while self._inbox and self._may_begin():
-                self._begin_some()
-                self._send()
+            while self._queued and self._may_dispatch():
+                self._dispatch_queued()
+                self._send_responses()
         finally:
-            self._pumping = False
-        self._throttle()
-        if not self._inbox:
-            self._inbox = None
+            self._processing = False
+        self._pause_or_resume_reading()
+        if not self._queued:
+            self._queued = None
 
-    def _begin_some(self) -> None:
-        inbox = self._inbox
-        while inbox and self._may_begin():
-            frame = inbox.popleft()
+    def _dispatch_queued(self) -> None:
+        queued = self._queued
+        while queued and self._may_dispatch():
+            frame = queued.popleft()
             try:
-                self._begin(frame)
+                self._dispatch_request(frame)
             except WireError as error:
                 self.refuse(str(error))
-                inbox.clear()
+                queued.clear()
 
-    def _may_begin(self) -> bool:
+    def _may_dispatch(self) -> bool:
         in_flight = len(self._slots) if self._slots else 0
         return (
             (not self._busy or self._overtakes())
@@ -334,11 +334,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Whether the next request ends the wait of the current one. A member that leaves while it joins would
         otherwise stay in the group until all other members have joined, and they would then wait for it.
         """
-        inbox = self._inbox
-        return self._waits and inbox is not None and len(inbox) > 0 and inbox[0][:2] == LEAVE_GROUP
+        queued = self._queued
+        return self._waits and queued is not None and len(queued) > 0 and queued[0][:2] == LEAVE_GROUP
 
-    def _throttle(self) -> None:
-        behind = bool(self._inbox) or self._starved or self._muted is not None
+    def _pause_or_resume_reading(self) -> None:
+        behind = bool(self._queued) or self._starved or self._muted is not None
         if behind == self._paused or self._transport is None or self._transport.is_closing():
             return
         self._paused = behind
@@ -347,7 +347,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         else:
             self._transport.resume_reading()
 
-    def _begin(self, frame: memoryview) -> None:
+    def _dispatch_request(self, frame: memoryview) -> None:
         listener = self._listener
         header = listener.dispatcher.header(frame)
         if len(frame) > OTHERS_MAX_BYTES and header.api_key != ApiKey.PRODUCE:
@@ -357,11 +357,13 @@ class KafkaConnection(asyncio.BufferedProtocol):
             )
         client = self._client(header)
         if header.api_key == ApiKey.PRODUCE:
-            rest = listener.dispatcher.produce.begin(client, header, frame, self._slot(header.api_key), self.close)
+            rest = listener.dispatcher.produce.handle_produce(
+                client, header, frame, self._slot(header.api_key), self.close
+            )
             if rest is not None:
                 self._busy += 1
                 self._waits = False
-                listener.spawn(self._begin_rest(rest))
+                listener.spawn(self._finish_slow_produce(rest))
         else:
             self._busy += 1
             self._waits = header.api_key in WAITING
@@ -372,14 +374,14 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self.caller = self.caller._replace(client_id=header.client_id)
         return Client(self.caller, header.api_version, self)
 
-    def _begin_quietly(self, frame: memoryview) -> bool:
+    def _repeat_idle_poll(self, frame: memoryview) -> bool:
         """Wait for new records if this repeats the last poll, which found none. Returns False for any other request."""
-        if self._slots or self._inbox or not self._may_begin():
+        if self._slots or self._queued or not self._may_dispatch():
             return False
         if self._paced and self._fetch_due_s > self._listener.now_s():
             return False
         assert self.quiet is not None
-        if self._listener.dispatcher.quiet.begin(self.quiet, frame, self) is None:
+        if self._listener.dispatcher.quiet.wait_for_records(self.quiet, frame, self) is None:
             return False
         self._busy += 1
         self._waits = False
@@ -389,20 +391,20 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Send the answer after the wait, or process the poll as a normal Fetch if there is none."""
         if answer is None:
             slot = self._slot(ApiKey.FETCH)
-            self._listener.turns.ask(partial(self._look_anew, wait.frame, slot))
+            self._listener.turns.ask(partial(self._fetch_after_idle_poll, wait.frame, slot))
             return
         self._busy -= 1
-        self.took(ApiKey.FETCH, perf_counter_ns() - wait.began_ns)
+        self.record_duration(ApiKey.FETCH, perf_counter_ns() - wait.began_ns)
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(answer)
-        if self._inbox:
-            self._pump()
+        if self._queued:
+            self._process_requests()
 
-    def _look_anew(self, frame: memoryview, slot: OrderedResponseSlot) -> None:
+    def _fetch_after_idle_poll(self, frame: memoryview, slot: OrderedResponseSlot) -> None:
         header = self._listener.dispatcher.header(frame)
         self._listener.spawn(self._serve(self._client(header), header, frame, slot))
 
-    async def _begin_rest(self, rest: Coroutine[Any, Any, None]) -> None:
+    async def _finish_slow_produce(self, rest: Coroutine[Any, Any, None]) -> None:
         """Finish a slow Produce. Later requests wait, so that nothing is appended before it."""
         try:
             await rest
@@ -410,7 +412,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             log.exception("request failed", api=ApiKey.PRODUCE)
             self.close()
         self._busy -= 1
-        self._pump()
+        self._process_requests()
 
     def _slot(self, api_key: int) -> OrderedResponseSlot:
         slot = OrderedResponseSlot(self, api_key)

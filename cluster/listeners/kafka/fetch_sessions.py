@@ -103,7 +103,7 @@ class FetchSessions:
         self._sessions: OrderedDict[int, FetchSession] = OrderedDict()
         self._partitions = 0
 
-    def begin(self, partitions: Sequence[tuple[PartitionKey, WantedPartition]]) -> FetchSession | None:
+    def create_session(self, partitions: Sequence[tuple[PartitionKey, WantedPartition]]) -> FetchSession | None:
         """Begin a session with at most PARTITIONS_MAX partitions. Returns None if there is no place for it."""
         while len(self._sessions) >= SESSIONS_MAX or self._partitions + len(partitions) > PARTITIONS_MAX:
             oldest = next(iter(self._sessions.values()), None)

@@ -152,7 +152,7 @@ class IdlePolls:
             asked.body_at + (17 if version >= NO_REPLICA_FROM else 21),
         )
 
-    def begin(self, poll: IdlePoll, frame: memoryview, asker: PollingClient) -> "IdlePollWait | None":
+    def wait_for_records(self, poll: IdlePoll, frame: memoryview, asker: PollingClient) -> "IdlePollWait | None":
         """Wait for new records as long as the consumer wants. Returns None if the request or response may differ."""
         if not poll.is_asked(frame) or not self._quotas.none:
             return None

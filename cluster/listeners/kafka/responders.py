@@ -12,7 +12,7 @@ from ottla.wire.headers import RequestHeader
 class ProduceResponder(Protocol):
     """Answers Produce requests."""
 
-    def begin(
+    def handle_produce(
         self, client: Client, header: RequestHeader, frame: memoryview, slot: ResponseSlot, close: Callable[[], None]
     ) -> Coroutine[Any, Any, None] | None:
         """Append the records and answer through `slot` later."""
@@ -22,7 +22,7 @@ class ProduceResponder(Protocol):
 class IdlePollResponder(Protocol):
     """Answers repeated polls without new records."""
 
-    def begin(self, poll: IdlePoll, frame: memoryview, asker: PollingClient) -> IdlePollWait | None:
+    def wait_for_records(self, poll: IdlePoll, frame: memoryview, asker: PollingClient) -> IdlePollWait | None:
         """Wait for new records; None if the poll must be processed as a normal Fetch."""
         ...
 

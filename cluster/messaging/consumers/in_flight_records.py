@@ -127,13 +127,13 @@ class InFlightRecords:
         """name: unique in the cluster."""
         self.name = name
         self._dispatcher = dispatcher
-        self._tail = tail
-        self._credit = credit
-        self._room = room
+        self._reader = tail
+        self._limit = credit
+        self._memory = room
         self._counted = 0
         room.partitions += 1
         self._queue = queue
-        self._out: dict[int, DeliveredRecord] = {}
+        self._in_flight: dict[int, DeliveredRecord] = {}
         self._settled: list[str] = []
         self._fetched: deque[tuple[HandlerCall, Record]] = deque()
         self._fetching: dict[asyncio.Task[None], HandlerCall] = {}
@@ -146,7 +146,7 @@ class InFlightRecords:
     @property
     def busy(self) -> int:
         """Return the number of records in flight."""
-        return len(self._out)
+        return len(self._in_flight)
 
     def wake(self) -> None:
         """Check for records to deliver."""
@@ -161,7 +161,7 @@ class InFlightRecords:
             if self._fetched:
                 run, record = self._fetched.popleft()
                 return self._delivery(run, record)
-            found = self._dispatcher.begin()
+            found = self._dispatcher.begin_call()
             if found is None:
                 return None
             here = self._dispatcher.here(found.offset)
@@ -175,8 +175,8 @@ class InFlightRecords:
     def _delivery(self, run: HandlerCall, record: Record) -> DeliveredRecord:
         ack_id = str(AckId(self.name, run.offset, run.attempt))
         found = DeliveredRecord(self._dispatcher.source, record, run.attempt, ack_id, size_of(record), run.alone)
-        self._out[run.offset] = found
-        self._credit.spend(found.size)
+        self._in_flight[run.offset] = found
+        self._limit.spend(found.size)
         return found
 
     async def _fetch(self, run: HandlerCall) -> None:
@@ -197,17 +197,17 @@ class InFlightRecords:
 
     def is_in_flight(self, delivery: DeliveredRecord) -> bool:
         """Return whether the record is still in flight to this client."""
-        return self._out.get(delivery.record.offset) is delivery
+        return self._in_flight.get(delivery.record.offset) is delivery
 
     def acknowledge(self, ack_id: str, offset: int, attempt: int) -> bool:
         """Acknowledge a record.
 
         Returns False if this delivery no longer counts because the record was delivered again since.
         """
-        found = self._out.get(offset)
+        found = self._in_flight.get(offset)
         if found is not None and found.attempt == attempt:
             self._dispatcher.succeeded(offset)
-            self._over(found)
+            self._end_delivery(found)
         elif found is not None or not self._dispatcher.is_finished(offset):
             return False
         self._settled.append(ack_id)
@@ -215,50 +215,50 @@ class InFlightRecords:
 
     def acknowledge_before(self, offset: int) -> None:
         """Acknowledge all records in flight before an offset."""
-        for each in [each for each in self._out if each < offset]:
-            delivery = self._out[each]
+        for each in [each for each in self._in_flight if each < offset]:
+            delivery = self._in_flight[each]
             self.acknowledge(delivery.ack_id, each, delivery.attempt)
 
     def refuse(self, offset: int, attempt: int, after_ms: int, *, reject: bool) -> bool:
         """Deliver a record again after `after_ms`, or never with `reject`. Returns False if it is no longer in
         flight.
         """
-        found = self._out.get(offset)
+        found = self._in_flight.get(offset)
         if found is None or found.attempt != attempt:
             return False
         reason = REJECTED if reject else REFUSED
         self._dispatcher.failed(offset, reason, Failure(reject, after_ms))
-        self._over(found)
+        self._end_delivery(found)
         return True
 
     def return_unprocessed(self, offset: int, attempt: int) -> None:
         """Return a record that the client never received. This does not count as a delivery."""
-        found = self._out.get(offset)
+        found = self._in_flight.get(offset)
         if found is None or found.attempt != attempt:
             return
         self._dispatcher.returned(offset)
-        self._over(found)
+        self._end_delivery(found)
 
     def refuse_too_large(self, delivery: DeliveredRecord, reason: str) -> None:
         """Count a record that its client cannot receive as a failed delivery."""
         failure = Failure(kept=True)
         self._dispatcher.failed(delivery.record.offset, FailureReason(message=reason), failure)
-        self._over(delivery)
+        self._end_delivery(delivery)
 
     def abandon(self, unsent: DeliveredRecord | None, *, alone: bool) -> None:
         """End deliveries to a client that has disconnected.
 
         All its records count as delivered except `unsent`. alone: it had only one record.
         """
-        for offset, delivery in tuple(self._out.items()):
+        for offset, delivery in tuple(self._in_flight.items()):
             if delivery is not unsent:
                 self._dispatcher.abandoned(offset, alone=alone)
-                self._over(delivery)
+                self._end_delivery(delivery)
 
-    def _over(self, delivery: DeliveredRecord) -> None:
-        del self._out[delivery.record.offset]
-        self._credit.refund(delivery.size)
-        if not self._out:
+    def _end_delivery(self, delivery: DeliveredRecord) -> None:
+        del self._in_flight[delivery.record.offset]
+        self._limit.refund(delivery.size)
+        if not self._in_flight:
             self._empty.set()
         self.wake()
 
@@ -280,7 +280,7 @@ class InFlightRecords:
         for each in (self._feeding, *self._fetching):
             if each is not None:
                 each.cancel()
-        if self._out and max_wait_s > 0:
+        if self._in_flight and max_wait_s > 0:
             self._empty.clear()
             try:
                 async with asyncio.timeout(max_wait_s):
@@ -289,14 +289,14 @@ class InFlightRecords:
                 log.info(
                     "unacknowledged records go to other consumers",
                     partition=str(self._dispatcher.source),
-                    records=len(self._out),
+                    records=len(self._in_flight),
                 )
         runs = (*self._fetching.values(), *(run for run, _ in self._fetched))
-        out, self._out = self._out, {}
+        out, self._in_flight = self._in_flight, {}
         self._fetching.clear()
         self._fetched.clear()
         for delivery in out.values():
-            self._credit.refund(delivery.size)
+            self._limit.refund(delivery.size)
         # A record that was just fetched may be in both collections.
         for offset in dict.fromkeys((*(run.offset for run in runs), *out)):
             self._dispatcher.returned(offset)
@@ -305,9 +305,9 @@ class InFlightRecords:
         """Release the memory of the records after `drain`, when nothing more is written for the partition."""
         self._dispatcher.close()
         if self._counted >= 0:
-            self._room.partitions -= 1
-            self._room.forget(self._moved)
-            self._room.change(-self._counted)
+            self._memory.partitions -= 1
+            self._memory.forget(self._moved)
+            self._memory.change(-self._counted)
             self._counted = -1
 
     def _count(self) -> None:
@@ -315,16 +315,16 @@ class InFlightRecords:
         held = self._dispatcher.buffered.size
         if self._counted not in (held, -1):
             change, self._counted = held - self._counted, held
-            self._room.change(change)
+            self._memory.change(change)
 
     async def _feed(self) -> None:
         while True:
-            while not self._dispatcher.room or not self._room.admits(self._dispatcher.buffered.size):
+            while not self._dispatcher.room or not self._memory.admits(self._dispatcher.buffered.size):
                 self._moved.clear()
-                self._room.wake_later(self._moved)
+                self._memory.wake_later(self._moved)
                 await self._moved.wait()
-            self._room.forget(self._moved)
-            self._dispatcher.feed(await self._tail.read())
+            self._memory.forget(self._moved)
+            self._dispatcher.feed(await self._reader.read())
             self._count()
             # Yield, because a long log would delay other tasks.
             await asyncio.sleep(0)

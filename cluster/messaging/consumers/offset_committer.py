@@ -18,7 +18,7 @@ from ottla.retries.partition_worker import PartitionWorker
 
 log = get_logger("deliveries")
 
-RESTS, REST_MAX_S = 3, 0.1
+PAUSE_FACTOR, PAUSE_MAX_S = 3, 0.1
 """The pause after a commit, as a multiple of its duration: a busy cluster gets fewer, larger commits."""
 MAX_WAIT_S = 10.0
 
@@ -52,7 +52,7 @@ class OffsetCommitter:
         self._changed = asyncio.Event()
         # Only one commit at a time: if one overtook another, the group's position would go back.
         self._committing = asyncio.Lock()
-        self._unkept: dict[InFlightRecords, list[str]] = {}
+        self._uncommitted: dict[InFlightRecords, list[str]] = {}
         self._acked: list[str] = []
         self._lost: list[str] = []
 
@@ -75,7 +75,7 @@ class OffsetCommitter:
 
         kept: whether the final position, which covers them all, was committed.
         """
-        acks = [*self._unkept.pop(in_flight, ()), *in_flight.settled()]
+        acks = [*self._uncommitted.pop(in_flight, ()), *in_flight.settled()]
         (self._acked if kept else self._lost).extend(acks)
 
     def take_outcomes(self) -> tuple[list[str], list[str]]:
@@ -116,7 +116,7 @@ class OffsetCommitter:
                 self._changed.set()
             else:
                 self._news.set()
-            await asyncio.sleep(min(RESTS * (loop.time() - began_s), REST_MAX_S))
+            await asyncio.sleep(min(PAUSE_FACTOR * (loop.time() - began_s), PAUSE_MAX_S))
 
     async def _commit_changes(self, consumer: CommittingConsumer) -> None:
         """Commit all changed positions in one request."""
@@ -124,7 +124,7 @@ class OffsetCommitter:
         for worker, in_flight in consumer.open_workers():
             acks = in_flight.settled()
             if acks:
-                self._unkept.setdefault(in_flight, []).extend(acks)
+                self._uncommitted.setdefault(in_flight, []).extend(acks)
                 if not await in_flight.until_written():
                     continue
             written.append((worker, in_flight))
@@ -135,7 +135,7 @@ class OffsetCommitter:
                 if (worker, in_flight) in still_open:
                     position = worker.position()
                     if position is None:
-                        self._are_kept(in_flight)
+                        self._confirm_acks(in_flight)
                     else:
                         changed.append((worker, in_flight, PartitionOffset(*worker.source[1:], *position)))
             if not changed:
@@ -144,11 +144,11 @@ class OffsetCommitter:
             for (worker, in_flight, offset), code in zip(changed, codes, strict=True):
                 if not code:
                     worker.committed(offset[2:])
-                    self._are_kept(in_flight)
+                    self._confirm_acks(in_flight)
 
     async def _commit(self, positions: Sequence[PartitionOffset]) -> Sequence[int]:
         return await self._groups.commit(self._caller, self._member.ref, positions, MAX_WAIT_S)
 
-    def _are_kept(self, in_flight: InFlightRecords) -> None:
+    def _confirm_acks(self, in_flight: InFlightRecords) -> None:
         """Report the acknowledgements that a committed position covers."""
-        self._acked += self._unkept.pop(in_flight, ())
+        self._acked += self._uncommitted.pop(in_flight, ())

@@ -29,7 +29,7 @@ class GroupedAppends:
         The first request to complete in a round starts the next one.
         """
         if self._end is None:
-            self._begin()
+            self._start_round()
         else:
             self._waiting += 1
             try:
@@ -43,7 +43,7 @@ class GroupedAppends:
             if self._round == joined:
                 self._finish()
 
-    def _begin(self) -> None:
+    def _start_round(self) -> None:
         self._round += 1
         self._end = asyncio.get_running_loop().call_later(LONGEST_S, self._finish)
 
@@ -53,6 +53,6 @@ class GroupedAppends:
         self._end.cancel()
         self._end = None
         if self._waiting:
-            self._begin()
+            self._start_round()
             self._next.set()
             self._next = asyncio.Event()

@@ -124,16 +124,16 @@ class PublishLeader:
         for batch in sent.batches:
             part = (PartitionBatches(sent.topic, sent.partition, batch),)
             if self._produce.takes_long(sent.caller, part):
-                results += await self._produce.begin_in_turn(sent.caller, part, ACKS_ALL)
+                results += await self._produce.append_records_in_steps(sent.caller, part, ACKS_ALL)
             else:
-                results += self._produce.begin(sent.caller, part, ACKS_ALL)
+                results += self._produce.append_records(sent.caller, part, ACKS_ALL)
             latest = results[-1]
             if latest.duplicate:
                 latest.error = await self._difference(sent.caller, part[0], latest.base_offset)
             if latest.error is not None:
                 break
             await yield_budget.pause()
-        await self._produce.finish(results, sent.timeout_ms / 1000)
+        await self._produce.wait_for_replicas(results, sent.timeout_ms / 1000)
         offsets: list[int] = []
         for result in results:
             if result.error is not None:

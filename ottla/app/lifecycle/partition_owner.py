@@ -54,17 +54,17 @@ class SdkPartitionOwner:
         handler, schedule = self._route.batch_handler, self._route.settings.schedule
         # The tasks of the executor, and threads that they start, inherit the context.
         token = LEASE.set(self._route.lease)
-        hands: Executor
+        executor: Executor
         if schedule is not None:
-            hands = ScheduleExecutor(dispatcher, self._route, schedule, self._cluster)
+            executor = ScheduleExecutor(dispatcher, self._route, schedule, self._cluster)
         elif handler is not None:
-            hands = BatchExecutor(dispatcher, self._route, handler)
+            executor = BatchExecutor(dispatcher, self._route, handler)
         else:
-            hands = RecordExecutor(dispatcher, self._route, self._route.settings.concurrency)
+            executor = RecordExecutor(dispatcher, self._route, self._route.settings.concurrency)
         LEASE.reset(token)
         self._member.seek(self._where, offset)
         self._member.resume(self._where)
-        return hands
+        return executor
 
     def close(self) -> None:
         """Pause the partition."""

@@ -45,7 +45,7 @@ class ScheduleExecutor(TaskExecutor):
         await self._read()
         while not self.closed:
             self.woken.clear()
-            call = self._dispatcher.begin()
+            call = self._dispatcher.begin_call()
             if call is not None:
                 self.busy = 1
                 await self._handle(call)

@@ -96,7 +96,7 @@ async def _consume(listeners: str, asked: argparse.Namespace, settings: Any) -> 
     count = 0
     try:
         async with Consumer(listeners, **settings) as consumer:
-            await _begin(consumer, asked, settings["group_id"])
+            await _start_consuming(consumer, asked, settings["group_id"])
             timeout_s = asked.timeout_ms / 1000 if asked.timeout_ms else 3600.0
             while asked.max_messages is None or count < asked.max_messages:
                 room = 500 if asked.max_messages is None else asked.max_messages - count
@@ -113,7 +113,7 @@ async def _consume(listeners: str, asked: argparse.Namespace, settings: Any) -> 
     return 0
 
 
-async def _begin(consumer: Any, asked: argparse.Namespace, group: str | None) -> None:
+async def _start_consuming(consumer: Any, asked: argparse.Namespace, group: str | None) -> None:
     if group and asked.partition is None:
         await consumer.subscribe(re.compile(asked.include) if asked.include else [asked.topic])
         return

@@ -1,8 +1,8 @@
 """Decides for one partition of a group which record runs next, which ones go to the retry log, and what to commit.
 
-The engine is told what has happened and says what to do: `begin` returns calls of the handler, `take` returns what to
-write. One record of each key runs at a time, and only after all earlier records of its key are finished, those in the
-retry log included.
+The engine is told what has happened and says what to do: `begin_call` returns calls of the handler, `take` returns what
+to write. One record of each key runs at a time, and only after all earlier records of its key are finished, those in
+the retry log included.
 """
 
 from collections import deque
@@ -74,7 +74,7 @@ class RetryEngine:
 
     # What to do.
 
-    def begin(self, now_ms: int) -> HandlerCall | None:
+    def begin_call(self, now_ms: int) -> HandlerCall | None:
         """Return the next call of the handler, if one may begin now."""
         first = self._first
         if self._health.is_outage:
@@ -89,22 +89,24 @@ class RetryEngine:
             elif (offset := first.begin_next(now_ms)) is None:
                 first.move_next()
             else:
-                self._calls.begin()
+                self._calls.add_running()
                 return tuple.__new__(HandlerCall, (offset, 1, None, False))
 
     @property
     def next_batch_size(self) -> int:
-        """How many records `begin_batch` would return. If there are none, `begin` may still return some."""
+        """How many records `begin_batch` would return. If there are none, `begin_call` may still return some."""
         if self._records.has_queues or self._health.is_outage or not self._calls.has_slot(1):
             return 0
         return min(len(self._first.waiting), self._limits.concurrency)
 
     def begin_batch(self, now_ms: int) -> range:
-        """Return the offsets of records that get their first attempt in one call; much faster than `begin` for each."""
+        """Return the offsets of records that get their first attempt in one call; much faster than `begin_call` for
+        each.
+        """
         count = self.next_batch_size
         if not count:
             return range(0)
-        self._calls.begin(count)
+        self._calls.add_running(count)
         return self._first.begin_batch(count, now_ms)
 
     def _begin_queued(self, now_ms: int) -> HandlerCall | None:
@@ -117,7 +119,7 @@ class RetryEngine:
                 continue
             # Of records that are handled one by one, only the last can be the cause of a crash.
             crashes = max(item.tries.crashes, self._scheduler.is_careful) + 1 if self._crashes_count else 0
-            if not self._scheduler.begin(item, now_ms):
+            if not self._scheduler.take_slot(item, now_ms):
                 return self._call(item)
             due_ms = now_ms + self._retry.backoff.after(item.tries.calls + 1)
             self._writes.begin_attempt(item, item.tries.begun(now_ms, due_ms, alone=item.alone, crashes=crashes))
@@ -137,17 +139,17 @@ class RetryEngine:
         return self._writes.take()
 
     @property
-    def has_acts(self) -> bool:
+    def has_actions(self) -> bool:
         """Whether `take` would return actions."""
         return bool(self._writes.actions)
 
     def advance_to(self, now_ms: int) -> None:
-        """Advance the time, so that `next_due_ms` is later than `now_ms` even if `begin` was not called."""
+        """Advance the time, so that `next_due_ms` is later than `now_ms` even if `begin_call` was not called."""
         self._scheduler.advance_to(now_ms)
 
     @property
     def next_due_ms(self) -> int:
-        """When `begin` may return a call although nothing else has happened."""
+        """When `begin_call` may return a call although nothing else has happened."""
         return self._scheduler.next_due_ms
 
     @property

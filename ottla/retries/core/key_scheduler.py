@@ -65,7 +65,7 @@ class KeyScheduler:
             self._ready.appendleft(queue)
 
     def next(self, now_ms: int) -> PendingRecord | None:
-        """Return a record that may be handled now; `begin` then takes its slot."""
+        """Return a record that may be handled now; `take_slot` then takes its slot."""
         if self._due:
             self.advance_to(now_ms)
         if self._suspect is not None:
@@ -98,10 +98,10 @@ class KeyScheduler:
         while self._due and self._due[0][0] <= now_ms:
             self._push(heappop(self._due)[2])
 
-    def begin(self, item: PendingRecord, now_ms: int) -> bool:
+    def take_slot(self, item: PendingRecord, now_ms: int) -> bool:
         """Give the record a slot. Returns whether the attempt must be logged before its handler is called."""
         item.runs, item.began_ms = True, now_ms
-        self._calls.begin()
+        self._calls.add_running()
         if item.stage is IN_RETRY_LOG:
             self._running_retries += 1
             return True

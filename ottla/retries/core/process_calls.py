@@ -70,7 +70,7 @@ class PartitionCalls:
         """Return whether fewer than `slots` records run, and no record of the process has to be tried alone."""
         return self.running < slots and self._process.alone is None
 
-    def begin(self, records: int = 1) -> None:
+    def add_running(self, records: int = 1) -> None:
         """Count the records of a call."""
         self.running += records
 

@@ -66,7 +66,7 @@ class RetryLogState:
             self.claims_in_vain = self.claims_in_vain + 1 if in_vain else 0
             self.claim, self._claimed_at = at, mark.offset
             if mark.source != self._source:
-                self._begin_anew(mark.source)
+                self._reset_for_new_topic(mark.source)
             return
         if mark.claim != self.claim:
             return
@@ -82,7 +82,7 @@ class RetryLogState:
             case RetryRecordType.REDRIVE:
                 self._redrive(key, redrive.read(value))
 
-    def _begin_anew(self, source: str) -> None:
+    def _reset_for_new_topic(self, source: str) -> None:
         self._source, self.last_offset = source, -1
         self.orphans |= self._waiting
         for each in (self._waiting, self._stored_for_retry, self._last_of, self.tried, self.closed):

@@ -270,7 +270,7 @@ def test_without_a_controller_nobody_waits_to_be_released() -> None:
 
 @pytest.mark.parametrize("error", [InconsistentClusterIdError, UnsupportedMetadataLevelError])
 def test_a_refusal_that_no_time_can_mend_ends_the_broker(error: type[OttlaError]) -> None:
-    """I9: to try it for ever would hide it from the operator."""
+    """I9: to try it forever would hide it from the operator."""
 
     async def running() -> None:
         controller = Controller()

@@ -65,7 +65,7 @@ class World:
 
 @pytest.mark.parametrize("leader", [1, 2])
 def test_a_change_is_told_when_it_is_visible_here(leader: int) -> None:
-    """Who has created a topic must find it with the next question."""
+    """A client that has created a topic must find it with its next request."""
     world = World(leader, ControllerAnswer(7, Done()))
     assert simulate(world.client.ask(REQUEST, 5.0)) == Done()
     assert world.waited_for == [7]

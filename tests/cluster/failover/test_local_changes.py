@@ -44,7 +44,7 @@ def test_a_new_topic_is_led_or_followed() -> None:
     assert [each.identity.partition for each in changes.followers] == [1]
 
 
-def test_a_new_leader_epoch_begins_anew_even_with_the_same_leader() -> None:
+def test_a_new_leader_epoch_begins_again_even_with_the_same_leader() -> None:
     changes = local_changes(image(topic(part(1, 3))), image(topic(part(1, 4))), ME)
     assert len(changes.leaders) == 1
     assert not changes.updated

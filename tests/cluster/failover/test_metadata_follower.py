@@ -64,7 +64,7 @@ def run(work: Work, on: SimDisk | None = None, *, begun: bool = True) -> None:
             for each in (harness.manager.run(), follower.run(), harness.directory.run_removals())
         ]
         if begun:
-            follower.begin()
+            follower.start_following()
         await work(follower, harness)
         await harness.directory.close()
         for task in tasks:
@@ -86,7 +86,7 @@ def test_no_role_is_taken_before_the_broker_is_registered() -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
         await asyncio.sleep(1.0)
         assert harness.manager.partitions == {}
-        follower.begin()
+        follower.start_following()
         await until(lambda: leads(harness), 1.0, "the role")
 
     run(work, begun=False)
@@ -190,7 +190,7 @@ def test_a_log_that_is_being_made_gets_the_role_of_the_newest_image() -> None:
     run(work, slow)
 
 
-def test_what_comes_back_while_its_log_is_deleted_begins_anew() -> None:
+def test_what_comes_back_while_its_log_is_deleted_begins_again() -> None:
     """What is left of the old log is neither served nor taken for the new replica's, and the new one stays."""
     slow = disk()
     elsewhere = PartitionRegistration(replicas=(2, 3), isr=(2, 3), leader=2, leader_epoch=2)
@@ -229,7 +229,7 @@ def test_a_replica_whose_log_could_not_be_made_is_made_when_there_is_room() -> N
 
 
 def test_a_role_that_came_with_newer_metadata_is_not_begun_again() -> None:
-    """Its leader epoch would begin anew, with nothing known of followers that will not say it twice."""
+    """Its leader epoch would begin again, with nothing known of followers that will not say it twice."""
     full = disk()
 
     async def work(follower: MetadataFollower, harness: Harness) -> None:

@@ -137,7 +137,7 @@ def test_the_positions_in_a_topic_go_with_it() -> None:
     on_node(work)
 
 
-def test_a_topic_that_was_made_anew_between_two_looks_is_another_one() -> None:
+def test_a_topic_that_was_recreated_between_two_looks_is_another_one() -> None:
     async def work(node: Node) -> None:
         await node.commit("t", 1000)
         node.see(image(t=2, other=1))

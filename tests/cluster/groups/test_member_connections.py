@@ -65,7 +65,7 @@ def test_what_is_remembered_of_a_connection_is_bounded() -> None:
 @pytest.mark.parametrize(
     ("interval_ms", "expected_ms"), [(3_000, 6_000), (200, 1_200), (None, 11_000), (20_000, 30_000)]
 )
-def test_a_member_may_miss_one_sign_of_life_and_connect_anew(interval_ms: int | None, expected_ms: int) -> None:
+def test_a_member_may_miss_one_heartbeat_and_connect_again(interval_ms: int | None, expected_ms: int) -> None:
     assert Disconnection("g", "m", interval_ms).max_wait_ms(30_000) == expected_ms
 
 

@@ -154,7 +154,7 @@ def expire(lab: Lab) -> None:
         lab.perform(step)
 
 
-def test_a_position_that_is_being_committed_anew_does_not_expire() -> None:
+def test_a_position_that_is_being_committed_again_does_not_expire() -> None:
     """Its tombstone would come behind the new position in the log."""
     lab = Lab(offsets_retention_ms=60_000)
     lab.commit(1)

@@ -150,7 +150,7 @@ def test_positions_that_do_not_fit_into_one_batch_are_kept_and_deleted_all_the_s
 
 
 def test_a_group_that_does_not_fit_into_one_batch_is_refused_for_good() -> None:
-    """A code that may be retried would be, for ever."""
+    """A code that may be retried would be, forever."""
 
     async def work(node: Node) -> None:
         joined = await node.join()

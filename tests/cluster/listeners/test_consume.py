@@ -1,4 +1,4 @@
-"""Consume in virtual time, where nothing comes: signs of life."""
+"""Consume in virtual time, where nothing comes: heartbeats."""
 
 import asyncio
 from collections import Counter
@@ -137,7 +137,7 @@ def test_signs_that_are_due_together_leave_time_for_others() -> None:
     assert max(at_once.values()) == KEEPALIVES_AT_ONCE
 
 
-def test_who_looks_on_for_nothing_is_not_kept_by_signs_of_life() -> None:
+def test_who_looks_on_for_nothing_is_not_kept_by_heartbeats() -> None:
     client = Client(stays=False)
     serve(client, stirs=False)
     assert client.heard_s == []

@@ -29,7 +29,7 @@ def sessions(clock: SetClock | None = None) -> FetchSessions:
 
 
 def begun(found: FetchSessions, *numbers: int) -> FetchSession:
-    session = found.begin([(key(number), HERE) for number in numbers])
+    session = found.create_session([(key(number), HERE) for number in numbers])
     assert session is not None
     return session
 
@@ -85,18 +85,18 @@ def test_who_got_records_has_its_next_turn_last() -> None:
 
 
 def test_nobody_loses_a_session_in_use_to_a_newcomer(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who lost one came back as a newcomer: with more consumers than places all of them began anew at every poll."""
+    """With more consumers than sessions, each evicted consumer evicted another one at its next poll."""
     monkeypatch.setattr(fetch_sessions, "SESSIONS_MAX", 2)
     clock = SetClock()
     found = sessions(clock)
     quiet, busy = begun(found, 0), begun(found, 0)
-    assert found.begin([(key(0), HERE)]) is None
+    assert found.create_session([(key(0), HERE)]) is None
     clock.seconds = IDLE_MS / 1000
     found.continue_session(busy.session_id, 1, (), ())
     begun(found, 0)
     assert not found.has(quiet)
     found.continue_session(busy.session_id, 2, (), ())
-    assert found.begin([(key(0), HERE)]) is None
+    assert found.create_session([(key(0), HERE)]) is None
 
 
 def test_partitions_are_bounded_over_all_sessions(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,10 +104,10 @@ def test_partitions_are_bounded_over_all_sessions(monkeypatch: pytest.MonkeyPatc
     clock = SetClock()
     found = sessions(clock)
     first, second = begun(found, 0, 1), begun(found, 0, 1)
-    assert found.begin([(key(0), HERE)]) is None
+    assert found.create_session([(key(0), HERE)]) is None
     found.continue_session(second.session_id, 1, (), [key(1)])
     begun(found, 0)
-    assert found.begin([(key(0), HERE)]) is None
+    assert found.create_session([(key(0), HERE)]) is None
     clock.seconds = IDLE_MS / 1000
     found.continue_session(second.session_id, 2, (), ())
     begun(found, 0, 1)

@@ -1,4 +1,4 @@
-"""Who may ask over HTTP by which name."""
+"""The host names under which the HTTP listener accepts requests."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The HTTP door over real sockets: what it answers, and what it does not put up with."""
+"""The HTTP listener over real sockets: what it answers, and what it does not put up with."""
 
 import asyncio
 import random

@@ -23,7 +23,9 @@ class Waiting(ApiDispatcher):
         """As a produce request's."""
         return decode_request_header(frame, flexible=False)
 
-    def begin(self, _client: object, _header: object, _frame: object, slot: OrderedResponseSlot, _: object) -> None:
+    def handle_produce(
+        self, _client: object, _header: object, _frame: object, slot: OrderedResponseSlot, _: object
+    ) -> None:
         """Keep the answer's place."""
         self.slots.append(slot)
 
@@ -38,7 +40,7 @@ class Wire(asyncio.Transport):
     def writelines(self, list_of_data: Iterable[Any]) -> None:
         """One call."""
         pieces = list(list_of_data)
-        assert all(pieces), "asyncio of CPython 3.12 and later tries for ever to send an empty one"
+        assert all(pieces), "asyncio of CPython 3.12 and later tries forever to send an empty one"
         self.calls.append(b"".join(pieces))
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
@@ -83,7 +85,7 @@ def test_what_one_commit_acknowledges_is_sent_together_and_in_order() -> None:
             slot.answer([answer])
         await asyncio.sleep(0)
         assert wire.calls == [framed(b"1", b"2", b"3")]
-        # Who waits for a single answer gets it without another turn of the loop.
+        # A client that waits for a single answer gets it without another turn of the loop.
         fourth.answer([b"4"])
         assert wire.calls[1:] == [framed(b"4")]
 

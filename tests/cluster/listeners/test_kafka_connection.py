@@ -258,7 +258,7 @@ def test_who_leaves_while_it_waits_to_join_need_not_wait_for_that() -> None:
     asyncio.run(run())
 
 
-def test_a_connection_that_broke_is_told_of_unless_the_door_closes() -> None:
+def test_a_connection_that_broke_is_told_of_unless_the_listener_closes() -> None:
     async def run() -> None:
         told: list[Connection] = []
         broken = asyncio.Event()
@@ -343,7 +343,7 @@ def test_more_connections_than_allowed_are_sent_away() -> None:
                 await answers(leaving, 1)
                 async with connected(listener) as (refused, _):
                     assert await refused.read() == b""
-            # The place of the one that has left is free once the door has heard of it.
+            # The place of the one that has left is free once the listener has heard of it.
             while True:
                 async with connected(listener) as (reader, writer):
                     writer.write(heartbeat(2))
@@ -383,13 +383,13 @@ def test_an_idle_connection_is_closed_and_a_waiting_one_is_not() -> None:
     asyncio.run(run())
 
 
-def test_a_door_that_closes_waits_for_no_answer() -> None:
+def test_a_listener_that_closes_waits_for_no_answer() -> None:
     """A request may wait for a minute for a controller; a node that stops does not wait with it."""
 
     async def run() -> None:
         begun = asyncio.Event()
 
-        async def for_ever(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
+        async def forever(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
             begun.set()
             await asyncio.get_running_loop().create_future()
             raise AssertionError
@@ -401,7 +401,7 @@ def test_a_door_that_closes_waits_for_no_answer() -> None:
                 listener.close()
                 assert await reader.read() == b""
 
-        await with_listener(use, answer=for_ever)
+        await with_listener(use, answer=forever)
 
     asyncio.run(run())
 

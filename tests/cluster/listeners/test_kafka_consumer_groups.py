@@ -1,4 +1,4 @@
-"""KIP-848 groups at the Kafka door: what members are answered, what tools see, and what ApiVersions announces."""
+"""KIP-848 groups at the Kafka listener: what members are answered, what tools see, and what ApiVersions announces."""
 
 from typing import Any
 
@@ -44,16 +44,16 @@ class HarnessClock(SetClock):
 
     def __init__(self, harness: Harness) -> None:
         super().__init__()
-        self._house = harness
+        self._harness = harness
 
     def now_ms(self) -> int:
-        return self._house.clock.now_ms
+        return self._harness.clock.now_ms
 
     def wall_ms(self) -> int:
-        return self._house.clock.wall_ms
+        return self._harness.clock.wall_ms
 
 
-class Door:
+class ListenerUnderTest:
     """The adapters, and in place of all shards a coordinator that keeps everything at once."""
 
     def __init__(self) -> None:
@@ -89,10 +89,10 @@ class Door:
             raise CoordinatorLoadInProgressError("it reads its groups")
         return self.harness.coordinator
 
-    def shard(self, _group_id: str) -> "Door":
+    def shard(self, _group_id: str) -> "ListenerUnderTest":
         return self
 
-    def shards(self) -> list["Door | EndedShard"]:
+    def shards(self) -> list["ListenerUnderTest | EndedShard"]:
         return [EndedShard(), self] if self.ended else [self]
 
     async def ask(self, request: CoordinatorRequest[Coordinator, Any]) -> Any:
@@ -105,7 +105,7 @@ class Door:
 
 def test_a_member_is_answered_and_a_refusal_has_its_code_and_its_reason() -> None:
     async def run() -> None:
-        listener = Door()
+        listener = ListenerUnderTest()
         joined = await listener.groups.consumer_heartbeat(client(1), first_heartbeat("m1"))
         assert (joined.error_code, joined.member_epoch) == (ErrorCode.NONE, 1)
         assert assigned(joined) == all_of(t=3)
@@ -120,7 +120,7 @@ def test_a_member_is_answered_and_a_refusal_has_its_code_and_its_reason() -> Non
 @pytest.mark.parametrize(("version", "code"), [(0, ErrorCode.NONE), (1, ErrorCode.INVALID_REQUEST)])
 def test_from_version_1_on_members_bring_their_ids(version: int, code: ErrorCode) -> None:
     async def run() -> None:
-        answer = await Door().groups.consumer_heartbeat(client(version), first_heartbeat(""))
+        answer = await ListenerUnderTest().groups.consumer_heartbeat(client(version), first_heartbeat(""))
         assert answer.error_code == code
 
     simulate(run())
@@ -128,7 +128,7 @@ def test_from_version_1_on_members_bring_their_ids(version: int, code: ErrorCode
 
 def test_a_group_is_described_as_it_is() -> None:
     async def run() -> None:
-        listener = Door()
+        listener = ListenerUnderTest()
         listener.harness.join("m1", instance_id="one", rack_id="r", subscribed_topic_regex="t.*")
         request = ConsumerGroupDescribeRequest(group_ids=(G, "nobody"), include_authorized_operations=True)
         found, missing = (await listener.describe.answer(client(1), request)).groups
@@ -148,7 +148,7 @@ def test_a_group_is_described_as_it_is() -> None:
 
 def test_a_topic_that_is_gone_has_no_name_to_be_shown_by() -> None:
     async def run() -> None:
-        listener = Door()
+        listener = ListenerUnderTest()
         listener.harness.join("m1")
         listener.harness.set_topics(other=1)
         request = ConsumerGroupDescribeRequest(group_ids=(G,))
@@ -160,7 +160,7 @@ def test_a_topic_that_is_gone_has_no_name_to_be_shown_by() -> None:
 
 def test_tools_of_classic_groups_are_told_that_it_is_none() -> None:
     async def run() -> None:
-        listener = Door()
+        listener = ListenerUnderTest()
         listener.harness.join("m1")
         (found,) = (await listener.admin.describe(client(6), DescribeGroupsRequest(groups=(G,)))).groups
         assert found.error_code == ErrorCode.GROUP_ID_NOT_FOUND
@@ -181,7 +181,7 @@ class EndedShard:
 
 def test_groups_that_another_broker_coordinates_by_now_are_left_out_of_the_list() -> None:
     async def run() -> None:
-        listener = Door()
+        listener = ListenerUnderTest()
         listener.harness.join("m1")
         listener.ended = True
         listed = await listener.admin.list_all(client(5), ListGroupsRequest())
@@ -202,7 +202,7 @@ def test_groups_that_another_broker_coordinates_by_now_are_left_out_of_the_list(
 )
 def test_who_reads_offsets_says_who_it_is(member: str | None, epoch: int, code: ErrorCode) -> None:
     async def run() -> None:
-        listener = Door()
+        listener = ListenerUnderTest()
         listener.harness.join("m1")
         group = OffsetFetchRequestGroup(group_id=G, member_id=member, member_epoch=epoch)
         group.topics = None
@@ -213,7 +213,7 @@ def test_who_reads_offsets_says_who_it_is(member: str | None, epoch: int, code: 
 
 
 def test_features_are_announced_once_there_was_a_controller() -> None:
-    found = features(Door().image)
+    found = features(ListenerUnderTest().image)
     assert found.epoch == IMAGE_OFFSET
     assert {each.name: each.max_version_level for each in found.finalized} == {
         "group.version": 1,
@@ -228,7 +228,7 @@ def test_while_groups_are_read_members_hear_only_what_clients_expect() -> None:
     """aiokafka ends its membership for good when a heartbeat is refused with COORDINATOR_LOAD_IN_PROGRESS."""
 
     async def run() -> None:
-        listener = Door()
+        listener = ListenerUnderTest()
         listener.loads = True
         loading = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         beat = await listener.groups.heartbeat(client(4), HeartbeatRequest(group_id=G, member_id="m"))

@@ -1,4 +1,4 @@
-"""What the Kafka door says of topics before the controller is asked."""
+"""What the Kafka listener says of topics before the controller is asked."""
 
 import asyncio
 from typing import Any, cast

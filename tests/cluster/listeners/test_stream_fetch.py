@@ -92,7 +92,7 @@ def play(story: Callable[[Call], Awaitable[None]]) -> Call:
     return simulate(run())
 
 
-def test_an_idle_call_gives_a_sign_of_life_whatever_the_client_says() -> None:
+def test_an_idle_call_gives_a_heartbeat_whatever_the_client_says() -> None:
     """Proxies end it otherwise."""
 
     async def story(call: Call) -> None:
@@ -104,7 +104,7 @@ def test_an_idle_call_gives_a_sign_of_life_whatever_the_client_says() -> None:
     assert heard == [(KEEPALIVE_S * number, QUIET) for number in (1, 2, 3)]
 
 
-def test_records_are_a_sign_of_life_themselves() -> None:
+def test_records_are_a_heartbeat_themselves() -> None:
     async def story(call: Call) -> None:
         call.say("t")
         await asyncio.sleep(KEEPALIVE_S - 1)

@@ -115,7 +115,7 @@ def test_who_does_not_lead_changes_nothing() -> None:
 
 
 def test_a_question_is_handed_on_once() -> None:
-    """Two nodes that take each other for the leader would ask each other for ever."""
+    """Two nodes that take each other for the leader would ask each other forever."""
     node = Node(replace(LEADING, role=Role.FOLLOWER, leader_id=2, followers=()))
     assert node.serve(JoinQuorum(5, "node5:9190", directory_id=b"5")) == ErrorCode.BROKER_NOT_AVAILABLE
     assert node.calls == [2]

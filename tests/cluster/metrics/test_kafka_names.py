@@ -97,7 +97,7 @@ def test_both_spellings(spelling: MetricSpelling, lines: tuple[str, ...]) -> Non
         'kafka_log_log_size{topic="t",partition="1"} 100',
     ):
         assert f"\n{line}\n" in found
-    # Who does not lead a partition says nothing of its replicas.
+    # Only the leader of a partition reports its replicas.
     assert 'kafka_cluster_partition_underreplicated{topic="t",partition="1"}' not in found
 
 

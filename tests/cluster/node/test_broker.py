@@ -126,7 +126,7 @@ def test_a_namesake_is_not_the_topic_that_was_asked_for() -> None:
 
 
 def test_a_leader_without_its_log_does_not_send_clients_to_itself() -> None:
-    """I9: they would come back for ever."""
+    """I9: they would come back forever."""
 
     async def work(cluster: SimCluster) -> None:
         broker = broker_of(cluster, leader_id(cluster))
@@ -241,8 +241,8 @@ def test_the_end_of_a_life_saves_what_is_committed() -> None:
     async def work(cluster: SimCluster) -> None:
         broker = broker_of(cluster, 1)
         partition = broker.partitions.serve(TOPIC, 0)
-        results = broker.produce.begin(ANYBODY, [PartitionBatches(TOPIC, 0, batch())], ACKS_ALL)
-        await broker.produce.finish(results, 1.0)
+        results = broker.produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch())], ACKS_ALL)
+        await broker.produce.wait_for_replicas(results, 1.0)
         assert partition.high_watermark == 1
         await cluster.node(1).leave()
         saved = high_watermarks.read(cluster.node(1).disk)

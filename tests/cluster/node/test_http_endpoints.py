@@ -18,7 +18,7 @@ async def ask(port: int, path: str, host: str, origin: str = "") -> bytes:
 
 
 def test_a_node_that_reads_its_folder_is_alive_and_says_what_it_does() -> None:
-    """After a crash that may take minutes; who restarts it for its silence has it begin anew."""
+    """After a crash that may take minutes; who restarts it for its silence has it begin again."""
 
     async def run() -> None:
         config = NodeConfig(

@@ -1,4 +1,4 @@
-"""Who is dead and who is only silent: the difference decides whether others are told at once."""
+"""A dead peer is reported at once, a silent one is not."""
 
 import asyncio
 import random
@@ -12,7 +12,7 @@ from ottla.lab.sim_cluster import until
 
 
 class World:
-    """Node 1's network: node 2 is found as `probe` says; its streams wait for ever, or refuse."""
+    """Node 1's network: node 2 is found as `probe` says; its streams wait forever, or refuse."""
 
     def __init__(self, probe: Probe) -> None:
         self.found = probe

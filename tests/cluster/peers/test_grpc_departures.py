@@ -15,15 +15,15 @@ def test_who_leaves_leaves_nothing_to_the_garbage_collector() -> None:
     """When thousands leave at once, everybody would wait for it."""
     made: list[weakref.ref[Something]] = []
 
-    async def wait_for_ever() -> None:
+    async def wait_forever() -> None:
         await asyncio.get_running_loop().create_future()
 
     async def serve() -> None:
         something = Something()
         made.append(weakref.ref(something))
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(wait_for_ever())
-            await wait_for_ever()
+            tasks.create_task(wait_forever())
+            await wait_forever()
 
     async def run() -> None:
         async with asyncio.TaskGroup() as tasks:

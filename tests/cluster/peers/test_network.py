@@ -1,4 +1,4 @@
-"""Who may talk to whom: a caller must mean this node and belong to this cluster."""
+"""A caller must address this node and belong to this cluster."""
 
 import pytest
 

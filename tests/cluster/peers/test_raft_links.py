@@ -172,7 +172,7 @@ class _Breaking(_Asked):
         raise PeerGoneError("connection reset")
 
 
-def test_two_who_ask_for_a_sign_of_life_at_once_wait_for_the_same_one() -> None:
+def test_two_who_ask_for_a_heartbeat_at_once_wait_for_the_same_one() -> None:
     """A producer and a consumer see their leader die at the same moment: the second was told that it leads."""
 
     async def run() -> None:
@@ -188,7 +188,7 @@ def test_two_who_ask_for_a_sign_of_life_at_once_wait_for_the_same_one() -> None:
     simulate(run())
 
 
-def test_what_a_peer_said_before_is_no_sign_of_life() -> None:
+def test_what_a_peer_said_before_is_no_heartbeat() -> None:
     """It was asked for somebody else, and died a moment later: a librdkafka client was told that it leads."""
 
     async def run() -> None:
@@ -242,7 +242,7 @@ class _Counting(_Asked):
         return _Silent()
 
 
-def test_a_link_that_has_stood_for_long_is_opened_anew_when_its_peer_dials() -> None:
+def test_a_link_that_has_stood_for_long_is_opened_again_when_its_peer_dials() -> None:
     """Row 15: after a cut in which nothing was sent on it, it stands on one side only."""
 
     async def run() -> None:

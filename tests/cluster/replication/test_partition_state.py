@@ -139,7 +139,7 @@ def test_a_fenced_broker_or_another_incarnation_does_not_join() -> None:
     assert state.propose_join(3) == {1: -1, 2: -1, 3: 30}
 
 
-def test_a_rebooted_follower_begins_anew() -> None:
+def test_a_rebooted_follower_begins_again() -> None:
     """KIP-903: what its last life held may be gone."""
     state = leader(isr=(1, 2), end=10)
     ack(state, 3, 10)

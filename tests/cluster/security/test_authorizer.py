@@ -64,7 +64,7 @@ def partitions(nobody: Nobody) -> ServedPartitions:
 
 async def produce(nobody: Nobody) -> OttlaError | None:
     handler = ProduceService(partitions(nobody), SetClock())
-    (result,) = handler.begin(ANYBODY, [PartitionBatches("t", 0, batch(b"a"))], ACKS_ALL)
+    (result,) = handler.append_records(ANYBODY, [PartitionBatches("t", 0, batch(b"a"))], ACKS_ALL)
     return result.error
 
 

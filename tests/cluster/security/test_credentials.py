@@ -78,7 +78,7 @@ async def _only_who_trusts(port: int, sent: bytes) -> None:
 
 
 @pytest.mark.parametrize("loop", [asyncio, uvloop])
-def test_the_kafka_door(loop: Any) -> None:
+def test_the_kafka_listener(loop: Any) -> None:
     async def serve(*_asked: object) -> list[bytes]:
         return [LONG]
 
@@ -98,7 +98,7 @@ def test_the_kafka_door(loop: Any) -> None:
 
 
 @pytest.mark.parametrize("loop", [asyncio, uvloop])
-def test_the_http_door(loop: Any) -> None:
+def test_the_http_listener(loop: Any) -> None:
     class Long:
         async def get(self, _request: HttpRequest, /) -> HttpResponse:
             return HttpResponse(200, "text/plain", [LONG])
@@ -115,7 +115,7 @@ def test_the_http_door(loop: Any) -> None:
     loop.run(run())
 
 
-def test_the_grpc_door() -> None:
+def test_the_grpc_listener() -> None:
     async def health(channel: grpc.aio.Channel) -> object:
         async with channel:
             stub: Any = health_pb2_grpc.HealthStub(channel)

@@ -5,7 +5,7 @@ from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2
 from ottla.wire.api_keys import ApiKey
 
 
-def test_each_request_of_both_doors_has_its_rights() -> None:
+def test_each_request_of_both_listeners_has_its_rights() -> None:
     apis = {each.name.title().replace("_", "") for each in ApiKey}
     calls = {
         method.name

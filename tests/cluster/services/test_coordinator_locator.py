@@ -67,7 +67,7 @@ def test_the_founders_file_says_how_the_topic_of_groups_is_made() -> None:
 
 
 def test_a_group_that_comes_before_the_brokers_waits_for_them() -> None:
-    """One that did not wait had one replica for ever."""
+    """One that did not wait had one replica forever."""
     assert made(Lab(2, static=STATIC), comes_at=5) == (7, 3, "12345")
 
 

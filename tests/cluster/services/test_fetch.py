@@ -295,7 +295,7 @@ def test_a_follower_serves_what_its_leader_has_told_to_be_committed() -> None:
 
 
 def test_a_follower_sends_whoever_is_further_back_to_the_leader() -> None:
-    """It cannot tell a reader that is ahead of it from one that is lost, and the lost one would begin anew."""
+    """It cannot tell a reader that is ahead of it from one that is lost, and the lost one would begin again."""
     partition = following(10, committed=1)
     found, took_s = fetch_nearby(partition, at(2), wait_s=5.0)
     assert isinstance(found.error, ReplicaBehindError)

@@ -21,7 +21,7 @@ from ottla.cluster.services.produce import (
     PartitionBatches,
     Produced,
     ProduceService,
-    when_finished,
+    call_when_replicated,
 )
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -55,7 +55,7 @@ def leading(*, alone: bool = False) -> Partition:
 
 
 def send(to: ProduceService, data: bytes, acks: int = ACKS_ALL, *, topic: str = "t") -> Produced:
-    return to.begin(ANYBODY, [PartitionBatches(topic, 0, data)], acks)[0]
+    return to.append_records(ANYBODY, [PartitionBatches(topic, 0, data)], acks)[0]
 
 
 def sequenced(number: int) -> bytes:
@@ -69,7 +69,7 @@ def test_pipelined_requests_are_appended_in_the_order_in_which_they_began() -> N
         begun = [send(produce, sequenced(number)) for number in range(5)]
         flush(partition)
         for each in reversed(begun):
-            await ProduceService.finish([each], 1.0)
+            await ProduceService.wait_for_replicas([each], 1.0)
         assert [each.base_offset for each in begun] == [0, 1, 2, 3, 4]
         assert all(each.error is None for each in begun)
 
@@ -105,7 +105,7 @@ def test_a_gap_in_the_sequence_is_refused_and_does_not_shift_the_next() -> None:
 def test_without_acks_all_nobody_is_waited_for(acks: int) -> None:
     async def run() -> None:
         produced = send(handler(leading()), batch(), acks)
-        await ProduceService.finish([produced], 0.0)
+        await ProduceService.wait_for_replicas([produced], 0.0)
         assert produced.error is None
         assert produced.base_offset == 0
 
@@ -140,7 +140,7 @@ def test_silent_replicas_mean_a_timeout_and_no_offset() -> None:
         partition = leading()
         produced = send(handler(partition), batch())
         began_s = asyncio.get_running_loop().time()
-        await ProduceService.finish([produced], 0.5)
+        await ProduceService.wait_for_replicas([produced], 0.5)
         assert asyncio.get_running_loop().time() - began_s == pytest.approx(0.5)
         assert isinstance(produced.error, ReplicasTimedOutError)
         assert produced.base_offset == -1
@@ -154,7 +154,7 @@ def test_a_lost_leadership_is_told_at_once() -> None:
         partition = leading()
         produced = send(handler(partition), batch())
         asyncio.get_running_loop().call_later(0.1, partition.become_follower, 2, 2)
-        await ProduceService.finish([produced], 10.0)
+        await ProduceService.wait_for_replicas([produced], 10.0)
         assert isinstance(produced.error, NotLeaderOrFollowerError)
         assert asyncio.get_running_loop().time() < 1001
 
@@ -165,7 +165,7 @@ def test_each_partition_has_its_own_outcome() -> None:
     async def run() -> None:
         good, small = leading(alone=True), replica(1, 1)
         lead(small, 1, isr=(1,))
-        results = handler(good, small).begin(
+        results = handler(good, small).append_records(
             ANYBODY,
             [
                 PartitionBatches("t", 0, batch()),
@@ -176,7 +176,7 @@ def test_each_partition_has_its_own_outcome() -> None:
             ACKS_ALL,
         )
         flush(good)
-        await ProduceService.finish(results, 1.0)
+        await ProduceService.wait_for_replicas(results, 1.0)
         assert [type(each.error) for each in results] == [
             type(None),
             NotEnoughReplicasError,
@@ -194,7 +194,7 @@ def test_a_client_that_leaves_takes_no_other_waiter_with_it() -> None:
         partition = leading()
         produce = handler(partition)
         leaving, staying = send(produce, batch()), send(produce, batch())
-        task = asyncio.get_running_loop().create_task(ProduceService.finish([leaving], 5.0))
+        task = asyncio.get_running_loop().create_task(ProduceService.wait_for_replicas([leaving], 5.0))
         await asyncio.sleep(0.01)
         task.cancel()
         await asyncio.wait([task])
@@ -202,7 +202,7 @@ def test_a_client_that_leaves_takes_no_other_waiter_with_it() -> None:
         flush(partition)
         if partition.leader().follower_acked(2, 2, log_end_offset=2, broker_epoch=1, now_ms=0):
             partition.high_watermark_moved()
-        await ProduceService.finish([staying], 1.0)
+        await ProduceService.wait_for_replicas([staying], 1.0)
         assert staying.error is None
 
     simulate(run())
@@ -232,7 +232,9 @@ def test_others_have_their_turn_while_a_batch_is_looked_into(data: bytes, config
         produce, request = handler(partition), PartitionBatches("t", 0, data)
         assert produce.takes_long(ANYBODY, [request])
         turns = 0
-        beginning = asyncio.get_running_loop().create_task(produce.begin_in_turn(ANYBODY, [request], ACKS_LEADER))
+        beginning = asyncio.get_running_loop().create_task(
+            produce.append_records_in_steps(ANYBODY, [request], ACKS_LEADER)
+        )
         while not beginning.done():
             await asyncio.sleep(0)
             turns += 1
@@ -255,8 +257,8 @@ def test_what_is_wrong_is_told_the_same_way_in_turn() -> None:
             PartitionBatches("t", 0, batch(b"good", key=b"k")),
         ]
         assert produce.takes_long(ANYBODY, requests)
-        in_turn = await produce.begin_in_turn(ANYBODY, requests, ACKS_LEADER)
-        at_once = produce.begin(ANYBODY, requests, ACKS_LEADER)
+        in_turn = await produce.append_records_in_steps(ANYBODY, requests, ACKS_LEADER)
+        at_once = produce.append_records(ANYBODY, requests, ACKS_LEADER)
         assert [type(each.error) for each in in_turn] == [type(each.error) for each in at_once]
         assert [each.base_offset for each in in_turn] == [-1, -1, -1, 0]
 
@@ -294,7 +296,7 @@ def test_records_that_are_committed_as_their_time_is_up_are_answered_once() -> N
         finished: list[float] = []
         due_s = loop.time() + 1.0
         loop.call_at(due_s, done.set_result, None)
-        when_finished([Produced("t", 0, done=done)], 1.0, lambda: finished.append(loop.time()))
+        call_when_replicated([Produced("t", 0, done=done)], 1.0, lambda: finished.append(loop.time()))
         await asyncio.sleep(2.0)
         assert finished == [due_s]
 

@@ -38,7 +38,7 @@ def test_what_is_wrong_is_named(text: str) -> None:
     assert text.partition("://")[0] in str(raised.value)
 
 
-def test_a_node_needs_a_door_for_its_peers() -> None:
+def test_a_node_needs_a_listener_for_its_peers() -> None:
     with pytest.raises(ConfigurationError, match="PEER"):
         listeners(config("GRPC://a:1"))
 

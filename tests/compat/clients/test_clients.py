@@ -108,7 +108,7 @@ def test_a_client_goes_on_when_its_leader_is_killed(name: str, cluster: Cluster,
 
 @pytest.mark.slow
 @pytest.mark.parametrize("made", BUILDERS, indirect=True)
-def test_a_client_in_another_house(made: list[str], cluster: Cluster, tmp_path: Path) -> None:
+def test_a_client_with_its_own_toolchain(made: list[str], cluster: Cluster, tmp_path: Path) -> None:
     name, *command = made
     _look(name, command, cluster, tmp_path)
     _fail_over(name, command, cluster, tmp_path)

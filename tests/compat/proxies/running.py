@@ -14,7 +14,7 @@ import pytest
 from tests.timeouts import LIMIT_S
 
 SILENCE_S = 12
-"""After which they end a call. More than the ten seconds after which an idle stream gives a sign of life."""
+"""After which they end a call. More than the ten seconds after which an idle stream gives a heartbeat."""
 NGINX = """
 daemon off;
 pid {folder}/pid;

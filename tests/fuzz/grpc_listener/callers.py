@@ -1,4 +1,4 @@
-"""Who makes the fuzzer's calls: in the node's own process, straight to the handlers, or over a socket."""
+"""Makes the fuzzer's calls: in the node's own process, straight to the handlers, or over a socket."""
 
 import asyncio
 from collections import deque

@@ -68,7 +68,7 @@ class Judge:
         return used
 
     def look_at_loop(self) -> None:
-        """Who has held it for too long since the last look."""
+        """Return what has blocked the event loop for too long since the last call."""
         for each in self.loop_time.told:
             self.wrong(f"the loop was held by {each.what}", f"{each.seconds * 1000:.0f} ms: {each.told}")
         self.loop_time.told.clear()

@@ -27,7 +27,7 @@ SETTINGS = (
 )
 
 
-class OpenDoor:
+class OpenListener:
     """Where a node serves, and with what: the services by their names."""
 
     def __init__(self) -> None:
@@ -49,9 +49,9 @@ class OpenDoor:
 
 
 @asynccontextmanager
-async def running(folder: Path) -> AsyncIterator[OpenDoor]:
+async def running(folder: Path) -> AsyncIterator[OpenListener]:
     """Serves until the end of the block. Raises what ends the node before."""
-    found = OpenDoor()
+    found = OpenListener()
     start = GrpcListener.start
 
     async def start_and_tell(

@@ -1,4 +1,4 @@
-"""The gRPC door under strangers: every call of `ottla.v1`, with chance in every field, and callers who leave.
+"""The gRPC listener under strangers: every call of `ottla.v1`, with chance in every field, and callers who leave.
 
     python -m tests.fuzz.grpc_listener.run --count 1000000 [--seed 1] [--first 0]
 

@@ -97,7 +97,7 @@ def test_a_record_that_is_too_large_is_refused_by_send(cluster: LocalCluster) ->
 
 
 def test_a_running_producer_hears_of_new_limits_and_partitions(cluster: LocalCluster) -> None:
-    """It said to raise the limit, and went on refusing until it was started anew."""
+    """It said to raise the limit, and went on refusing until it was started again."""
     _create(cluster, "altered", max_message_bytes="2000")
     with ottla.sync.Admin(cluster.bootstrap) as admin, ottla.sync.Producer(cluster.bootstrap, linger_ms=50) as producer:
         producer.send_and_wait("altered", b"x")

@@ -74,7 +74,7 @@ def test_a_nack_holds_back_its_key_alone(ottla_cluster: Cluster, listeners: list
     stream.cancel()
 
 
-def test_a_record_waits_in_the_parking_log_while_its_consumers_change(
+def test_a_record_waits_in_the_retry_log_while_its_consumers_change(
     ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()

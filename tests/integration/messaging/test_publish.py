@@ -46,7 +46,7 @@ def insist(listeners: Sequence[Any], first: int, sent: pb.PublishRequest) -> pb.
         except grpc.RpcError as error:
             if error.code() not in AGAIN:
                 raise
-    raise AssertionError("nodes come round for ever")
+    raise AssertionError("nodes come round forever")
 
 
 def refusal(call: Any) -> tuple[grpc.StatusCode, str, bool]:

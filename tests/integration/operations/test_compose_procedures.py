@@ -73,7 +73,7 @@ def _targets() -> set[str]:
 
 
 def _processes(compose: Compose) -> list[str]:
-    """Changes when a container is restarted or made anew."""
+    """Changes when a container is restarted or recreated."""
     return [compose.inspect(node, "{{.Id}} {{.State.StartedAt}}") for node in OLD]
 
 

@@ -77,7 +77,7 @@ class Process:
     """See Cluster and Logs. `kill` ends it: what it has begun to append may still arrive, in its order."""
 
     def __init__(self, harness: Harness) -> None:
-        self._house = harness
+        self._harness = harness
         self._pipes: dict[TopicPartition, deque[_Append]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self.clock = LoopClock()
@@ -95,11 +95,11 @@ class Process:
         self.dead = True
         self.died.set()
         for pipe in self._pipes.values():
-            for _ in range(self._house.rng.randint(0, len(pipe))):
+            for _ in range(self._harness.rng.randint(0, len(pipe))):
                 pipe.pop()
         if self.member is not None:
             loop = asyncio.get_running_loop()
-            loop.call_later(EXPIRES_S, self._house.expire, self.member)
+            loop.call_later(EXPIRES_S, self._harness.expire, self.member)
 
     async def alive(self) -> None:
         """A dead process comes no further than here."""
@@ -114,14 +114,14 @@ class Process:
 
     async def join(self, group: str, topics: Sequence[str] | Pattern[str]) -> "SimMember":
         """See Cluster."""
-        self.member = SimMember(self._house, self)
+        self.member = SimMember(self._harness, self)
         return self.member
 
     async def make_topic(self, name: str, like: str | None) -> None:
         """See Cluster."""
         await self.alive()
-        count = 1 if like is None else len(self._house.topics[like])
-        self._house.partition(name, count - 1)
+        count = 1 if like is None else len(self._harness.topics[like])
+        self._harness.partition(name, count - 1)
 
     async def topic_id(self, topic: str) -> str:
         """See Cluster."""
@@ -130,7 +130,7 @@ class Process:
     async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
         """See Cluster."""
         await self.alive()
-        return {where: self._house.partition(*where).end for where in partitions}
+        return {where: self._harness.partition(*where).end for where in partitions}
 
     async def start_position(self, where: TopicPartition) -> int:
         """See Cluster."""
@@ -160,12 +160,12 @@ class Process:
 
     async def _deliver(self, pipe: deque[_Append]) -> None:
         while pipe:
-            await asyncio.sleep(self._house.rng.random() * DELAY_S)
+            await asyncio.sleep(self._harness.rng.random() * DELAY_S)
             if not pipe:
                 return
             where, record, done = pipe[0]
-            offset = self._house.partition(*where).append(record, self.clock.now_ms())
-            await asyncio.sleep(self._house.rng.random() * DELAY_S)
+            offset = self._harness.partition(*where).append(record, self.clock.now_ms())
+            await asyncio.sleep(self._harness.rng.random() * DELAY_S)
             if pipe:
                 pipe.popleft()
             if not self.dead and not done.done():
@@ -174,25 +174,25 @@ class Process:
     async def read(self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20) -> Sequence[Record]:
         """See Logs."""
         await self.alive()
-        await asyncio.sleep(self._house.rng.random() * DELAY_S)
-        return self._house.partition(topic, partition).read(offset, 10)
+        await asyncio.sleep(self._harness.rng.random() * DELAY_S)
+        return self._harness.partition(topic, partition).read(offset, 10)
 
     async def start(self, topic: str, partition: int) -> int:
         """See Logs."""
-        return self._house.partition(topic, partition).start
+        return self._harness.partition(topic, partition).start
 
     async def end(self, topic: str, partition: int) -> int:
         """See Logs."""
-        return self._house.partition(topic, partition).end
+        return self._harness.partition(topic, partition).end
 
     def follow(self, topic: str, partition: int, start: int | None = None) -> "SlowTail":
         """See Logs."""
-        return SlowTail(self, self._house.partition(topic, partition), self._house.rng)
+        return SlowTail(self, self._harness.partition(topic, partition), self._harness.rng)
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:
         """See Logs."""
         await self.alive()
-        found = self._house.partition(topic, partition)
+        found = self._harness.partition(topic, partition)
         if offset > found.start:
             del found.records[: offset - found.start]
             found.start = offset
@@ -228,7 +228,7 @@ class SimMember:
     is_connected = True
 
     def __init__(self, harness: Harness, process: Process) -> None:
-        self._house = harness
+        self._harness = harness
         self._process = process
         self.member_id = f"member-{harness.rng.randrange(10**9)}"
         self._listener: Any = None
@@ -241,16 +241,16 @@ class SimMember:
     async def subscribe(self, topics: Sequence[str] | Pattern[str], *, listener: object | None = None) -> None:
         """See Member."""
         self._listener = listener
-        self._house.members.append(self)
+        self._harness.members.append(self)
 
     async def unsubscribe(self) -> None:
         """See Member."""
         await self._give_up(set(self._positions))
-        self._house.expire(self)
+        self._harness.expire(self)
 
     async def stop(self, *, commit: bool) -> None:
         """See Member."""
-        self._house.expire(self)
+        self._harness.expire(self)
 
     async def poll_partitions(
         self, timeout_s: float, max_records: int
@@ -260,28 +260,28 @@ class SimMember:
         now_s = asyncio.get_running_loop().time()
         if now_s < self.silent_until_s:
             await asyncio.sleep(self.silent_until_s - now_s)
-        if self not in self._house.members:
+        if self not in self._harness.members:
             await self._give_up(set(self._positions))
             await self._process.alive()
-            self._house.members.append(self)
-        target = self._house.target(self)
+            self._harness.members.append(self)
+        target = self._harness.target(self)
         await self._give_up(set(self._positions) - target)
-        fresh = [each for each in sorted(target) if each not in self._house.owners]
+        fresh = [each for each in sorted(target) if each not in self._harness.owners]
         if fresh:
-            self._house.owners |= dict.fromkeys(fresh, self)
+            self._harness.owners |= dict.fromkeys(fresh, self)
             self._positions |= dict.fromkeys(fresh, 0)
             await self._listener.on_assigned(fresh)
-        await asyncio.sleep(self._house.rng.random() * DELAY_S)
-        found = self._take(min(max_records, self._house.rng.randint(1, 8)))
+        await asyncio.sleep(self._harness.rng.random() * DELAY_S)
+        found = self._take(min(max_records, self._harness.rng.randint(1, 8)))
         if not found:
-            await asyncio.sleep(self._house.rng.random() * IDLE_S)
+            await asyncio.sleep(self._harness.rng.random() * IDLE_S)
         return found
 
     def _take(self, most: int) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
         found: list[tuple[TopicPartition, Sequence[Record]]] = []
         for where, position in self._positions.items():
             if where not in self._paused:
-                records = self._house.partition(*where).read(position, most)
+                records = self._harness.partition(*where).read(position, most)
                 self._positions[where] += len(records)
                 if records:
                     found.append((where, records))
@@ -294,8 +294,8 @@ class SimMember:
         for where in gone:
             self._positions.pop(where, None)
             self._paused.discard(where)
-            if self._house.owners.get(where) is self:
-                del self._house.owners[where]
+            if self._harness.owners.get(where) is self:
+                del self._harness.owners[where]
 
     async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
         """See Member. Commits arrive in their order, as those of the SDK."""
@@ -304,15 +304,15 @@ class SimMember:
 
     async def _commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
         await self._process.alive()
-        await asyncio.sleep(self._house.rng.random() * DELAY_S)
+        await asyncio.sleep(self._harness.rng.random() * DELAY_S)
         await self._process.alive()
-        if any(self._house.owners.get(where) is not self for where in offsets):
+        if any(self._harness.owners.get(where) is not self for where in offsets):
             code = common_pb2.ErrorCode.ValueType(ErrorCode.ILLEGAL_GENERATION.value)
             raise BrokerError(common_pb2.Error(code=code, message="others have the partition"))
         for where, each in offsets.items():
-            before = self._house.committed.get(where, OffsetAndMetadata(0))
+            before = self._harness.committed.get(where, OffsetAndMetadata(0))
             assert each.offset >= before.offset, f"{where} goes back from {before} to {each}"
-        self._house.committed |= offsets
+        self._harness.committed |= offsets
 
     async def committed(
         self, partitions: Iterable[tuple[str, int]]
@@ -320,7 +320,7 @@ class SimMember:
         """See Member."""
         await self._process.alive()
         wanted = [TopicPartition(*each) for each in partitions]
-        return {where: self._house.committed.get(where) for where in wanted}
+        return {where: self._harness.committed.get(where) for where in wanted}
 
     def seek(self, where: tuple[str, int], offset: int) -> None:
         """See Member."""

@@ -40,7 +40,7 @@ class ShopDatabase:
         self.outbox: list[Row] = []
         self.inbox: set[str] = set()
         self.locks: dict[str, Transaction] = {}
-        """Who has added a row to the inbox, and has not committed it yet."""
+        """The transactions that have added a row to the inbox, and have not committed it yet."""
         self.crashes = 0
         self.back_s = 0.0
 

@@ -125,7 +125,7 @@ def test_a_restart_goes_on_where_the_last_one_was(ottla_cluster: Cluster) -> Non
     assert done == list(range(10))
 
 
-def test_a_topic_that_is_made_anew_has_nothing_of_the_old_one(ottla_cluster: Cluster) -> None:
+def test_a_topic_that_is_recreated_has_nothing_of_the_old_one(ottla_cluster: Cluster) -> None:
     group, topic = ottla_cluster.group(), ottla_cluster.topic()
     done: list[tuple[str, int]] = []
 
@@ -175,7 +175,7 @@ def test_a_group_of_another_program_is_left_alone(ottla_cluster: Cluster) -> Non
         asyncio.run(work())
 
 
-def test_a_parking_log_gets_the_partitions_of_its_topic(ottla_cluster: Cluster) -> None:
+def test_a_retry_log_gets_the_partitions_of_its_topic(ottla_cluster: Cluster) -> None:
     topic, group = ottla_cluster.topic(), ottla_cluster.group()
     done: set[int] = set()
 

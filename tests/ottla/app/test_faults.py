@@ -57,7 +57,7 @@ async def through_deaths(cluster: Cluster, shop: Shop) -> None:
 
 
 @pytest.mark.sampled
-def test_a_leader_dies_while_keys_are_parked(ottla_cluster: Cluster) -> None:
+def test_a_leader_dies_while_keys_are_stored_for_retry(ottla_cluster: Cluster) -> None:
     for seed in range(histories(2)):
         shop = Shop(seed)
         asyncio.run(through_deaths(ottla_cluster, shop))

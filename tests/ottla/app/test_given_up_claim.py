@@ -1,4 +1,4 @@
-"""A claim that comes to nothing leaves the parking log to the next one."""
+"""A claim that comes to nothing leaves the retry log to the next one."""
 
 import asyncio
 from collections.abc import Sequence

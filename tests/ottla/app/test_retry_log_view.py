@@ -1,4 +1,4 @@
-"""Who sends dead letters again knows which of his records count."""
+"""A redrive knows which of its records in the retry log are valid."""
 
 import asyncio
 from collections.abc import Awaitable, Sequence

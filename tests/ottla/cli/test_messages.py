@@ -52,7 +52,7 @@ def test_a_wrong_address_is_named_in_one_line(bootstrap: str, words: str) -> Non
     assert done.stderr.count("\n") == 1
 
 
-def test_a_door_of_something_else_is_told() -> None:
+def test_a_listener_of_something_else_is_told() -> None:
     """Something that listens, takes a connection and says what no gRPC server says."""
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))

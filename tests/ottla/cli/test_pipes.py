@@ -61,7 +61,7 @@ def test_a_help_text_that_nobody_reads_to_its_end_is_no_failure(line: str) -> No
     "line", ["consume", "consume --json", "kafka-console-consumer --bootstrap-server {kafka} --topic"]
 )
 def test_a_stream_ends_when_nobody_reads_on(ottla: Ottla, cluster: LocalCluster, line: str) -> None:
-    """`| head -1`: it would go on for ever."""
+    """`| head -1`: it would go on forever."""
     ottla("topics create streamed --if-not-exists")
     lines = "".join(f"{number}\n" for number in range(1000))
     assert ottla("produce streamed", stdin=lines).code == 0
@@ -116,11 +116,11 @@ def test_who_interrupts_a_start_leaves_no_node_behind(
     cluster = LocalCluster.init(tmp_path / "c", base_port=int(free))
     waits = asyncio.Event()
 
-    async def for_ever(*_: object) -> None:
+    async def forever(*_: object) -> None:
         waits.set()
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(cluster, "wait_serving", for_ever)
+    monkeypatch.setattr(cluster, "wait_serving", forever)
 
     async def run() -> None:
         starting = asyncio.create_task(cluster.up())

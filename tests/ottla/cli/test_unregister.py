@@ -1,4 +1,4 @@
-"""A node that is gone for good is struck off, over either door, once nothing needs it any more."""
+"""A node that is gone for good is struck off, over either listener, once nothing needs it any more."""
 
 import pytest
 

@@ -97,7 +97,7 @@ class SdkSimulation(Simulation):
         caller = MemberClient("c", "/h", makes_member_id=True, own_times=own_times(request), replaces_static=True)
         return self.harness.send(heartbeat_request(request, self.image), caller)
 
-    def _say_goodbye(self, client: Client, _epoch: int) -> None:
+    def _leave_group(self, client: Client, _epoch: int) -> None:
         assert isinstance(client, SdkClient)
         client.has = frozenset()
         farewell = client.state.leave()

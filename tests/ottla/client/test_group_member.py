@@ -78,7 +78,7 @@ class Coordinator:
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         work.close()
 
-    def begin(self) -> int:
+    def next_commit_number(self) -> int:
         return 1
 
     async def commit(

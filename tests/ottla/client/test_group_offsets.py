@@ -45,7 +45,7 @@ def test_a_commit_that_was_begun_earlier_and_comes_later_moves_nothing_back() ->
         coordinator = Coordinator()
         coordinator.may_answer.set()
         offsets = GroupOffsets(cast("CoordinatorLink", coordinator), "g")
-        earlier = offsets.begin()
+        earlier = offsets.next_commit_number()
         await offsets.commit(_offset(20), CommitAs(), 1.0)
         await offsets.commit(_offset(10), CommitAs(), 1.0, earlier)
         assert coordinator.taken == [20]

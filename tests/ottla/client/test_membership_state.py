@@ -65,7 +65,7 @@ def test_a_partition_is_named_until_the_program_has_let_go_of_it() -> None:
     assert not member.has_change
 
 
-def test_a_partition_that_is_taken_and_given_back_between_two_polls_is_read_anew() -> None:
+def test_a_partition_that_is_taken_and_given_back_between_two_polls_is_read_again() -> None:
     """Its topic may be another one of the same name, where the old position means nothing."""
     member = _member()
     member.answered(member.request(), _answer(1, t=[0]))

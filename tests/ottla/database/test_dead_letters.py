@@ -208,7 +208,7 @@ def test_a_copier_goes_on_where_another_was(
     assert [each.dead_letter.number for each in run(dead_letters.find(status=DeadLetterStatus.DISCARDED))] == [0]
 
 
-def test_a_topic_that_was_made_anew_is_copied_anew(
+def test_a_topic_that_was_recreated_is_copied_again(
     dead_letters: DeadLetterTable, database: Database, ottla_cluster: Cluster
 ) -> None:
     group = ottla_cluster.group()

@@ -91,7 +91,7 @@ def test_workers_with_the_same_messages_have_one_effect_for_each(engine: Engine)
                 try:
                     handle(number)
                 except OperationalError:
-                    # SQLite does not wait for ever; an app calls the handler again, too.
+                    # SQLite does not wait forever; an app calls the handler again, too.
                     continue
                 break
 

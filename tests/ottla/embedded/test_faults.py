@@ -161,7 +161,7 @@ def test_a_condition_that_is_always_true_is_refused(ottla_cluster: Cluster) -> N
         ottla_cluster.wait_until(True)  # type: ignore[arg-type]
 
 
-def test_records_that_too_few_would_keep_are_not_waited_for_for_ever(ottla_cluster: Cluster) -> None:
+def test_records_that_too_few_would_keep_are_not_waited_for_forever(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     with (
         ottla_cluster.kill(1),

@@ -141,7 +141,7 @@ def test_a_delayed_fetch_brings_its_records_later(ottla_cluster: Cluster) -> Non
     consumer.close()
 
 
-def test_a_consumer_that_waits_for_news_is_told_to_begin_anew(ottla_cluster: Cluster) -> None:
+def test_a_consumer_that_waits_for_news_is_told_to_begin_again(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     ottla_cluster.send(topic, ["1"])
     consumer = consumer_of(ottla_cluster, **{"fetch.wait.max.ms": 50})

@@ -14,8 +14,8 @@ def test_a_node_answers_by_itself_but_for_the_time_of_an_interception() -> None:
     listener.dispatcher = interceptions.answering(1, listener, node)
     assert listener.dispatcher is node
     first, second = Interception("Fetch", Reply()), Interception("Fetch", Reply())
-    interceptions.begin(first)
-    interceptions.begin(second)
+    interceptions.activate(first)
+    interceptions.activate(second)
     interceptions.end(first)
     assert isinstance(listener.dispatcher, Interceptor)
     interceptions.end(second)

@@ -40,7 +40,7 @@ def with_leader(work: Callable[[SimCluster, int], Awaitable[None]]) -> None:
 def test_a_cluster_is_whole_when_a_fault_has_ended(name: str) -> None:
     async def inject_faults(cluster: SimCluster, leader: int) -> None:
         fault = FAULTS[name](cluster, leader)
-        await fault.begin()
+        await fault.inject()
         await asyncio.sleep(3)
         await fault.end()
         assert cluster.without_faults == set(cluster.ids)
@@ -53,7 +53,7 @@ def test_a_cluster_is_whole_when_a_fault_has_ended(name: str) -> None:
 @pytest.mark.parametrize("name", REPLACED)
 def test_others_lead_when_a_fault_of_the_leader_has_begun(name: str) -> None:
     async def inject_faults(cluster: SimCluster, leader: int) -> None:
-        await REPLACED[name](cluster, leader).begin()
+        await REPLACED[name](cluster, leader).inject()
         assert leader_id(cluster) not in (leader, None)
 
     with_leader(inject_faults)
@@ -75,6 +75,6 @@ def test_two_cuts_of_one_way_are_healed_one_by_one() -> None:
 def test_a_simulated_node_cannot_be_paused() -> None:
     async def inject_faults(cluster: SimCluster, leader: int) -> None:
         with pytest.raises(FaultUnavailableError, match=r"Embedded"):
-            await Pause(cluster, leader).begin()
+            await Pause(cluster, leader).inject()
 
     with_leader(inject_faults)

@@ -108,10 +108,10 @@ class Process:
         found = []
         for number, partition in enumerate(self.partitions):
             partition.write()
-            while run := partition.engine.begin(self.now_ms):
+            while run := partition.engine.begin_call(self.now_ms):
                 found.append((number, partition, run.offset))
             partition.write()
-            while run := partition.engine.begin(self.now_ms):
+            while run := partition.engine.begin_call(self.now_ms):
                 found.append((number, partition, run.offset))
         for number, partition, offset in found:
             key = partition.keys[offset]

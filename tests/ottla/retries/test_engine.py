@@ -84,7 +84,7 @@ def test_only_records_that_are_wrong_are_given_up(rebalances: int, after: AfterE
 
 def begun(engine: RetryEngine, now_ms: int) -> list[HandlerCall]:
     """All that may run now."""
-    return list(iter(lambda: engine.begin(now_ms), None))
+    return list(iter(lambda: engine.begin_call(now_ms), None))
 
 
 def test_a_crash_repeats_nothing_that_a_commit_has_told() -> None:
@@ -127,7 +127,7 @@ def test_only_the_failing_key_waits() -> None:
     assert begun(engine, 300) == [HandlerCall(0, 3, RecordLocation(7))]
 
 
-def test_parked_records_leave_half_of_the_slots_to_others() -> None:
+def test_retries_leave_half_of_the_slots_to_others() -> None:
     retry_state = RetryLogState()
     for offset in range(40):
         retry_state.read(offset, b"%d" % offset, RetryLogRecord(RetryRecordType.IN_RETRY_LOG, -1, offset))
@@ -152,7 +152,7 @@ def test_a_record_that_may_have_ended_a_process_is_written_down_before() -> None
     assert begun(engine, 0) == [HandlerCall(7, 2, None)]
 
 
-def test_nothing_of_a_key_is_parked_while_one_of_its_records_runs() -> None:
+def test_nothing_of_a_key_is_stored_for_retry_while_one_of_its_records_runs() -> None:
     engine = RetryEngine(RETRY, RetryLogState(), 10, "")
     engine.fetched([(10, b"a", 0), (11, b"a", 0)])
     assert begun(engine, 0) == [HandlerCall(10, 1, None)]

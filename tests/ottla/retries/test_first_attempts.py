@@ -16,7 +16,7 @@ def engine_with(keys: str, limits: HandlerLimits) -> RetryEngine:
 
 def begun(engine: RetryEngine) -> list[int]:
     """Begin all records that may run now."""
-    return [call.offset for call in iter(lambda: engine.begin(0), None)]
+    return [call.offset for call in iter(lambda: engine.begin_call(0), None)]
 
 
 def test_a_record_waits_for_its_key_and_for_a_slot() -> None:

@@ -127,7 +127,7 @@ def test_the_next_owner_gives_up_what_a_user_did_not_want() -> None:
     retry_state.read(0, b"a", RetryLogRecord(RetryRecordType.IN_RETRY_LOG, -1, 7, attempts=3))
     retry_state.read(1, b"a", RetryLogRecord(RetryRecordType.REDRIVE), Redrive(given_up=[7]).value())
     engine = RetryEngine(Retry(), retry_state, 8, "")
-    assert engine.begin(0) is None
+    assert engine.begin_call(0) is None
     (act,) = engine.take()
     assert isinstance(act, SendToDeadLetters)
     assert act.unwanted

@@ -1,4 +1,4 @@
-"""What a parking log says to who reads it anew."""
+"""What a retry log says to who reads it again."""
 
 from ottla.retries.core.redrive import Redrive, RedrivenRecord
 from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType
@@ -59,7 +59,7 @@ def test_who_leaves_in_good_order_has_not_died() -> None:
     assert read(*vain, RetryLogRecord(RetryRecordType.CLAIM, offset=6)).claims_in_vain == 0
 
 
-def test_what_was_parked_of_a_deleted_topic_is_an_orphan_until_it_is_buried() -> None:
+def test_what_was_stored_for_retry_of_a_deleted_topic_is_an_orphan_until_it_is_a_dead_letter() -> None:
     in_retry_log = [
         RetryLogRecord(RetryRecordType.CLAIM, source="old"),
         RetryLogRecord(RetryRecordType.IN_RETRY_LOG, 0, 7),

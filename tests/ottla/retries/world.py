@@ -1,4 +1,4 @@
-"""A partition, its parking log, its dead letters and its group in a few lists; owners of the partition that die, are
+"""A partition, its retry log, its dead letters and its group in a few lists; owners of the partition that die, are
 replaced, and go on as zombies for a while; and a person who sends dead letters again.
 
 Every act is carried out at a random moment, in the order in which an owner's own appends were made.
@@ -65,7 +65,7 @@ class Letter(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """In the parking log."""
+    """In the retry log."""
 
     key: bytes | None
     mark: RetryLogRecord
@@ -102,7 +102,7 @@ class Owner:
         if self.limits.together and engine.next_batch_size:
             self.batch = engine.begin_batch(world.now_ms)
             self.running += [HandlerCall(offset, 1, None) for offset in self.batch]
-        while not self.batch and (run := engine.begin(world.now_ms)) is not None:
+        while not self.batch and (run := engine.begin_call(world.now_ms)) is not None:
             self.running.append(run)
         self.appending.extend(engine.take())
         choice = rng.random()
@@ -184,7 +184,7 @@ class Owner:
         self.engine.written(act, at)
 
     def _is_fenced(self) -> bool:
-        """Who sees somebody else's claim before its own record ends."""
+        """An owner ends when it sees another claim before its own record."""
         if self.claim == self.world.claim:
             return False
         self.world.owners.remove(self)
@@ -208,7 +208,7 @@ class Owner:
         self.engine.written(act, 0)
 
     def _look(self) -> None:
-        """What others have written into the parking log."""
+        """What others have written into the retry log."""
         for key, mark, value in self.world.log[self.seen :]:
             theirs = mark.how != str(self.generation)
             if mark.kind is RetryRecordType.REDRIVE and mark.claim == self.claim and theirs:
@@ -348,7 +348,7 @@ class World:
             self.rebalance(dead=owner)
 
     def append(self, key: bytes | None, mark: RetryLogRecord, value: bytes = b"") -> int:
-        """To the parking log, through the headers that it has there."""
+        """To the retry log, through the headers that it has there."""
         found = read(mark.headers())
         assert found == mark
         if mark.kind is RetryRecordType.CLAIM:
@@ -357,7 +357,7 @@ class World:
         return len(self.log) - 1
 
     def retry_state(self) -> RetryLogState:
-        """What the parking log says."""
+        """What the retry log says."""
         retry_state = RetryLogState()
         for at in range(self.log_start, len(self.log)):
             key, mark, value = self.log[at]

@@ -1,4 +1,4 @@
-"""The fixtures on a cluster that runs already: through either door of one of Ottla, and on Apache Kafka."""
+"""The fixtures on a cluster that runs already: through either listener of one of Ottla, and on Apache Kafka."""
 
 from collections.abc import Iterator
 from pathlib import Path

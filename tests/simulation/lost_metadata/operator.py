@@ -80,8 +80,8 @@ class LostMetadata:
         while True:
             assert loop.time() < deadline_s, f"{value} is not acknowledged"
             for broker in self.cluster.brokers():
-                results = broker.produce.begin(ANYBODY, batches, ACKS_ALL)
-                await ProduceService.finish(results, 1.0)
+                results = broker.produce.append_records(ANYBODY, batches, ACKS_ALL)
+                await ProduceService.wait_for_replicas(results, 1.0)
                 if results[0].error is None:
                     return
             await asyncio.sleep(0.05)
@@ -115,7 +115,7 @@ class LostMetadata:
                 node.start()
                 await until(lambda: serves(node), LIMIT_S, "the node's way back")  # noqa: B023
 
-    async def join_anew(self, node_id: int) -> None:
+    async def join_again(self, node_id: int) -> None:
         """Start a node without its metadata log, which does not fit to the cluster's any more."""
         await self.cluster.node(node_id).disk.remove(FOLDER)
         await self.join(node_id)

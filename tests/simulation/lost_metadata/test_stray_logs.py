@@ -98,7 +98,7 @@ def test_two_recoveries_of_one_log_are_told_apart() -> None:
             await lab.make(f"after-{number}", 2, records=0)
         for node_id in (1, 3):
             # Each history counts one recovery: the nodes do not find out by themselves that they were left behind.
-            await lab.join_anew(node_id)
+            await lab.join_again(node_id)
             node = cluster.node(node_id)
             await until(lambda: logs(node) == {"known"}, LIMIT_S, "the stray logs")  # noqa: B023
             assert set(await stray(node)) == {f"between-{number}" for number in range(4)}
@@ -124,7 +124,7 @@ def test_a_voter_that_was_restored_from_an_older_copy_costs_no_records() -> None
         for number in range(30):
             await lab.make(f"after-{number}", 1, records=0)
         for node in cluster.nodes[1:]:
-            await lab.join_anew(node.node_id)
+            await lab.join_again(node.node_id)
             await until(lambda: "late" not in logs(node), LIMIT_S, "the stray logs")  # noqa: B023
             assert await stray(node) == {"late": ["late/0", "late/1", "late/2"]}
 

@@ -92,7 +92,7 @@ async def keep_sending(cluster: SimCluster, name: str, promises: list[Promise], 
         due_ms = cluster.wall_ms() + delay_ms
         for _ in range(IN_ORDER):
             value = f"{name}/{next(numbers)}"
-            # With a delay each try may count anew from when it is taken.
+            # With a delay each try may count again from when it is taken.
             relative = rng.random() < 0.3
             if relative:
                 due_ms = max(due_ms, cluster.wall_ms() + delay_ms)

@@ -128,7 +128,7 @@ class KafkaFetch:
             self._sessions.end(request.session_id)
             if request.session_epoch == FINAL_EPOCH:
                 return None, wanted
-            return self._sessions.begin(wanted), wanted
+            return self._sessions.create_session(wanted), wanted
         forgotten = _forgotten(request.forgotten_topics_data)
         session = self._sessions.continue_session(request.session_id, request.session_epoch, wanted, forgotten)
         return session, list(session.wanted.items())

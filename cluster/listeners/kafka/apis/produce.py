@@ -12,8 +12,8 @@ from ottla.cluster.services.produce import (
     PartitionBatches,
     Produced,
     ProduceService,
+    call_when_replicated,
     merge_rejected,
-    when_finished,
 )
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import PRODUCER_BYTE_RATE
@@ -39,12 +39,12 @@ _ZSTD_FROM = 7
 class KafkaProduce:
     """Answers Produce. `metadata` provides the addresses of new leaders."""
 
-    def __init__(self, handler: ProduceService, metadata: Metadata, quotas: ClientQuotas) -> None:
+    def __init__(self, service: ProduceService, metadata: Metadata, quotas: ClientQuotas) -> None:
         self._quotas = quotas
-        self._handler = handler
+        self._service = service
         self._metadata = metadata
 
-    def begin(
+    def handle_produce(
         self, client: Client, header: RequestHeader, frame: memoryview, slot: ResponseSlot, close: Callable[[], None]
     ) -> Coroutine[Any, Any, None] | None:
         """Append the records and answer through `slot` later. With acks=0 there is no response, so an error closes the
@@ -56,7 +56,7 @@ class KafkaProduce:
         if throttle_s:
             slot.mute(throttle_s)
 
-        def begun(results: Sequence[Produced]) -> None:
+        def respond_when_replicated(results: Sequence[Produced]) -> None:
             if request.acks == ACKS_NONE:
                 failed = next((each.error for each in results if each.error is not None), None)
                 slot.answer(())
@@ -65,24 +65,26 @@ class KafkaProduce:
                     close()
                 return
 
-            def finished() -> None:
+            def respond() -> None:
                 flexible = header.api_version >= FLEXIBLE
                 head = response_header(ApiKey.PRODUCE, header.correlation_id, flexible=flexible)
-                slot.answer((head, self._answer(client, results, throttle_s)))
+                slot.answer((head, self._encode_response(client, results, throttle_s)))
 
-            when_finished(results, request.timeout_ms / 1000, finished)
+            call_when_replicated(results, request.timeout_ms / 1000, respond)
 
-        async def begin_in_turn() -> None:
-            results = await self._handler.begin_in_turn(client.caller, taken, request.acks)
-            begun(merge_rejected(results, refused))
+        async def append_records_in_steps() -> None:
+            results = await self._service.append_records_in_steps(client.caller, taken, request.acks)
+            respond_when_replicated(merge_rejected(results, refused))
 
         taken, refused = _single_batches(request.partitions, header.api_version)
-        if self._handler.takes_long(client.caller, taken):
-            return begin_in_turn()
-        begun(merge_rejected(self._handler.begin(client.caller, taken, request.acks), refused))
+        if self._service.takes_long(client.caller, taken):
+            return append_records_in_steps()
+        respond_when_replicated(
+            merge_rejected(self._service.append_records(client.caller, taken, request.acks), refused)
+        )
         return None
 
-    def _answer(self, client: Client, results: Sequence[Produced], throttle_s: float) -> bytearray:
+    def _encode_response(self, client: Client, results: Sequence[Produced], throttle_s: float) -> bytearray:
         produced = [_produced(each) for each in results]
         leaders = {each.leader_id for each in produced if each.leader_id >= 0}
         endpoints = node_endpoints(self._metadata.image, leaders, client.caller.listener) if leaders else ()

@@ -43,7 +43,7 @@ class Watch:
         for key, value in records:
             if isinstance(key, GroupMetadataKey):
                 if value is None:
-                    # The group begins anew, at generation 1.
+                    # The group begins again, at generation 1.
                     self._owners.clear()
                     self._newest_generation = -1
                 continue

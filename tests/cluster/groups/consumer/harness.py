@@ -28,7 +28,7 @@ PARTITION = PartitionRegistration(replicas=(1,), isr=(1,), leader=1)
 
 
 def topic_id(name: str, life: int = 1) -> UUID:
-    """The same for the same name; another one when the topic is made anew."""
+    """The same for the same name; another one when the topic is recreated."""
     return UUID(int=random.Random(f"{name} {life}").getrandbits(128))
 
 

@@ -142,19 +142,19 @@ class Simulation:
         elif dice < 0.04:
             client.stopped = not client.stopped
             if client.stopped:
-                self._say_goodbye(client, -1)
+                self._leave_group(client, -1)
                 client.forget()
 
     def _restart(self, client: Client) -> None:
         """A process ends, in order or by a crash, and another one begins."""
         if self.rng.random() < 0.6:
-            self._say_goodbye(client, -2 if client.instance_id else -1)
+            self._leave_group(client, -2 if client.instance_id else -1)
         client.forget()
         client.life += 1
         client.waiting_for = None
         client.next_beat_ms = self.now_ms + self.rng.choice((0, 1_000, SESSION_MS))
 
-    def _say_goodbye(self, client: Client, epoch: int) -> None:
+    def _leave_group(self, client: Client, epoch: int) -> None:
         client.has = NOTHING
         if client.epoch > 0 and not self._lost():
             try:

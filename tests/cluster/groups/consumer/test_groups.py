@@ -294,7 +294,7 @@ def test_new_partitions_and_topics_are_given_out() -> None:
     assert harness.has("m1") == all_of(t=2)
 
 
-def test_a_topic_made_anew_is_another_topic() -> None:
+def test_a_topic_recreated_is_another_topic() -> None:
     harness = Harness({"t": 1})
     harness.join("m1")
     harness.set_topics({"t": 2}, t=1)
@@ -323,7 +323,7 @@ def test_names_and_a_regular_expression_together() -> None:
     assert assigned(answer) == all_of(a=1, b=1)
 
 
-def test_regular_expressions_that_nobody_uses_any_more_are_not_remembered_for_ever() -> None:
+def test_regular_expressions_that_nobody_uses_any_more_are_not_remembered_forever() -> None:
     """Topics may stay the same for months, and a member may come with another one in each heartbeat."""
     harness = Harness({"orders": 1})
     epoch = harness.join("m1", subscribed_topic_regex="orders").member_epoch
@@ -448,12 +448,12 @@ def test_what_changes_nothing_for_a_nodes_member_is_neither_told_nor_kept() -> N
     harness.beat(members[3], -1)
     kept = len(harness.log)
     assert harness.beat(members[2], epochs[2]).assignment is None
-    assigned_anew = len(harness.log)
-    assert assigned_anew > kept, "somebody has to make the next assignment"
+    assigned_again = len(harness.log)
+    assert assigned_again > kept, "somebody has to make the next assignment"
     for member, epoch in zip(members[:3], epochs, strict=False):
         answer = harness.beat(member, epoch)
         assert (answer.member_epoch, answer.assignment) == (epoch, None)
-    assert len(harness.log) == assigned_anew
+    assert len(harness.log) == assigned_again
     assert harness.phase == "Stable"
 
 

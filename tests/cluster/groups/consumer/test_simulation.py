@@ -14,7 +14,7 @@ from tests.cluster.groups.consumer.simulation import (
 from tests.soak import histories
 
 SEEDS_A_CHUNK = 10
-# Who is gone is noticed, who comes back joins, and twice partitions are let go and given out.
+# Time to notice dead members, for others to rejoin, and for two rounds of revocation and assignment.
 QUIET_MS = SESSION_MS * 3 + REBALANCE_MS + 20 * REQUEST_TIMEOUT_MS
 
 

@@ -130,7 +130,7 @@ class BridgeSimulation(Simulation):
             classic.stop()
         else:
             if orderly:
-                self._say_goodbye(client, -2 if client.instance_id else -1)
+                self._leave_group(client, -2 if client.instance_id else -1)
             client.forget()
             client.life += 1
             client.waiting_for = None

@@ -26,12 +26,12 @@ T4 = all_of(t=4)
 FIRST, SECOND = parts(("t", 0), ("t", 1)), parts(("t", 2), ("t", 3))
 
 
-def house_of(partitions: int = 4, **settings: Any) -> BridgeHarness:
+def harness_of(partitions: int = 4, **settings: Any) -> BridgeHarness:
     return BridgeHarness({"t": partitions}, replace(NO_DELAY, **settings))
 
 
 def test_a_classic_group_becomes_a_new_one_and_everybody_keeps_what_it_has() -> None:
-    harness = house_of()
+    harness = harness_of()
     generation, (one, two) = harness.settled_classic(FIRST, SECOND)
     joined = harness.join("new")
     assert joined.member_epoch == generation + 1
@@ -46,7 +46,7 @@ def test_a_classic_group_becomes_a_new_one_and_everybody_keeps_what_it_has() -> 
 
 
 def test_a_cooperative_member_lets_go_before_the_other_gets_it() -> None:
-    harness = house_of(3)
+    harness = harness_of(3)
     generation, (old,) = harness.settled_classic(all_of(t=3), protocols=("cooperative-sticky",))
     new = harness.join("new")
     options: dict[str, Any] = {"protocols": ("cooperative-sticky",)}
@@ -69,7 +69,7 @@ def test_a_cooperative_member_lets_go_before_the_other_gets_it() -> None:
 
 
 def test_an_eager_member_has_let_go_when_it_joins() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     generation, (old,) = harness.settled_classic(all_of(t=2))
     epoch = harness.join("new").member_epoch
     again = harness.classic_join(old)
@@ -82,7 +82,7 @@ def test_an_eager_member_has_let_go_when_it_joins() -> None:
 
 
 def test_a_classic_member_joins_members_of_the_new_protocol_whatever_the_policy() -> None:
-    harness = house_of(2, consumer_migration_policy=MigrationPolicy.DISABLED)
+    harness = harness_of(2, consumer_migration_policy=MigrationPolicy.DISABLED)
     harness.join("new")
     required = harness.classic_join(caller=MemberClient("old", "/127.0.0.1"))
     assert required.error_code == ErrorCode.MEMBER_ID_REQUIRED
@@ -101,7 +101,7 @@ def test_a_classic_member_joins_members_of_the_new_protocol_whatever_the_policy(
 
 
 def test_who_waits_when_the_protocol_changes_has_to_join_again() -> None:
-    harness = house_of()
+    harness = harness_of()
     one = harness.ask_join()
     two = harness.ask_join()
     member = harness.answers[one].member_id
@@ -116,7 +116,7 @@ def test_who_waits_when_the_protocol_changes_has_to_join_again() -> None:
 
 def test_what_a_member_brought_from_an_older_generation_is_still_its_own() -> None:
     """It was told to join twice before it heard what it has now: it reads on what it names."""
-    harness = house_of(4)
+    harness = harness_of(4)
     options: dict[str, Any] = {"protocols": ("cooperative-sticky",)}
     harness.settled_classic(T4, **options)
     (one,) = harness.classic.members
@@ -131,7 +131,7 @@ def test_what_a_member_brought_from_an_older_generation_is_still_its_own() -> No
 
 
 def test_an_upgrade_that_is_not_kept_has_not_been() -> None:
-    harness = house_of()
+    harness = harness_of()
     generation, (one, _) = harness.settled_classic(FIRST, SECOND)
     group = harness.classic
     harness.hold = True
@@ -144,14 +144,14 @@ def test_an_upgrade_that_is_not_kept_has_not_been() -> None:
 
 
 def test_what_cannot_be_upgraded() -> None:
-    harness = house_of(consumer_max_size=1)
+    harness = harness_of(consumer_max_size=1)
     harness.settled_classic(FIRST, SECOND)
     with pytest.raises(GroupIdNotFoundError, match=r"group\.consumer\.max\.size=1"):
         harness.join("new")
     assert harness.classic.state.value == "Stable"
     with pytest.raises(UnknownMemberIdError):
         harness.beat("new", 3)
-    harness = house_of()
+    harness = harness_of()
     _, (one,) = harness.settled_classic(T4)
     harness.classic.members[one].assignment = b"no Kafka"
     with pytest.raises(GroupIdNotFoundError, match="consumer protocol"):
@@ -162,7 +162,7 @@ def test_what_cannot_be_upgraded() -> None:
 
 
 def test_a_group_that_reads_what_the_coordinator_has_not_heard_of_is_upgraded_later() -> None:
-    harness = house_of()
+    harness = harness_of()
     generation, (old,) = harness.settled_classic(T4)
     harness.set_topics(u=1)
     with pytest.raises(CoordinatorNotAvailableError, match="reads t"):
@@ -186,7 +186,7 @@ def mixed(harness: BridgeHarness) -> tuple[str, int]:
 
 
 def test_the_group_is_a_classic_one_again_when_the_last_new_member_leaves() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     old, generation = mixed(harness)
     harness.beat("new", -1)
     assert harness.coordinator.groups.consumer.groups == {}
@@ -199,7 +199,7 @@ def test_the_group_is_a_classic_one_again_when_the_last_new_member_leaves() -> N
 
 
 def test_a_new_coordinator_of_a_group_that_went_back_asks_all_to_join() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     old, generation = mixed(harness)
     harness.beat("new", -1)
     harness.reload()
@@ -209,7 +209,7 @@ def test_a_new_coordinator_of_a_group_that_went_back_asks_all_to_join() -> None:
 
 
 def test_a_group_goes_back_when_the_last_new_member_is_silent_or_taken_out() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     old, generation = mixed(harness)
     for _ in range(9):
         harness.later(5_000)
@@ -217,7 +217,7 @@ def test_a_group_goes_back_when_the_last_new_member_is_silent_or_taken_out() -> 
             break
         assert harness.classic_heartbeat(old, generation) == "NONE"
     assert set(harness.classic.members) == {old}
-    harness = house_of(2)
+    harness = harness_of(2)
     old, _ = mixed(harness)
     harness.classic_leave("new")
     assert set(harness.classic.members) == {old}
@@ -225,7 +225,7 @@ def test_a_group_goes_back_when_the_last_new_member_is_silent_or_taken_out() -> 
 
 def test_a_group_stays_new_when_the_policy_says_so() -> None:
     for policy in (MigrationPolicy.DISABLED, MigrationPolicy.UPGRADE):
-        harness = house_of(2)
+        harness = harness_of(2)
         old, generation = mixed(harness)
         harness.coordinator.configure(replace(NO_DELAY, consumer_migration_policy=policy))
         harness.beat("new", -1)
@@ -240,7 +240,7 @@ def test_a_group_stays_new_when_the_policy_says_so() -> None:
 
 
 def test_a_group_without_any_member_left_is_no_classic_one() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     old, _ = mixed(harness)
     harness.classic_leave(old)
     harness.beat("new", -1)
@@ -248,7 +248,7 @@ def test_a_group_without_any_member_left_is_no_classic_one() -> None:
 
 
 def test_a_downgrade_that_is_not_kept_has_not_been() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     old, generation = mixed(harness)
     harness.hold = True
     leaving = harness.send(heartbeat("new", -1))
@@ -266,7 +266,7 @@ def test_a_downgrade_that_is_not_kept_has_not_been() -> None:
 
 
 def test_who_is_told_to_join_must_do_so_in_time_and_sync_in_time() -> None:
-    harness = house_of(2, consumer_session_timeout_ms=10 * REBALANCE_MS)
+    harness = harness_of(2, consumer_session_timeout_ms=10 * REBALANCE_MS)
     old, generation = mixed(harness)
     epoch = harness.join("more").member_epoch
     assert harness.classic_heartbeat(old, generation) == "REBALANCE_IN_PROGRESS"
@@ -276,7 +276,7 @@ def test_who_is_told_to_join_must_do_so_in_time_and_sync_in_time() -> None:
     harness.later(5_000)
     assert harness.classic_heartbeat(old, generation) == "UNKNOWN_MEMBER_ID"
     joined = harness.classic_join(old)
-    assert joined.generation_id > epoch, "an id that is not known joins anew"
+    assert joined.generation_id > epoch, "an id that is not known joins again"
     harness.later(5_000)
     for _ in range(REBALANCE_MS // 5_000 - 1):
         assert harness.classic_heartbeat(old, joined.generation_id) != "UNKNOWN_MEMBER_ID"
@@ -285,7 +285,7 @@ def test_who_is_told_to_join_must_do_so_in_time_and_sync_in_time() -> None:
 
 
 def test_a_silent_classic_member_has_its_own_session() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     old, generation = mixed(harness)
     harness.later(SESSION_MS - 1)
     assert harness.classic_heartbeat(old, generation) == "NONE"
@@ -296,7 +296,7 @@ def test_a_silent_classic_member_has_its_own_session() -> None:
 
 
 def test_who_was_taken_out_and_reads_on_has_to_let_go_before_it_gets_anything() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     mixed(harness)
     options: dict[str, Any] = {"protocols": ("cooperative-sticky", "range")}
     protocol = "cooperative-sticky"
@@ -314,7 +314,7 @@ def test_who_was_taken_out_and_reads_on_has_to_let_go_before_it_gets_anything() 
 
 
 def test_a_member_that_is_silent_since_the_upgrade_is_taken_out() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     _, (old,) = harness.settled_classic(all_of(t=2))
     harness.join("new")
     harness.later(SESSION_MS - 1)
@@ -324,7 +324,7 @@ def test_a_member_that_is_silent_since_the_upgrade_is_taken_out() -> None:
 
 
 def test_what_is_refused() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     old, generation = mixed(harness)
     assert harness.classic_heartbeat(old, generation - 1) == "ILLEGAL_GENERATION"
     assert harness.classic_heartbeat("new", generation) == "UNKNOWN_MEMBER_ID"
@@ -344,7 +344,7 @@ def test_what_is_refused() -> None:
 
 
 def test_a_static_member_changes_its_protocol_by_a_restart() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     generation, (old,) = harness.settled_classic(all_of(t=2), instance="i")
     assert assigned(harness.join("new", instance_id="i")) == all_of(t=2)
     assert set(harness.group.current.members) == {"new"}
@@ -358,7 +358,7 @@ def test_a_static_member_changes_its_protocol_by_a_restart() -> None:
 
 
 def test_a_static_classic_member_is_restarted_among_new_ones() -> None:
-    harness = house_of(2)
+    harness = harness_of(2)
     harness.join("new")
     first = harness.classic_join(instance="i")
     told = harness.beat("new", 1, all_of(t=2))

@@ -1,4 +1,4 @@
-"""A partition that is read on and on, and is cut or made anew meanwhile."""
+"""A partition that is read on and on, and is cut or recreated meanwhile."""
 
 import asyncio
 from collections.abc import Callable

@@ -42,7 +42,7 @@ def sent(*names: str) -> PublishBatches:
 
 
 def test_nothing_is_appended_behind_what_has_to_come_again() -> None:
-    """The leadership came back between two requests: the second would lie before the first for ever."""
+    """The leadership came back between two requests: the second would lie before the first forever."""
     partition, refusals = leading(), [NotLeaderOrFollowerError("not yet")]
 
     def find(_topic: str, _index: int) -> Partition:

@@ -123,7 +123,7 @@ def test_processes_end_in_order_when_the_one_that_has_started_them_is_killed(ser
 
 
 @pytest.mark.extended
-def test_a_changed_module_is_served_anew(service: Service, ottla_cluster: Cluster, topic: str) -> None:
+def test_a_changed_module_is_served_again(service: Service, ottla_cluster: Cluster, topic: str) -> None:
     module = service.folder / "worker.py"
     source = module.read_text()
     process = service.run("worker", "--reload")
