@@ -12,6 +12,7 @@ from ottla.cluster.messaging.consumers.partition_leader_client import DeleteReco
 from ottla.cluster.messaging.publishing.ordered_sender import AppendedOffset, OrderedSender
 from ottla.cluster.messaging.publishing.publish_service import Published, PublishService
 from ottla.cluster.security.caller import THIS_BROKER, Caller
+from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder, Record
@@ -64,7 +65,7 @@ class NodeLogs:
         batch = build()
         if len(batch) > MAX_BATCH_BYTES:
             # The record came in a compressed batch, and no topic accepts it uncompressed.
-            batch = await asyncio.to_thread(build, compression=Compression.GZIP)
+            batch = await run_in_cpu_thread(build, compression=Compression.GZIP)
         key = topic, partition
         lane = self._lanes.get(key)
         if lane is None or lane.refusal is not None:

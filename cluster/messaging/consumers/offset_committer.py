@@ -145,6 +145,10 @@ class OffsetCommitter:
                 if not code:
                     worker.committed(offset[2:])
                     self._confirm_acks(in_flight)
+        if ErrorCode.STALE_MEMBER_EPOCH in codes:
+            # A rebalance has raised the member's epoch. The client may send nothing that causes another commit.
+            await asyncio.sleep(PAUSE_MAX_S)
+            self._changed.set()
 
     async def _commit(self, positions: Sequence[PartitionOffset]) -> Sequence[int]:
         return await self._groups.commit(self._caller, self._member.ref, positions, MAX_WAIT_S)

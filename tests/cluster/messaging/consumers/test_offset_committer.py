@@ -5,7 +5,10 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
+from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
 from tests.callers import ANYBODY
 
@@ -40,13 +43,14 @@ class InFlight:
         return True
 
 
-def test_an_acknowledgement_is_confirmed_after_its_offset_is_committed() -> None:
+@pytest.mark.parametrize("codes", [[0], [ErrorCode.STALE_MEMBER_EPOCH, 0]], ids=["at once", "after a rebalance"])
+def test_an_acknowledgement_is_confirmed_after_its_offset_is_committed(codes: list[int]) -> None:
     async def run() -> None:
         outcomes_before: list[Any] = []
 
         async def commit(*_: object) -> Sequence[int]:
             outcomes_before.append(committer.take_outcomes())
-            return [0]
+            return [codes[len(outcomes_before) - 1]]
 
         groups: Any = SimpleNamespace(commit=commit)
         member: Any = SimpleNamespace(ref=None)
@@ -58,9 +62,10 @@ def test_an_acknowledgement_is_confirmed_after_its_offset_is_committed() -> None
         committer.change()
         news.clear()
         running = asyncio.get_running_loop().create_task(committer.run(consumer))
-        await news.wait()
+        await asyncio.sleep(10)
+        assert news.is_set()
         running.cancel()
-        assert outcomes_before == [([], [])]
+        assert outcomes_before == [([], [])] * len(codes)
         assert committer.take_outcomes() == (["ack"], [])
 
     simulate(run())
