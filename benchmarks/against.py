@@ -5,9 +5,11 @@ with librdkafka, and kills the leader. A ratio above its limit is marked, and th
 """
 
 import argparse
+import compileall
 import json
 import os
 import random
+import re
 import statistics
 import subprocess
 import sys
@@ -55,23 +57,28 @@ class Version:
     def __init__(self, tree: Path) -> None:
         self._tree = tree
 
-    def measure(self, folder: Path) -> list[float]:
-        """Return the figures in the order of LIMITS, from a new cluster."""
+    @contextmanager
+    def running(self, folder: Path) -> Iterator[tuple[list[dict[str, Any]], float]]:
+        """Run a new cluster. Provides its nodes as `ottla local status` lists them, and the seconds of its start."""
         began_s = time.perf_counter()
         port = free_base_port(3, random.Random())
         self._ottla("local", "init", "--dir", str(folder), "--base-port", str(port))
         self._ottla("local", "up", "--dir", str(folder))
         start_up_s = time.perf_counter() - began_s
         try:
-            nodes = json.loads(self._ottla("local", "status", "--dir", str(folder), "--json"))
+            yield json.loads(self._ottla("local", "status", "--dir", str(folder), "--json")), start_up_s
+        finally:
+            self._ottla("local", "down", "--dir", str(folder))
+
+    def measure(self, folder: Path) -> list[float]:
+        """Return the figures in the order of LIMITS, from a new cluster."""
+        with self.running(folder) as (nodes, start_up_s):
             time.sleep(IDLE_S)
             pids = [node["pid"] for node in nodes]
             memory = sum(map(_private_bytes, pids)) / MEGABYTE
             cpu_us = self._cpu_per_message_us(nodes[0]["kafka"], pids)
             found = json.loads(self._ottla("bench", "failover", "--dir", str(folder), "--rounds", str(KILLS), "--json"))
             return [cpu_us, found["gap_p50_s"] * 1000, start_up_s, memory]
-        finally:
-            self._ottla("local", "down", "--dir", str(folder))
 
     def _cpu_per_message_us(self, bootstrap: str, pids: list[int]) -> float:
         producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 5})
@@ -113,6 +120,8 @@ def other_version(commit: str) -> Iterator[Version]:
         tree = Path(folder) / "tree"
         subprocess.run(["git", "worktree", "add", "--quiet", "--detach", str(tree), commit], cwd=ROOT, check=True)
         try:
+            # As `make setup` does for this version. Otherwise the other one may compile its modules at every start.
+            compileall.compile_dir(tree, quiet=1, rx=re.compile("/tests/"))
             yield Version(tree)
         finally:
             subprocess.run(["git", "worktree", "remove", "--force", str(tree)], cwd=ROOT, check=True)
