@@ -80,7 +80,8 @@ class TcpStream:
         if self._writer.is_closing():
             raise PeerGoneError(f"the connection to node {self._peer_id} has ended")
         # Two writes would be two system calls, and the peer would wake up twice.
-        self._writer.writelines((_LENGTH.pack(len(frame)), frame))
+        # `writelines` of CPython 3.12 and later tries forever to send an empty frame, and may not report a full buffer.
+        self._writer.write(_LENGTH.pack(len(frame)) + frame)
         try:
             await self._writer.drain()
         except OSError as error:

@@ -1,6 +1,7 @@
 """Access to the database with Ottla's tables."""
 
 import asyncio
+import weakref
 from collections.abc import Callable
 from typing import Concatenate, ParamSpec, TypeVar
 
@@ -31,6 +32,9 @@ class Database:
         self._engine = _engine(where) if isinstance(where, str | URL) else where
         self._has_tables = False
         _check(self._engine.url)
+        if self._made and isinstance(self._engine, Engine):
+            # Few programs call `close`, and Python 3.13 warns about SQLite connections that are garbage collected.
+            weakref.finalize(self, self._engine.dispose).atexit = False
 
     def __str__(self) -> str:
         """Return the URL without the password."""

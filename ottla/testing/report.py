@@ -35,7 +35,7 @@ class Report:
         try:
             found = self._cluster.diagnosis()
         except (OttlaError, TimeoutError) as error:
-            return f"unknown: {error}"
+            return f"unknown: {str(error) or 'the cluster did not describe its groups in time'}"
         return "\n".join(f"{group}: {' '.join(sentences)}" for group, sentences in found.items())
 
 

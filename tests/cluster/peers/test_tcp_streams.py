@@ -1,6 +1,9 @@
 """Frames between nodes over plain TCP."""
 
 import asyncio
+from collections.abc import Iterable
+
+import pytest
 
 from ottla.cluster.peers.tcp_streams import TcpStream
 
@@ -16,6 +19,11 @@ class RecordingTransport(asyncio.Transport):
     def write(self, data: bytes | bytearray | memoryview) -> None:
         self.written.append(bytes(data))
 
+    def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
+        pieces = list(list_of_data)
+        assert pieces[-1], "CPython 3.12 and later never finish sending an empty last piece"
+        super().writelines(pieces)
+
     def is_closing(self) -> bool:
         return self.closed
 
@@ -23,15 +31,16 @@ class RecordingTransport(asyncio.Transport):
         self.closed = True
 
 
-def test_a_frame_is_sent_with_one_write() -> None:
+@pytest.mark.parametrize("frame", [b"frame", b""])
+def test_a_frame_is_sent_with_one_write(frame: bytes) -> None:
     """Each write is a system call and wakes up the peer."""
 
     async def run() -> list[bytes]:
         reader, transport = asyncio.StreamReader(), RecordingTransport()
         protocol = asyncio.StreamReaderProtocol(reader)
         writer = asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
-        await TcpStream(1, reader, writer).send(b"frame")
+        await TcpStream(1, reader, writer).send(frame)
         writer.close()
         return transport.written
 
-    assert asyncio.run(run()) == [b"\0\0\0\5frame"]
+    assert asyncio.run(run()) == [len(frame).to_bytes(4) + frame]
