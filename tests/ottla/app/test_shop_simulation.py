@@ -181,9 +181,11 @@ class ShopHistory(Workers):
             if self.after is not AfterExhaustion.SKIP or each not in given_up:
                 numbers[each.customer].append(each.number)
         assert all(found == sorted(found) for found in numbers.values()), f"not in order: {dict(numbers)}"
-        # An order that fails in two outages is given up if others succeeded in between.
+        # An order that fails in two outages is given up if others succeeded in between (decision 0037). The failure of
+        # the mail server can be the first one (seed 1859).
         if self.outages < 2:
-            wrong = {database.orders[each - 1] for each in self.wrong}
+            failing = self.wrong | self.shaky if self.outages else self.wrong
+            wrong = {database.orders[each - 1] for each in failing}
             behind = {each.customer for each in wrong} if self.after is not AfterExhaustion.SKIP else set()
             assert all(each in wrong or each.customer in behind for each in given_up), f"given up: {given_up - wrong}"
 
