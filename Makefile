@@ -16,9 +16,10 @@ JOBS ?= $(shell expr $$(nproc) + 1)
 # More of pytest's options for `make test` and `make test-all`.
 MORE ?=
 # Byte code is written even where the environment forbids it: else each worker compiles all tests anew.
-TEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(JOBS) --dist worksteal
+PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
+TEST = $(PYTEST) -n $(JOBS) --dist worksteal
 
-.PHONY: help setup demo day test test-all test-compat soak fuzz mutants lock lowest check proto wire docs bench bench-against compare clean
+.PHONY: help setup demo day test test-all test-compat test-suites test-slow soak fuzz mutants lock lowest check proto wire docs bench bench-against compare clean
 help:            ## what the verbs do
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /  make \1\t/' | expand -t 20
 
@@ -47,7 +48,12 @@ test-all: setup  ## all tests: more than half an hour on two cores; what needs r
 	$(MAKE) test-compat
 
 test-compat: setup  ## the last part of test-all: many kills of coordinators, clients in other languages, Apache Kafka
-	$(BIN)/pytest -m slow $(MORE) tests
+	@# The suites of other projects mostly wait, so they run next to the other slow tests.
+	$(MAKE) --jobs 2 --no-print-directory test-suites test-slow
+test-suites:
+	$(PYTEST) -m slow $(MORE) tests/compat/test_suites.py
+test-slow:
+	$(PYTEST) -m slow --ignore=tests/compat/test_suites.py $(MORE) tests
 
 soak: setup      ## ten times the histories of `make test-all`, for a night; TIMES=... as many
 	OTTLA_SOAK=$(TIMES) $(TEST) -m "not slow" $(PURE) tests/storage tests/simulation
