@@ -108,7 +108,7 @@ class EmbeddedNodes:
     async def state(self) -> ClusterState:
         """Return the cluster's state, as seen by its nodes."""
         brokers = [broker for node in self._heard if (broker := self._broker(node))]
-        return state_of(brokers)
+        return state_of(brokers, self._full)
 
     async def kill(self, *nodes: int) -> None:
         """Kill nodes, and wait until they have ended."""

@@ -1,10 +1,13 @@
 """A fault is over only by the newest metadata, not by those of the node that was just paused."""
 
 import asyncio
+from types import SimpleNamespace
+from typing import Any
 
 from ottla.client.records import TopicPartition
 from ottla.embedded.process_nodes import newest_state
 from ottla.lab.faults import in_sync
+from ottla.lab.known_state import state_of
 from ottla.lab.nodes import ClusterState, PartitionState
 from ottla.lab.outside.brokers import Brokers
 from ottla.lab.outside.nodes import OutsideNodes
@@ -38,6 +41,21 @@ def test_the_controller_of_before_is_not_believed_when_all_have_applied_the_same
 def test_a_controller_that_does_not_answer_is_none() -> None:
     assert newest_state({2: answer(7, 1, 2, 3)}).controller == -1
     assert newest_state({}) == ClusterState(-1, {})
+
+
+def test_a_candidate_with_a_full_disk_does_not_hide_the_controller() -> None:
+    def broker(node_id: int, term: int, leader: int) -> Any:
+        return SimpleNamespace(
+            node_id=node_id,
+            image=SimpleNamespace(term=1, offset=1, partitions=list),
+            driver=SimpleNamespace(status=lambda: SimpleNamespace(term=term)),
+            quorum=SimpleNamespace(leader_id=lambda: leader),
+            told=SimpleNamespace(stale=False),
+        )
+
+    brokers = [broker(1, 6, -1), broker(2, 5, 3), broker(3, 5, 3)]
+    assert state_of(brokers).controller == -1
+    assert state_of(brokers, full_disks={1}).controller == 3
 
 
 class ScriptedNodes(OutsideNodes):
