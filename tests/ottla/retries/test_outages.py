@@ -52,6 +52,24 @@ def test_attempts_in_an_outage_that_was_not_noticed_do_not_count() -> None:
     assert (process.dead_letters, len(process.done)) == ([], 4)
 
 
+def test_attempts_in_an_outage_of_a_single_key_do_not_count() -> None:
+    """After the outage another key succeeds, and the record fails once more."""
+    failures = [Failure()]
+
+    def handle(key: bytes, now_ms: int) -> Failure | None:
+        if key == b"other":
+            return None
+        if now_ms < HOUR_MS or not process.done:
+            return Failure()
+        return failures.pop() if failures else None
+
+    process = Process(Retry(), [[b"only"]], handle)
+    process.run(HOUR_MS)
+    process.arrive(0, b"other")
+    process.run(2 * HOUR_MS)
+    assert (failures, process.dead_letters, len(process.done)) == ([], [], 2)
+
+
 def test_the_handler_pauses_during_an_outage() -> None:
     process = Process(Retry(), [keys(500, 1000)], lambda *_: Failure())
     process.run(HOUR_MS)
