@@ -69,3 +69,28 @@ def test_an_acknowledgement_is_confirmed_after_its_offset_is_committed(codes: li
         assert committer.take_outcomes() == (["ack"], [])
 
     simulate(run())
+
+
+def test_a_slow_commit_does_not_overwrite_a_later_one() -> None:
+    async def run() -> list[int]:
+        stored: list[int] = []
+
+        async def commit(_caller: object, _member: object, positions: Sequence[Any], _wait_s: float) -> Sequence[int]:
+            await asyncio.sleep(5 if positions[0].offset == 1 else 0)
+            stored.append(positions[0].offset)
+            return [0]
+
+        groups: Any = SimpleNamespace(commit=commit)
+        member: Any = SimpleNamespace(ref=None)
+        workers = [(Worker(), InFlight())]
+        consumer: Any = SimpleNamespace(open_workers=lambda: workers)
+        committer = OffsetCommitter(groups, ANYBODY, "g", member, asyncio.Event())
+        committer.change()
+        running = asyncio.get_running_loop().create_task(committer.run(consumer))
+        await asyncio.sleep(1)
+        await committer.keep("t", 0, (2, ""))
+        await asyncio.sleep(10)
+        running.cancel()
+        return stored
+
+    assert simulate(run()) == [1, 2]

@@ -1,0 +1,22 @@
+"""The records of one client, over all its partitions."""
+
+import asyncio
+from typing import Any
+from unittest.mock import Mock
+
+from ottla.cluster.messaging.consumers.in_flight_records import InFlightLimit, RecordMemory
+from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.lab.loop import simulate
+
+
+def test_a_consumer_that_ends_abruptly_releases_its_open_partitions() -> None:
+    async def run() -> None:
+        memory = RecordMemory(1000)
+        records = OutstandingRecords("c", InFlightLimit(1, 1), memory, Mock(), asyncio.Event())
+        dispatcher: Any = Mock(source=("g", "t", 0))
+        await records.open_partition(dispatcher, Mock()).drain(0)
+        assert records.of_partition(("t", 0)) is not None
+        records.close()
+        assert (records.of_partition(("t", 0)), memory.partitions) == (None, 0)
+
+    simulate(run())
