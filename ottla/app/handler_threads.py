@@ -50,24 +50,39 @@ class _HandlerThreads:
         if not self._is_starting:
             # A thread that started now would take the interpreter from the tasks that are about to add their calls.
             self._is_starting = True
-            call.ended.get_loop().call_soon(self._pool.submit, self._work)
+            call.ended.get_loop().call_soon(self._start_first)
 
-    def _start(self) -> None:
+    def _start_first(self) -> None:
+        try:
+            self._pool.submit(self._work)
+        except RuntimeError as error:
+            # The process has reached its limit of threads, and there may be none to wait for.
+            self._is_starting = False
+            while (call := self._next_call()) is not None:
+                self._results.append((call, None, RuntimeError(f"no thread for a plain function: {error}")))
+            self._report()
+
+    def _start_another(self) -> None:
         if not self._is_starting:
             self._is_starting = True
-            self._pool.submit(self._work)
+            try:
+                self._pool.submit(self._work)
+            except RuntimeError:
+                # The process has reached its limit of threads. The remaining calls wait for this one.
+                self._is_starting = False
+
+    def _next_call(self) -> _Call | None:
+        try:
+            return self._calls.popleft()
+        except IndexError:
+            return None
 
     def _work(self) -> None:
         self._is_starting = False
-        while self._calls:
-            try:
-                call = self._calls.popleft()
-            except IndexError:
-                # Another thread was faster.
-                return
+        while (call := self._next_call()) is not None:
             if self._calls:
                 # This call may take long.
-                self._start()
+                self._start_another()
             if call.ended.cancelled():
                 continue
             self._results.append((call, *call.context.run(_result, call)))

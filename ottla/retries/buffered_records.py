@@ -30,3 +30,7 @@ class BufferedRecords:
         for offset in offsets:
             if self.by_offset.pop(offset, None) is not None:
                 self.size -= self._sizes.pop(offset)
+
+    def clear(self) -> None:
+        """Remove all records."""
+        self.by_offset, self._sizes, self.size = {}, {}, 0

@@ -97,7 +97,8 @@ class PartitionWorker:
         self._dead_letters = dead_letters
         self._clock = clock
         self._drain_s = drain_s
-        self._dispatcher: Dispatcher | None = None
+        self.dispatcher: Dispatcher | None = None
+        """None while the partition is not claimed. Each claim has its own."""
         self._former: Dispatcher | None = None
         """The last one, while the partition is not claimed."""
         self._executor: Executor | None = None
@@ -108,22 +109,22 @@ class PartitionWorker:
     @property
     def is_ready(self) -> bool:
         """Whether the partition is claimed, so that it can be fed."""
-        return self._dispatcher is not None
+        return self.dispatcher is not None
 
     @property
     def room(self) -> int:
         """How many more records the worker accepts."""
-        return self._dispatcher.room if self._dispatcher is not None else 0
+        return self.dispatcher.room if self.dispatcher is not None else 0
 
     @property
     def held_bytes(self) -> int:
         """The memory that the partition's records take."""
-        return self._dispatcher.buffered.size if self._dispatcher is not None else 0
+        return self.dispatcher.buffered.size if self.dispatcher is not None else 0
 
     def limit_memory(self, *, has_memory: bool) -> None:
         """Set whether the partition may hold more records."""
-        if self._dispatcher is not None:
-            self._dispatcher.has_memory = has_memory
+        if self.dispatcher is not None:
+            self.dispatcher.has_memory = has_memory
 
     @property
     def busy(self) -> int:
@@ -133,13 +134,13 @@ class PartitionWorker:
     @property
     def state(self) -> PartitionState | None:
         """The partition's state, None while it is not claimed. Other threads may read it."""
-        dispatcher = self._dispatcher
+        dispatcher = self.dispatcher
         return None if dispatcher is None else dispatcher.state
 
     def feed(self, records: Sequence[Record]) -> None:
         """Add the next records of the partition."""
-        if self._dispatcher is not None:
-            self._dispatcher.feed(records)
+        if self.dispatcher is not None:
+            self.dispatcher.feed(records)
 
     async def commit(self, position: tuple[int, str]) -> bool:
         """Commit a position. Returns False if it was refused, because another member owns the partition by now."""
@@ -158,9 +159,9 @@ class PartitionWorker:
 
     def position(self) -> tuple[int, str] | None:
         """Return the position to commit; None when nothing has changed."""
-        if self._dispatcher is None:
+        if self.dispatcher is None:
             return None
-        position = self._dispatcher.position
+        position = self.dispatcher.position
         return None if position == self._committed else position
 
     def committed(self, position: tuple[int, str]) -> None:
@@ -192,7 +193,7 @@ class PartitionWorker:
         max_wait_s: 0 if the partition is lost, so that no handler may continue. This also ends an earlier call.
         """
         self._leaving.set()
-        dispatcher = self._dispatcher or self._former
+        dispatcher = self.dispatcher or self._former
         if self._executor is not None:
             await self._executor.drain(self._drain_s if max_wait_s is None else max_wait_s)
         if dispatcher is None:
@@ -239,7 +240,7 @@ class PartitionWorker:
             return
         dispatcher, offset = found
         executor = self._owner.open(dispatcher, offset)
-        self._dispatcher, self._executor, self._former = dispatcher, executor, None
+        self.dispatcher, self._executor, self._former = dispatcher, executor, None
         max_wait_s = self._drain_s
         try:
             await run_until_first_ends(dispatcher.run(), self._wake(dispatcher, executor), _raise(executor))
@@ -250,7 +251,7 @@ class PartitionWorker:
             raise
         finally:
             # It refers to this object. Without the reference cycle, a node frees the memory of its records at once.
-            self._dispatcher, self._former = None, dispatcher if max_wait_s else None
+            self.dispatcher, self._former = None, dispatcher if max_wait_s else None
             await executor.drain(max_wait_s)
             self._executor = None
             if not self._leaving.is_set():

@@ -238,7 +238,7 @@ class _ConsumeSession:
         When a proxy stops, thousands of clients leave at once, and cleaning up after each takes a millisecond.
         Consumers with partitions do not wait, because other members need the partitions.
         """
-        if not self._consumer.partitions.open_workers():
+        if not self._consumer.partitions.claimed:
             await self._ends.acquire()
 
     def time_is_up(self) -> None:
@@ -267,7 +267,7 @@ class _ConsumeSession:
 
     async def _wait_for_more(self) -> bool:
         """Wait for more records for a client that can only read. Returns whether the time is up."""
-        max_wait_s = READ_ONLY_IDLE_S if self._consumer.partitions.open_workers() else KEEPALIVE_S
+        max_wait_s = READ_ONLY_IDLE_S if self._consumer.partitions.claimed else KEEPALIVE_S
         try:
             async with asyncio.timeout(max_wait_s):
                 await self._consumer.news.wait()

@@ -7,7 +7,6 @@ from uuid import UUID
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies, NodeDueClock
 from ottla.cluster.messaging.consumers.group_topics import GroupDeadLetterTopic
-from ottla.cluster.messaging.consumers.in_flight_records import InFlightRecords
 from ottla.cluster.messaging.consumers.member_protocol import MemberPartition
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
@@ -45,7 +44,9 @@ class AssignedPartitions:
         self._news = news
         self._settings = options.dispatch_settings()
         self._clock = NodeDueClock(node.clock)
-        self._workers: dict[MemberPartition, tuple[PartitionWorker, asyncio.Task[None]]] = {}
+        self._workers: dict[MemberPartition, PartitionWorker] = {}
+        self._worker_tasks: dict[MemberPartition, asyncio.Task[None]] = {}
+        self.workers = self._workers.values()
         self._stopping: set[MemberPartition] = set()
         self._tasks: asyncio.TaskGroup
         self._logs: NodeLogs
@@ -61,7 +62,7 @@ class AssignedPartitions:
 
     def close(self) -> None:
         """Cancel the workers."""
-        for _, task in self._workers.values():
+        for task in self._worker_tasks.values():
             task.cancel()
         self._logs.close()
 
@@ -72,20 +73,17 @@ class AssignedPartitions:
     @property
     def names(self) -> Sequence[tuple[str, int]]:
         """Return the topic and number of each partition."""
-        return sorted((worker.source.topic, worker.source.partition) for worker, _ in self._workers.values())
+        return sorted((worker.source.topic, worker.source.partition) for worker in self.workers)
 
     @property
     def are_settled(self) -> bool:
         """Return whether no record is being processed and all offsets are committed."""
-        return not any(worker.busy or worker.position() for worker, _ in self._workers.values())
+        return not any(worker.busy or worker.position() for worker in self.workers)
 
-    def open_workers(self) -> list[tuple[PartitionWorker, InFlightRecords]]:
-        """Return the workers that have claimed their partitions, and the records of each."""
-        return [
-            (worker, records)
-            for worker, _ in self._workers.values()
-            if worker.is_ready and (records := self._records.of_partition(worker.source[1:])) is not None
-        ]
+    @property
+    def claimed(self) -> int:
+        """Return the number of partitions that their workers have claimed."""
+        return sum(worker.is_ready for worker in self.workers)
 
     # Called by the group member.
 
@@ -108,7 +106,8 @@ class AssignedPartitions:
                 latest=self._options.latest,
             )
             worker = PartitionWorker(source, self._settings, owner, self._logs, self._dead_letters, self._clock)
-            self._workers[each] = worker, self._tasks.create_task(self._run(worker))
+            self._workers[each] = worker
+            self._worker_tasks[each] = self._tasks.create_task(self._run(worker))
         self._changed()
 
     def _topic(self, topic_id: UUID) -> str:
@@ -144,11 +143,11 @@ class AssignedPartitions:
         await self.stop_reading(partitions, 0)
 
     async def _stop_reading(self, which: MemberPartition, max_wait_s: float) -> None:
-        worker, task = self._workers[which]
+        worker, task = self._workers[which], self._worker_tasks[which]
         committed = await worker.leave(max_wait_s)
         task.cancel()
         await asyncio.wait((task,))
-        del self._workers[which]
+        del self._workers[which], self._worker_tasks[which]
         self._records.close_partition(worker.source[1:], committed=committed)
 
     def _changed(self) -> None:

@@ -59,7 +59,7 @@ class HostedConsumer:
         async with asyncio.TaskGroup() as tasks:
             self.partitions.open(tasks)
             working = tasks.create_task(self._member.run(self.partitions))
-            committing = tasks.create_task(self.commits.run(self.partitions))
+            committing = tasks.create_task(self.commits.run(self.partitions.workers))
             leaving = tasks.create_task(self._leaving.wait())
             try:
                 await asyncio.wait((working, leaving), return_when=asyncio.FIRST_COMPLETED)

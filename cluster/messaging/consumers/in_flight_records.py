@@ -126,7 +126,7 @@ class InFlightRecords:
     ) -> None:
         """name: unique in the cluster."""
         self.name = name
-        self._dispatcher = dispatcher
+        self.dispatcher = dispatcher
         self._reader = tail
         self._limit = credit
         self._memory = room
@@ -134,7 +134,6 @@ class InFlightRecords:
         room.partitions += 1
         self._queue = queue
         self._in_flight: dict[int, DeliveredRecord] = {}
-        self._settled: list[str] = []
         self._fetched: deque[tuple[HandlerCall, Record]] = deque()
         self._fetching: dict[asyncio.Task[None], HandlerCall] = {}
         self._moved, self._empty = asyncio.Event(), asyncio.Event()
@@ -161,10 +160,10 @@ class InFlightRecords:
             if self._fetched:
                 run, record = self._fetched.popleft()
                 return self._delivery(run, record)
-            found = self._dispatcher.begin_call()
+            found = self.dispatcher.begin_call()
             if found is None:
                 return None
-            here = self._dispatcher.here(found.offset)
+            here = self.dispatcher.here(found.offset)
             if here is not None:
                 return self._delivery(found, here)
             task = asyncio.get_running_loop().create_task(self._fetch(found))
@@ -174,7 +173,7 @@ class InFlightRecords:
 
     def _delivery(self, run: HandlerCall, record: Record) -> DeliveredRecord:
         ack_id = str(AckId(self.name, run.offset, run.attempt))
-        found = DeliveredRecord(self._dispatcher.source, record, run.attempt, ack_id, size_of(record), run.alone)
+        found = DeliveredRecord(self.dispatcher.source, record, run.attempt, ack_id, size_of(record), run.alone)
         self._in_flight[run.offset] = found
         self._limit.spend(found.size)
         return found
@@ -182,15 +181,15 @@ class InFlightRecords:
     async def _fetch(self, run: HandlerCall) -> None:
         """Read a record that waits for its retry."""
         try:
-            record = await self._dispatcher.fetch(run.offset)
+            record = await self.dispatcher.fetch(run.offset)
         except RecordGoneError as error:
             log.error(
                 "a record waiting for a retry was lost",
-                partition=str(self._dispatcher.source),
+                partition=str(self.dispatcher.source),
                 offset=run.offset,
                 reason=str(error),
             )
-            self._dispatcher.succeeded(run.offset)
+            self.dispatcher.succeeded(run.offset)
         else:
             self._fetched.append((run, record))
         self._queue.is_ready(self)
@@ -199,25 +198,23 @@ class InFlightRecords:
         """Return whether the record is still in flight to this client."""
         return self._in_flight.get(delivery.record.offset) is delivery
 
-    def acknowledge(self, ack_id: str, offset: int, attempt: int) -> bool:
+    def acknowledge(self, offset: int, attempt: int) -> bool:
         """Acknowledge a record.
 
         Returns False if this delivery no longer counts because the record was delivered again since.
         """
         found = self._in_flight.get(offset)
-        if found is not None and found.attempt == attempt:
-            self._dispatcher.succeeded(offset)
-            self._end_delivery(found)
-        elif found is not None or not self._dispatcher.is_finished(offset):
+        if found is None:
+            return self.dispatcher.is_finished(offset)
+        if found.attempt != attempt:
             return False
-        self._settled.append(ack_id)
+        self.dispatcher.succeeded(offset)
+        self._end_delivery(found)
         return True
 
-    def acknowledge_before(self, offset: int) -> None:
-        """Acknowledge all records in flight before an offset."""
-        for each in [each for each in self._in_flight if each < offset]:
-            delivery = self._in_flight[each]
-            self.acknowledge(delivery.ack_id, each, delivery.attempt)
+    def ack_ids_before(self, offset: int) -> list[str]:
+        """Return the ids of the records in flight before an offset."""
+        return [record.ack_id for each, record in self._in_flight.items() if each < offset]
 
     def refuse(self, offset: int, attempt: int, after_ms: int, *, reject: bool) -> bool:
         """Deliver a record again after `after_ms`, or never with `reject`. Returns False if it is no longer in
@@ -227,7 +224,7 @@ class InFlightRecords:
         if found is None or found.attempt != attempt:
             return False
         reason = REJECTED if reject else REFUSED
-        self._dispatcher.failed(offset, reason, Failure(reject, after_ms))
+        self.dispatcher.failed(offset, reason, Failure(reject, after_ms))
         self._end_delivery(found)
         return True
 
@@ -236,13 +233,13 @@ class InFlightRecords:
         found = self._in_flight.get(offset)
         if found is None or found.attempt != attempt:
             return
-        self._dispatcher.returned(offset)
+        self.dispatcher.returned(offset)
         self._end_delivery(found)
 
     def refuse_too_large(self, delivery: DeliveredRecord, reason: str) -> None:
         """Count a record that its client cannot receive as a failed delivery."""
         failure = Failure(kept=True)
-        self._dispatcher.failed(delivery.record.offset, FailureReason(message=reason), failure)
+        self.dispatcher.failed(delivery.record.offset, FailureReason(message=reason), failure)
         self._end_delivery(delivery)
 
     def abandon(self, unsent: DeliveredRecord | None, *, alone: bool) -> None:
@@ -252,7 +249,7 @@ class InFlightRecords:
         """
         for offset, delivery in tuple(self._in_flight.items()):
             if delivery is not unsent:
-                self._dispatcher.abandoned(offset, alone=alone)
+                self.dispatcher.abandoned(offset, alone=alone)
                 self._end_delivery(delivery)
 
     def _end_delivery(self, delivery: DeliveredRecord) -> None:
@@ -261,18 +258,6 @@ class InFlightRecords:
         if not self._in_flight:
             self._empty.set()
         self.wake()
-
-    def settled(self) -> list[str]:
-        """Return the ids acknowledged since the last call.
-
-        They are committed with the position that follows `until_written`.
-        """
-        found, self._settled = self._settled, []
-        return found
-
-    async def until_written(self) -> bool:
-        """Wait for pending writes to the retry log. Returns whether all have succeeded."""
-        return await self._dispatcher.settle()
 
     async def drain(self, max_wait_s: float) -> None:
         """Deliver nothing more and wait for acknowledgements. The remaining records go to other consumers."""
@@ -288,7 +273,7 @@ class InFlightRecords:
             except TimeoutError:
                 log.info(
                     "unacknowledged records go to other consumers",
-                    partition=str(self._dispatcher.source),
+                    partition=str(self.dispatcher.source),
                     records=len(self._in_flight),
                 )
         runs = (*self._fetching.values(), *(run for run, _ in self._fetched))
@@ -299,11 +284,11 @@ class InFlightRecords:
             self._limit.refund(delivery.size)
         # A record that was just fetched may be in both collections.
         for offset in dict.fromkeys((*(run.offset for run in runs), *out)):
-            self._dispatcher.returned(offset)
+            self.dispatcher.returned(offset)
 
     def release(self) -> None:
         """Release the memory of the records after `drain`, when nothing more is written for the partition."""
-        self._dispatcher.close()
+        self.dispatcher.close()
         if self._counted >= 0:
             self._memory.partitions -= 1
             self._memory.forget(self._moved)
@@ -312,19 +297,19 @@ class InFlightRecords:
 
     def _count(self) -> None:
         """Update the node's memory budget."""
-        held = self._dispatcher.buffered.size
+        held = self.dispatcher.buffered.size
         if self._counted not in (held, -1):
             change, self._counted = held - self._counted, held
             self._memory.change(change)
 
     async def _feed(self) -> None:
         while True:
-            while not self._dispatcher.room or not self._memory.admits(self._dispatcher.buffered.size):
+            while not self.dispatcher.room or not self._memory.admits(self.dispatcher.buffered.size):
                 self._moved.clear()
                 self._memory.wake_later(self._moved)
                 await self._moved.wait()
             self._memory.forget(self._moved)
-            self._dispatcher.feed(await self._reader.read())
+            self.dispatcher.feed(await self._reader.read())
             self._count()
             # Yield, because a long log would delay other tasks.
             await asyncio.sleep(0)

@@ -1,8 +1,7 @@
 """Commits the offsets of a consumer's partitions, together with their acknowledgements."""
 
 import asyncio
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Collection, Sequence
 
 from ottla.cluster.messaging.consumers.group_coordinator_client import (
     GroupCoordinatorClient,
@@ -10,10 +9,10 @@ from ottla.cluster.messaging.consumers.group_coordinator_client import (
     PartitionOffset,
 )
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
-from ottla.cluster.messaging.consumers.in_flight_records import InFlightRecords
 from ottla.cluster.security.caller import Caller
 from ottla.errors import ErrorCode, OttlaError
 from ottla.node_log import get_logger
+from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import PartitionWorker
 
 log = get_logger("deliveries")
@@ -27,14 +26,6 @@ class OffsetCommitRefusedError(OttlaError):
     """The coordinator refused to commit a position of the group."""
 
     code = ErrorCode.STALE_MEMBER_EPOCH
-
-
-class CommittingConsumer(Protocol):
-    """The consumer, as used by its offset committer."""
-
-    def open_workers(self) -> Sequence[tuple[PartitionWorker, InFlightRecords]]:
-        """Return the partitions that are currently delivered."""
-        ...
 
 
 class OffsetCommitter:
@@ -52,7 +43,8 @@ class OffsetCommitter:
         self._changed = asyncio.Event()
         # Only one commit at a time: if one overtook another, the group's position would go back.
         self._committing = asyncio.Lock()
-        self._uncommitted: dict[InFlightRecords, list[str]] = {}
+        self._uncommitted: dict[Dispatcher, list[str]] = {}
+        """The acknowledgements of each claimed partition, in the order of their arrival."""
         self._acked: list[str] = []
         self._lost: list[str] = []
 
@@ -66,17 +58,20 @@ class OffsetCommitter:
         """Return whether there are changes that `run` has not processed yet."""
         return self._changed.is_set()
 
+    def add_ack(self, partition: Dispatcher, ack_id: str) -> None:
+        """Report an acknowledgement as soon as a committed position covers it."""
+        self._uncommitted.setdefault(partition, []).append(ack_id)
+
     def lose(self, ack_id: str) -> None:
         """Report an acknowledgement that came too late."""
         self._lost.append(ack_id)
 
-    def close(self, in_flight: InFlightRecords, *, kept: bool) -> None:
+    def close_partition(self, partition: Dispatcher, *, kept: bool) -> None:
         """Settle the acknowledgements of a partition that is released or claimed again.
 
         kept: whether the final position, which covers them all, was committed.
         """
-        acks = [*self._uncommitted.pop(in_flight, ()), *in_flight.settled()]
-        (self._acked if kept else self._lost).extend(acks)
+        (self._acked if kept else self._lost).extend(self._uncommitted.pop(partition, ()))
 
     def take_outcomes(self) -> tuple[list[str], list[str]]:
         """Return the acknowledgements that were committed or came too late since the last call."""
@@ -102,15 +97,15 @@ class OffsetCommitter:
         if code:
             raise OffsetCommitRefusedError(f"the coordinator refused the commit: {ErrorCode(code).name}")
 
-    async def run(self, consumer: CommittingConsumer) -> None:
-        """Commit changed positions until cancelled."""
+    async def run(self, workers: Collection[PartitionWorker]) -> None:
+        """Commit changed positions until cancelled. workers: a view that follows the assignment."""
         loop = asyncio.get_running_loop()
         while True:
             await self._changed.wait()
             self._changed.clear()
             began_s = loop.time()
             try:
-                await self._commit_changes(consumer)
+                await self._commit_changes(workers)
             except OttlaError as error:
                 log.info("positions are not committed yet", group=self._group, reason=str(error))
                 self._changed.set()
@@ -118,33 +113,31 @@ class OffsetCommitter:
                 self._news.set()
             await asyncio.sleep(min(PAUSE_FACTOR * (loop.time() - began_s), PAUSE_MAX_S))
 
-    async def _commit_changes(self, consumer: CommittingConsumer) -> None:
+    async def _commit_changes(self, workers: Collection[PartitionWorker]) -> None:
         """Commit all changed positions in one request."""
-        written: list[tuple[PartitionWorker, InFlightRecords]] = []
-        for worker, in_flight in consumer.open_workers():
-            acks = in_flight.settled()
-            if acks:
-                self._uncommitted.setdefault(in_flight, []).extend(acks)
-                if not await in_flight.until_written():
-                    continue
-            written.append((worker, in_flight))
+        written: list[tuple[PartitionWorker, Dispatcher, int]] = []
+        for worker in tuple(workers):
+            if (partition := worker.dispatcher) is not None:
+                # An acknowledged record may be in the retry log, which must say that it is resolved.
+                acks = len(self._uncommitted.get(partition, ()))
+                if not acks or await partition.settle():
+                    written.append((worker, partition, acks))
         async with self._committing:
-            still_open = set(consumer.open_workers())
-            changed: list[tuple[PartitionWorker, InFlightRecords, PartitionOffset]] = []
-            for worker, in_flight in written:
-                if (worker, in_flight) in still_open:
+            changed: list[tuple[PartitionWorker, Dispatcher, int, PartitionOffset]] = []
+            for worker, partition, acks in written:
+                if worker.dispatcher is partition:
                     position = worker.position()
                     if position is None:
-                        self._confirm_acks(in_flight)
+                        self._confirm_acks(partition, acks)
                     else:
-                        changed.append((worker, in_flight, PartitionOffset(*worker.source[1:], *position)))
+                        changed.append((worker, partition, acks, PartitionOffset(*worker.source[1:], *position)))
             if not changed:
                 return
-            codes = await self._commit([offset for _, _, offset in changed])
-            for (worker, in_flight, offset), code in zip(changed, codes, strict=True):
+            codes = await self._commit([offset for *_, offset in changed])
+            for (worker, partition, acks, offset), code in zip(changed, codes, strict=True):
                 if not code:
                     worker.committed(offset[2:])
-                    self._confirm_acks(in_flight)
+                    self._confirm_acks(partition, acks)
         if ErrorCode.STALE_MEMBER_EPOCH in codes:
             # A rebalance has raised the member's epoch. The client may send nothing that causes another commit.
             await asyncio.sleep(PAUSE_MAX_S)
@@ -153,6 +146,8 @@ class OffsetCommitter:
     async def _commit(self, positions: Sequence[PartitionOffset]) -> Sequence[int]:
         return await self._groups.commit(self._caller, self._member.ref, positions, MAX_WAIT_S)
 
-    def _confirm_acks(self, in_flight: InFlightRecords) -> None:
-        """Report the acknowledgements that a committed position covers."""
-        self._acked += self._uncommitted.pop(in_flight, ())
+    def _confirm_acks(self, partition: Dispatcher, count: int) -> None:
+        """Report the first acknowledgements of a partition. Later ones have arrived during the commit."""
+        acks = self._uncommitted.get(partition, [])
+        self._acked += acks[:count]
+        del acks[:count]

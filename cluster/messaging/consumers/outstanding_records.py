@@ -55,10 +55,6 @@ class OutstandingRecords:
         self._partitions[opened.name] = self._latest[where] = opened
         return opened
 
-    def of_partition(self, where: tuple[str, int]) -> InFlightRecords | None:
-        """Return the records of a partition that is open."""
-        return self._latest.get(where)
-
     def close_partition(self, where: tuple[str, int], *, committed: bool) -> None:
         """Stop delivering a partition. committed: whether the offset after all acknowledged records was committed."""
         closed = self._latest.pop(where, None)
@@ -73,7 +69,7 @@ class OutstandingRecords:
         self._latest.clear()
 
     def _forget(self, closed: InFlightRecords, *, committed: bool) -> None:
-        self._commits.close(closed, kept=committed)
+        self._commits.close_partition(closed.dispatcher, kept=committed)
         del self._partitions[closed.name]
         self._ready.pop(closed, None)
         closed.release()
@@ -148,8 +144,10 @@ class OutstandingRecords:
             ack_id = parse_ack_id(text)
             partition = self._partitions.get(ack_id.reading)
             if partition is not None and through:
-                partition.acknowledge_before(ack_id.offset)
-            if partition is None or not partition.acknowledge(text, ack_id.offset, ack_id.attempt):
+                self.acknowledge(partition.ack_ids_before(ack_id.offset))
+            if partition is not None and partition.acknowledge(ack_id.offset, ack_id.attempt):
+                self._commits.add_ack(partition.dispatcher, text)
+            else:
                 self._commits.lose(text)
         self._commits.change()
 

@@ -42,7 +42,7 @@ class Idle:
         self.has_ended = self.is_leaving = False
         self.records = SimpleNamespace(is_stopped=False)
         self.commits = SimpleNamespace(have_outcomes=False)
-        self.partitions = SimpleNamespace(changes=0, open_workers=tuple)
+        self.partitions = SimpleNamespace(changes=0, claimed=0)
 
     def take(self, _max_bytes: int, _records: int) -> tuple[()]:
         """See Consumer."""

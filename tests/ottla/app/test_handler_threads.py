@@ -75,3 +75,23 @@ def test_a_plain_function_is_not_called_after_its_caller_was_cancelled(monkeypat
 
     asyncio.run(call())
     assert called == [2]
+
+
+@pytest.mark.parametrize("threads", [0, 1])
+def test_no_call_hangs_when_the_process_cannot_start_more_threads(
+    threads: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start, allowed = threading.Thread.start, iter(range(threads))
+
+    def limited_start(thread: threading.Thread) -> None:
+        if thread.name.startswith("ottla-handler") and next(allowed, None) is None:
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    async def call() -> list[object]:
+        async with asyncio.timeout(10):
+            return await asyncio.gather(*(run_in_handler_thread(str, n) for n in range(2)), return_exceptions=True)
+
+    monkeypatch.setattr(threading.Thread, "start", limited_start)
+    results = list(map(str, asyncio.run(call())))
+    assert results == (["0", "1"] if threads else ["no thread for a plain function: can't start new thread"] * 2)

@@ -8,7 +8,7 @@ import pytest
 from ottla import App, DeadLetter, Exponential, Message, Retry
 from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
-from ottla.retries import dispatcher
+from ottla.retries import action_writer
 from ottla.retries.ports import NewRecord
 from ottla.testing import TestApp
 from ottla.testing.memory_cluster import MemoryCluster
@@ -34,7 +34,7 @@ def test_only_the_key_of_a_record_that_cannot_be_copied_waits(
         return await send(cluster, to, partition, record)
 
     monkeypatch.setattr(MemoryCluster, "send", limited)
-    monkeypatch.setattr(dispatcher, "REFUSED_PAUSE_S", 0.05)
+    monkeypatch.setattr(action_writer, "REFUSED_PAUSE_S", 0.05)
     app = App("billing")
 
     @app.listen("orders", retry=Retry(attempts=2, backoff=Exponential("1h", "1h")))

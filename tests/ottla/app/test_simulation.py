@@ -12,7 +12,7 @@ from ottla.app.app import App
 from ottla.app.errors import DeadLetter
 from ottla.app.message import Message
 from ottla.lab.loop import simulate
-from ottla.retries import dispatcher
+from ottla.retries import action_writer
 from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry
 from ottla.retries.ports import NewRecord
 from tests.ottla.app.harness import Process
@@ -129,7 +129,7 @@ class History(Workers):
 
 @pytest.fixture(autouse=True)
 def _cleans_often(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr(dispatcher, "CLEAN_MIN", 20)
+    monkeypatch.setattr(action_writer, "CLEAN_MIN", 20)
     logging.getLogger("ottla").setLevel(logging.CRITICAL + 1)
     yield
     logging.getLogger("ottla").setLevel(logging.NOTSET)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -13,34 +14,9 @@ from ottla.lab.loop import simulate
 from tests.callers import ANYBODY
 
 
-class Worker:
-    """A worker whose first record is finished."""
-
-    source = ("g", "t", 0)
-
-    def position(self) -> tuple[int, str]:
-        """See PartitionWorker."""
-        return 1, ""
-
-    def committed(self, position: tuple[int, str]) -> None:
-        """See PartitionWorker."""
-        assert position == (1, "")
-
-
-class InFlight:
-    """A partition with one acknowledgement."""
-
-    def __init__(self) -> None:
-        self._acks = ["ack"]
-
-    def settled(self) -> list[str]:
-        """See InFlightRecords."""
-        found, self._acks = self._acks, []
-        return found
-
-    async def until_written(self) -> bool:
-        """See InFlightRecords."""
-        return True
+def finished_worker() -> Mock:
+    """Return a worker whose first record is finished."""
+    return Mock(source=("g", "t", 0), position=lambda: (1, ""), dispatcher=AsyncMock())
 
 
 @pytest.mark.parametrize("codes", [[0], [ErrorCode.STALE_MEMBER_EPOCH, 0]], ids=["at once", "after a rebalance"])
@@ -54,19 +30,36 @@ def test_an_acknowledgement_is_confirmed_after_its_offset_is_committed(codes: li
 
         groups: Any = SimpleNamespace(commit=commit)
         member: Any = SimpleNamespace(ref=None)
-        worker = Worker()
-        in_flight = InFlight()
-        consumer: Any = SimpleNamespace(open_workers=lambda: [(worker, in_flight)])
+        worker = finished_worker()
         news = asyncio.Event()
         committer = OffsetCommitter(groups, ANYBODY, "g", member, news)
+        committer.add_ack(worker.dispatcher, "ack")
         committer.change()
         news.clear()
-        running = asyncio.get_running_loop().create_task(committer.run(consumer))
+        running = asyncio.get_running_loop().create_task(committer.run([worker]))
         await asyncio.sleep(10)
         assert news.is_set()
         running.cancel()
         assert outcomes_before == [([], [])] * len(codes)
         assert committer.take_outcomes() == (["ack"], [])
+
+    simulate(run())
+
+
+def test_an_acknowledgement_that_arrives_during_a_commit_waits_for_the_next() -> None:
+    async def run() -> None:
+        async def commit(*_: object) -> Sequence[int]:
+            committer.add_ack(worker.dispatcher, "late")
+            return [0]
+
+        worker = finished_worker()
+        committer = OffsetCommitter(Mock(commit=commit), ANYBODY, "g", Mock(), asyncio.Event())
+        committer.add_ack(worker.dispatcher, "early")
+        committer.change()
+        running = asyncio.get_running_loop().create_task(committer.run([worker]))
+        await asyncio.sleep(10)
+        running.cancel()
+        assert committer.take_outcomes() == (["early"], [])
 
     simulate(run())
 
@@ -82,11 +75,9 @@ def test_a_slow_commit_does_not_overwrite_a_later_one() -> None:
 
         groups: Any = SimpleNamespace(commit=commit)
         member: Any = SimpleNamespace(ref=None)
-        workers = [(Worker(), InFlight())]
-        consumer: Any = SimpleNamespace(open_workers=lambda: workers)
         committer = OffsetCommitter(groups, ANYBODY, "g", member, asyncio.Event())
         committer.change()
-        running = asyncio.get_running_loop().create_task(committer.run(consumer))
+        running = asyncio.get_running_loop().create_task(committer.run([finished_worker()]))
         await asyncio.sleep(1)
         await committer.keep("t", 0, (2, ""))
         await asyncio.sleep(10)

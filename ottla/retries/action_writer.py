@@ -1,0 +1,273 @@
+"""Carries out the decisions of a retry engine: writes to the retry log and the dead-letter topic."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Sequence
+from typing import NamedTuple
+
+from ottla.concurrency import run_until_first_ends
+from ottla.errors import OttlaError
+from ottla.records.record import Record
+from ottla.retries.buffered_records import BufferedRecords
+from ottla.retries.core.actions import (
+    CollectDeadLetters,
+    ResolveRetry,
+    RetryAction,
+    SendToDeadLetters,
+    StoreAttempt,
+    StoreForRetry,
+)
+from ottla.retries.core.dead_letter_records import DeadLetterVerdict, FailureReason
+from ottla.retries.core.engine import RetryEngine
+from ottla.retries.core.handler_health import HandlerHealth
+from ottla.retries.core.log_cleaning import rewritten_records
+from ottla.retries.core.redrive import Redrive
+from ottla.retries.core.retry_log_records import FROM_SOURCE, RetryLogRecord, RetryRecordType, attempt_mark
+from ottla.retries.core.retry_log_state import RecordLocation
+from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
+from ottla.retries.ports import OffsetCommits, RecordGoneError
+from ottla.retries.record_log_lines import RecordLogLines
+from ottla.retries.refused_writes import RefusedWrites, is_refusal
+from ottla.retries.retry_log import RetryLog
+
+CLEAN_MIN = 10_000
+"""The number of obsolete records in a retry log that makes cleaning it worthwhile."""
+CONFIRMED_AT_ONCE = 500
+REFUSED_PAUSE_S = 60.0
+"""How often writes that the cluster has refused are tried again."""
+
+FOLLOWED = FailureReason(message="an earlier record of its key is a dead letter")
+NEVER_RETURNED = FailureReason(message="its process ended each time it was handled")
+
+
+class ClaimedPartition(NamedTuple):
+    """The state of a partition during one claim. health: of its handler, which counts dead letters."""
+
+    source: SourcePartition
+    topic_id: str
+    engine: RetryEngine
+    buffered: BufferedRecords
+    health: HandlerHealth | None
+
+
+class ActionWriter:
+    """Writes the engine's actions in order, and tells the engine when they are stored and when records are redriven."""
+
+    def __init__(
+        self,
+        partition: ClaimedPartition,
+        retry_log: RetryLog,
+        dead_letters: DeadLetterTopic,
+        positions: OffsetCommits,
+        lines: RecordLogLines,
+        changed: asyncio.Event,
+    ) -> None:
+        """changed: set when the engine may have a new call for a handler."""
+        self._source, self._topic_id, self._engine, self._buffered, self._health = partition
+        self._retry_log = retry_log
+        self._dead_letters = dead_letters
+        self._positions = positions
+        self._lines = lines
+        self._changed = changed
+        self.reasons: dict[int, FailureReason] = {}
+        """Why each record was given up, by offset, until its dead letter is written."""
+        self._to_write = asyncio.Event()
+        self._written_to = -1
+        self._refused = RefusedWrites()
+        self._writes, self._settled = False, asyncio.Event()
+        self._redrives = 0
+        self._ended = False
+
+    async def run(self) -> None:
+        """Write to and watch the retry log until cancelled. Raises FencedError and append errors."""
+        try:
+            await run_until_first_ends(self._write(), self._watch())
+        finally:
+            self._ended = True
+            self._settled.set()
+
+    def wake(self) -> None:
+        """Write the engine's new actions."""
+        self._to_write.set()
+
+    async def settle(self) -> bool:
+        """Wait until no action is left. Returns False if `run` has ended."""
+        while not self._ended and (self._engine.has_actions or self._writes):
+            self._settled.clear()
+            await self._settled.wait()
+        return not self._ended
+
+    async def fetch(self, offset: int) -> Record:
+        """Read a record from the retry log, as it was in the source. Raises RecordGoneError."""
+        while True:
+            place = self._engine.place_of(offset)
+            assert place is not None, f"record {offset} is not in the retry log"
+            try:
+                found = await read_copy(place, self._retry_log, self._dead_letters)
+            except RecordGoneError:
+                if self._engine.place_of(offset) == place:
+                    raise
+                # The record was moved in the meantime.
+            else:
+                return found._replace(offset=offset)
+
+    def release_if_stored(self, offset: int) -> None:
+        """Release a record's memory once it is finished or in the retry log."""
+        if self._engine.has_actions:
+            self._to_write.set()
+        if not self._engine.needs(offset):
+            self._buffered.release((offset,))
+
+    async def _watch(self) -> None:
+        while True:
+            key, wanted = await self._retry_log.redriven()
+            self._engine.redriven(key, wanted)
+            self._redrives += 1
+            if self._engine.has_actions:
+                self._to_write.set()
+            self._changed.set()
+
+    async def _write(self) -> None:
+        """Write the engine's actions in order, many at a time."""
+        while True:
+            refused: Sequence[RetryAction] = ()
+            try:
+                async with asyncio.timeout(REFUSED_PAUSE_S if self._refused else None):
+                    await self._to_write.wait()
+            except TimeoutError:
+                refused = self._refused.take()
+            self._to_write.clear()
+            self._writes = True
+            await self._write_some(refused)
+            while acts := self._engine.take():
+                for start in range(0, len(acts), CONFIRMED_AT_ONCE):
+                    await self._write_some(acts[start : start + CONFIRMED_AT_ONCE])
+            if self._retry_log.length - 2 * self._engine.waiting > CLEAN_MIN:
+                await self._clean()
+            # Records that were written after another member's claim do not count.
+            await self._retry_log.until_seen(self._written_to)
+            self._writes = False
+            self._settled.set()
+
+    async def _write_some(self, acts: Sequence[RetryAction]) -> None:
+        sent: list[tuple[RetryAction, Awaitable[int]]] = []
+        for act in acts:
+            if isinstance(act, CollectDeadLetters):
+                # This includes dead letters that are still being written.
+                await self._confirm(sent)
+                await self._gather(act)
+            elif self._refused and self._engine.key_of(act.offset) in self._refused:
+                self._refused.add(self._engine.key_of(act.offset), act)
+            else:
+                try:
+                    sent.append((act, await self._send(act)))
+                except OttlaError as error:
+                    self._refuse(act, error)
+        await self._confirm(sent)
+
+    def _refuse(self, act: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters, error: OttlaError) -> None:
+        """Have the record's key wait if the cluster refuses this record. Raises other errors."""
+        if not is_refusal(error):
+            raise error
+        self._refused.add(self._engine.key_of(act.offset), act)
+        self._lines.write(
+            logging.ERROR,
+            "the record at %d cannot be copied to the %s, so its key waits, and others continue. The copy is tried "
+            "again every minute: %s",
+            *(act.offset, "dead letters" if isinstance(act, SendToDeadLetters) else "retry log", error),
+        )
+
+    async def _confirm(self, sent: list[tuple[RetryAction, Awaitable[int]]]) -> None:
+        for act, offset in sent:
+            assert not isinstance(act, CollectDeadLetters)
+            try:
+                at = await offset
+            except OttlaError as error:
+                self._refuse(act, error)
+                continue
+            if isinstance(act, ResolveRetry):
+                self._written_to = at
+            elif isinstance(act, SendToDeadLetters):
+                self.reasons.pop(act.offset, None)
+                if self._health is not None:
+                    self._health.given_up += 1
+            if isinstance(act, StoreAttempt) and act.begins:
+                # A member that has lost the partition is fenced here, and handles no more records of the retry log.
+                await self._retry_log.until_seen(at)
+            self._engine.written(act, at)
+            self.release_if_stored(act.offset)
+            self._changed.set()
+        sent.clear()
+
+    async def _send(self, act: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters) -> Awaitable[int]:
+        match act:
+            case StoreForRetry(offset, tries):
+                mark = attempt_mark(RetryRecordType.IN_RETRY_LOG, offset, FROM_SOURCE, tries)
+                return await self._retry_log.send(mark, self._buffered.by_offset[offset])
+            case StoreAttempt(offset, dead_letter, tries, _):
+                return await self._retry_log.send(attempt_mark(RetryRecordType.ATTEMPT, offset, dead_letter, tries))
+            case ResolveRetry(offset, dead_letter, how, key):
+                mark = RetryLogRecord(RetryRecordType.RESOLVED, -1, offset, dead_letter, how=how)
+                return await self._retry_log.send(mark, key=key)
+            case SendToDeadLetters(offset, tries, _, follows, unwanted):
+                reason = self.reasons.get(offset) or _reason(tries.reason, follows=follows, unwanted=unwanted)
+                record = self._buffered.by_offset.get(offset) or await self.fetch(offset)
+                if not follows and not reason.exception:
+                    # The caller has logged an exception.
+                    self._lines.write(
+                        logging.ERROR, "the record at %d is given up after %d attempts: %s", offset, tries.calls, reason
+                    )
+                reason = reason._replace(attempts=tries.calls)
+                return await self._dead_letters.send_to_dead_letters(self._source, record, reason, self._topic_id)
+
+    async def _gather(self, act: CollectDeadLetters) -> None:
+        """Redrive the dead letters of a key that were written after a user had read them."""
+        back, read_to = await self._dead_letters.of_key(self._source, act.key, act.read_to)
+        wanted = Redrive(back, (), read_to, opened=True)
+        sent = await self._retry_log.send(RetryLogRecord(RetryRecordType.REDRIVE), key=act.key, value=wanted.value())
+        await self._retry_log.until_seen(await sent)
+        self._engine.redriven(act.key, wanted)
+        self._changed.set()
+        if back:
+            await self._dead_letters.decide(DeadLetterVerdict.REDRIVEN, [each.dead_letter for each in back])
+
+    async def _clean(self) -> None:
+        """Write what still counts after a new claim, and delete everything before it."""
+        engine, retry_log = self._engine, self._retry_log
+        if not await self._positions.commit(engine.position()):
+            return
+        length = retry_log.length
+        # The user who redrove them may not have written this decision yet.
+        back = set(engine.redriven_dead_letters)
+        await self._dead_letters.decide(DeadLetterVerdict.REDRIVEN, sorted(back))
+        await retry_log.renew_claim(engine.position()[0])
+        if engine.redriven_dead_letters != back:
+            # More dead letters were redriven since. If their records were deleted now, they might be redriven twice.
+            return
+        last, redrives = -1, self._redrives
+        for copy in rewritten_records(engine):
+            if copy.place is not None:
+                record = (await read_copy(copy.place, retry_log, self._dead_letters))._replace(offset=copy.mark.offset)
+                last = await (await retry_log.send(copy.mark, record))
+                engine.moved(copy.mark.offset, RecordLocation(last))
+            else:
+                last = await (await retry_log.send(copy.mark, key=copy.key, value=copy.value))
+        await retry_log.until_seen(last)
+        if self._redrives != redrives:
+            # The copies may be older than the last redrive.
+            return
+        await retry_log.clean()
+        retry_log.length -= length
+        engine.redriven_dead_letters.difference_update(back)
+
+
+def _reason(last: str, *, follows: bool, unwanted: bool) -> FailureReason:
+    """Return why a record is given up that has not just failed. last: its last failure."""
+    if unwanted:
+        return FailureReason(message=f"given up by a user; its last failure: {last or 'none'}")
+    return FOLLOWED if follows else NEVER_RETURNED
+
+
+async def read_copy(place: RecordLocation, retry_log: RetryLog, dead_letters: DeadLetterTopic) -> Record:
+    """Read the stored copy of a record. Raises RecordGoneError."""
+    return await (dead_letters if place.among_dead_letters else retry_log).record(place.at)
