@@ -20,6 +20,8 @@ log = get_logger("deliveries")
 
 PARTITION_BYTES = 8 << 20
 """The memory for the records of one partition in one consumer."""
+READ_AHEAD_RECORDS = 100
+"""With this many undelivered records in memory, more are read only when none of them may be delivered."""
 REJECTED = FailureReason(message="rejected by its consumer", non_retryable=True)
 REFUSED = FailureReason(message="not acknowledged by its consumer")
 
@@ -138,6 +140,8 @@ class InFlightRecords:
         self._fetching: dict[asyncio.Task[None], HandlerCall] = {}
         self._moved, self._empty = asyncio.Event(), asyncio.Event()
         self._closed = False
+        self._found_nothing = False
+        """Whether the client has asked for a record in vain since the last read."""
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._feeding: asyncio.Task[None] | None = asyncio.get_running_loop().create_task(self._feed())
         self._feeding.add_done_callback(self._ended)
@@ -162,6 +166,9 @@ class InFlightRecords:
                 return self._delivery(run, record)
             found = self.dispatcher.begin_call()
             if found is None:
+                if not self._found_nothing:
+                    self._found_nothing = True
+                    self._moved.set()
                 return None
             here = self.dispatcher.here(found.offset)
             if here is not None:
@@ -302,14 +309,24 @@ class InFlightRecords:
             change, self._counted = held - self._counted, held
             self._memory.change(change)
 
+    @property
+    def _has_read_ahead(self) -> bool:
+        """Return whether enough records wait. A backlog stays in the log, where it takes no memory."""
+        undelivered = len(self.dispatcher.buffered.by_offset) - len(self._in_flight)
+        return undelivered >= READ_AHEAD_RECORDS and not self._found_nothing
+
     async def _feed(self) -> None:
         while True:
+            while self._has_read_ahead:
+                self._moved.clear()
+                await self._moved.wait()
             while not self.dispatcher.room or not self._memory.admits(self.dispatcher.buffered.size):
                 self._moved.clear()
                 self._memory.wake_later(self._moved)
                 await self._moved.wait()
             self._memory.forget(self._moved)
             self.dispatcher.feed(await self._reader.read())
+            self._found_nothing = False
             self._count()
             # Yield, because a long log would delay other tasks.
             await asyncio.sleep(0)

@@ -1,0 +1,36 @@
+"""How far a node reads ahead of a client."""
+
+import asyncio
+from itertools import count, islice
+from unittest.mock import AsyncMock, Mock
+
+from ottla.app.sdk import SdkClock
+from ottla.cluster.messaging.consumers.in_flight_records import InFlightLimit, InFlightRecords, RecordMemory
+from ottla.lab.loop import simulate
+from ottla.records.record import Record
+from ottla.retries.core.key_scheduler import HandlerLimits
+from ottla.retries.core.policy import Retry
+from ottla.retries.dead_letter_topic import SourcePartition
+from ottla.retries.dispatcher import Dispatcher, DispatchSettings
+from ottla.testing.memory_cluster import MemoryCluster
+
+PORTION = 300
+
+
+def test_a_backlog_is_read_only_when_the_client_asks_for_records() -> None:
+    """All records of a portion have the same key, so the second delivery needs the second portion."""
+    backlog = (Record(offset=n, timestamp_ms=0, key=b"%d" % (n // PORTION), value=b"", headers=()) for n in count())
+    reader = Mock(read=AsyncMock(side_effect=lambda: list(islice(backlog, PORTION))))
+
+    async def run() -> None:
+        settings = DispatchSettings(Retry(), HandlerLimits())
+        dispatcher = Dispatcher(SourcePartition("g", "t", 0), settings, MemoryCluster(), Mock(), Mock(), SdkClock())
+        await dispatcher.claim((0, ""), "member", "")
+        records = InFlightRecords("1", dispatcher, reader, InFlightLimit(10, 1 << 20), RecordMemory(1 << 30), Mock())
+        for portion in range(2):
+            await asyncio.sleep(1)
+            assert reader.read.await_count == portion + 1
+            assert [each.record.offset for each in iter(records.next, None)] == [portion * PORTION]
+        await records.drain(0)
+
+    simulate(run())
