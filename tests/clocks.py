@@ -13,15 +13,12 @@ class SetClock:
         self.may_delete = may_delete
 
     def now_s(self) -> float:
-        """See Clock."""
         return self.seconds
 
     def now_ms(self) -> int:
-        """See Clock."""
         return round(self.seconds * 1000)
 
     def wall_ms(self) -> int:
-        """See Clock."""
         return self.wall
 
 
@@ -31,5 +28,4 @@ class LoopSetClock(LoopClock):
     may_delete = True
 
     def wall_ms(self) -> int:
-        """See Clock."""
         return NOW_MS

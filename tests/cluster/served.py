@@ -16,13 +16,10 @@ class Served(ServedPartitions):
         self.flushed: list[Partition] = []
 
     def find(self, caller: Caller, operation: Operation, topic: str, index: int) -> Partition:
-        """See ServedPartitions."""
         return self.serve(topic, index)
 
     def serve(self, topic: str, index: int) -> Partition:
-        """See ServedPartitions."""
         return self._found(topic, index)
 
     def request_flush(self, partition: Partition) -> None:
-        """See ServedPartitions."""
         self.flushed.append(partition)

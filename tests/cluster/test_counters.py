@@ -4,7 +4,7 @@ from ottla.cluster.counters import IsrChanges, Traffic
 from ottla.histogram import Durations
 
 
-def test_a_clients_made_up_topics_leave_nothing() -> None:
+def test_nonexistent_topics_create_no_counters() -> None:
     traffic = Traffic()
     for number in range(1000):
         traffic.refused(f"made-up-{number}").failed_fetches += 1
@@ -40,7 +40,7 @@ def test_quantiles_are_right_to_a_factor_of_two() -> None:
     assert durations.total_ns == 500_500_000_000
 
 
-def test_quantiles_of_a_while() -> None:
+def test_quantiles_can_cover_an_interval() -> None:
     durations = Durations()
     durations.add(10**10)
     before = durations.copy()
@@ -50,7 +50,7 @@ def test_quantiles_of_a_while() -> None:
     assert durations.count == 2
 
 
-def test_the_longest_duration_has_a_place() -> None:
+def test_the_longest_duration_has_a_bucket() -> None:
     durations = Durations()
     durations.add(2**64 - 1)
     durations.add(0)

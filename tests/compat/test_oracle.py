@@ -44,8 +44,8 @@ def test_everything_is_answered_as_apache_kafka_does(bootstrap: str) -> None:
     assert different(ask(bootstrap), expected) == {}
 
 
-def test_differences_are_differences() -> None:
-    """Whoever makes them vanish removes them from the list."""
+def test_listed_differences_still_differ_from_kafka() -> None:
+    """A difference that no longer exists must be removed from the list."""
     known = recorded()
     assert [name for name, (answer, _) in DIFFERENCES.items() if answer == known[name]] == []
 

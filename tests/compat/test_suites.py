@@ -66,7 +66,7 @@ def exceptions(suite: str) -> Exceptions:
 
 
 @pytest.mark.parametrize("suite", SUITES)
-def test_what_passes_on_apache_kafka_passes_here(suite: str, bootstrap: str) -> None:
+def test_suites_that_pass_on_apache_kafka_pass_on_ottla(suite: str, bootstrap: str) -> None:
     if not COMPARE.exists():
         pytest.skip(f"{COMPARE} is not there")
     done = subprocess.run(

@@ -12,7 +12,7 @@ INPUTS = 3_000
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_no_bytes_bring_a_target_down(name: str) -> None:
+def test_no_input_crashes_a_target(name: str) -> None:
     rng = random.Random(name)
     known = list(seeds(name, rng))
     for data in known:
@@ -27,5 +27,5 @@ def test_no_bytes_bring_a_target_down(name: str) -> None:
 
 
 @pytest.mark.parametrize("crash", CRASHES, ids=lambda path: path.name)
-def test_what_brought_a_target_down_does_so_no_more(crash: Path) -> None:
+def test_earlier_crash_inputs_no_longer_crash(crash: Path) -> None:
     TARGETS[crash.name.split("-")[0]](crash.read_bytes())

@@ -57,8 +57,8 @@ class Account:
             self.read[partition].add(offset)
 
     def acknowledged(self, name: str, generation: int, offsets: dict[int, int]) -> None:
-        """A commit was acknowledged. Who has a partition reads on where the one before it has committed, and commits
-        nothing of a partition that it has not: so a position never goes back.
+        """A commit was acknowledged. A partition's owner resumes at the previous owner's committed offset, and members
+        commit only partitions that they own, so an offset never decreases.
         """
         with self._lock:
             self.commits += 1
@@ -154,7 +154,7 @@ class ConfluentMember(Member):
         unacknowledged: dict[int, int] = {}
 
         def revoked(consumer: Any, _: list[Any]) -> None:
-            # Whoever has them next has committed more by the time of the next commit here.
+            # Their next owner has committed more by the time of the next commit here.
             self._commit(consumer, unacknowledged)
 
         def lost(_: Any, __: list[Any]) -> None:

@@ -106,7 +106,7 @@ def test_plain_records_that_are_sent_again_are_there_once(play: Play) -> None:
         ({}, common_pb2.ERROR_CODE_INVALID_RECORD),
     ],
 )
-def test_what_cannot_be_understood_is_refused_by_itself(play: Play, more: dict[str, Any], code: int) -> None:
+def test_an_invalid_partition_is_rejected_without_affecting_others(play: Play, more: dict[str, Any], code: int) -> None:
     """The partitions before and after it are served."""
 
     async def story(admin: Any, log: Any) -> None:
@@ -235,7 +235,7 @@ async def _polled(log: Any, topic: str, **more: Any) -> AsyncIterator[pb.Partiti
 
 
 @pytest.mark.parametrize("read", [_streamed, _polled])
-def test_what_a_few_bytes_unpack_to_comes_in_answers_that_every_client_takes(
+def test_highly_compressed_records_arrive_within_client_size_limits(
     play: Play, read: Callable[..., AsyncIterator[pb.PartitionFetched]]
 ) -> None:
     """16 KB in the log, 10 MB in plain; gRPC's clients take 4 MiB when nothing is set."""
@@ -256,7 +256,7 @@ def test_what_a_few_bytes_unpack_to_comes_in_answers_that_every_client_takes(
 
 
 @pytest.mark.parametrize("read", [_streamed, _polled])
-def test_a_record_that_the_client_does_not_take_ends_the_call_with_the_way_out(
+def test_a_record_above_the_client_limit_ends_the_call_with_a_remedy(
     play: Play, cluster: LocalCluster, read: Callable[..., AsyncIterator[pb.PartitionFetched]]
 ) -> None:
     size = 40 << 20
@@ -374,7 +374,7 @@ def test_groups_with_settings_are_listed_and_no_unknown_type(play: Play) -> None
     play(story)
 
 
-def test_numbers_of_a_later_release_are_refused_in_words(play: Play) -> None:
+def test_numbers_of_a_later_release_are_rejected_with_a_message(play: Play) -> None:
     async def story(admin: Any, log: Any) -> None:
         await _topic(admin, log, "later")
         query = pb.OffsetQuery(topic="later", partition=0, spec=9)  # type: ignore[arg-type]

@@ -110,9 +110,7 @@ async def churned(cluster: LocalCluster, topic: str, settings: dict[str, Any], *
 
 @pytest.mark.parametrize("static", [False, True], ids=["dynamic", "static"])
 @pytest.mark.parametrize("assignor", ["uniform", "range"])
-def test_who_comes_and_goes_in_peace_loses_and_repeats_nothing(
-    cluster: LocalCluster, assignor: str, static: bool
-) -> None:
+def test_graceful_joins_and_leaves_lose_and_repeat_nothing(cluster: LocalCluster, assignor: str, static: bool) -> None:
     settings: dict[str, Any] = {"group_remote_assignor": assignor}
     if static:
         # Those that do not come back are waited for.

@@ -52,7 +52,7 @@ def test_sums_over_all_nodes_are_what_clients_did(cluster: LocalCluster) -> None
     assert total["kafka_server_replicamanager_leadercount"] * 3 == (total["kafka_server_replicamanager_partitioncount"])
 
 
-def test_any_node_tells_of_the_cluster_and_one_of_them_to_who_asks_several(cluster: LocalCluster) -> None:
+def test_any_node_reports_cluster_metrics_and_from_one_selects_one(cluster: LocalCluster) -> None:
     told = [read(node.http, "/metrics/cluster")["kafka_brokers"] for node in cluster.nodes]
     assert told == [3, 3, 3]
     for scraped in (cluster.nodes, cluster.nodes[1:]):

@@ -259,7 +259,7 @@ def test_each_alert_fires_on_what_it_is_for(tmp_path: Path) -> None:
     assert tested.returncode == 0, tested.stdout + tested.stderr
 
 
-def test_promtool_finds_nothing_to_say(own_cluster: LocalCluster) -> None:
+def test_promtool_reports_no_problems(own_cluster: LocalCluster) -> None:
     for words in (["rules", "alerts.yml"], ["config", "prometheus.yml"]):
         checked = subprocess.run(["promtool", "check", *words], cwd=MONITORING, capture_output=True, check=False)
         assert checked.returncode == 0, checked.stderr

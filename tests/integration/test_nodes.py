@@ -82,7 +82,7 @@ def test_a_bad_value_is_named_with_its_key_and_origin(tmp_path: Path, port: int)
         assert word in done.stderr
 
 
-def test_a_port_in_use_is_named_with_the_way_out(tmp_path: Path, port: int) -> None:
+def test_a_port_in_use_is_reported_with_a_remedy(tmp_path: Path, port: int) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", port))
         taken.listen()
@@ -108,7 +108,7 @@ def test_another_nodes_folder_is_refused(single: LocalCluster, port: int) -> Non
 
 
 @pytest.mark.extended
-def test_another_clusters_folder_goes_on_apart_and_both_clusters_are_named(
+def test_a_node_of_another_cluster_stays_separate_and_both_are_named(
     single: LocalCluster, own_cluster: LocalCluster
 ) -> None:
     """Nobody is ended or locked out by another cluster, and the folder stays that of its own."""
@@ -175,7 +175,7 @@ def test_health_and_reflection_answer(single: LocalCluster) -> None:
     assert {"ottla.v1.LogService", "ottla.v1.AdminService", "ottla.v1.GroupService"} <= names
 
 
-def test_what_a_client_does_wrong_is_named(single: LocalCluster) -> None:
+def test_client_mistakes_are_named_in_the_error(single: LocalCluster) -> None:
     async def run() -> None:
         async with Admin(single.bootstrap) as admin, Producer(single.bootstrap, max_block_s=5) as producer:
             await admin.create_topic("t", configs={"max.message.bytes": "1000"})
@@ -286,7 +286,7 @@ def test_without_a_majority_clients_are_told_what_is_missing(own_cluster: LocalC
 
 
 @pytest.mark.extended
-def test_a_node_that_starts_denies_no_topic(own_cluster: LocalCluster) -> None:
+def test_a_starting_node_reports_no_topic_as_missing(own_cluster: LocalCluster) -> None:
     """A Kafka client that is told that its topic is not there gives its records up."""
 
     async def made() -> None:

@@ -106,7 +106,7 @@ async def _isr(admin: Admin, topic: str, wanted: set[int]) -> None:
             await asyncio.sleep(0.05)
 
 
-def test_a_cut_does_lose_what_was_not_synced(tmp_path: Path) -> None:
+def test_a_power_cut_loses_unsynced_data(tmp_path: Path) -> None:
     with lossy_file_systems(tmp_path, ["disk"]) as (disk,):
         path = disk.folder / "file"
         with path.open("wb", buffering=0) as file:
@@ -146,7 +146,7 @@ def test_without_fsync_acknowledged_records_are_lost(tmp_path: Path) -> None:
         asyncio.run(run())
 
 
-def test_all_nodes_lose_power_at_once_and_no_acknowledged_record(tmp_path: Path) -> None:
+def test_a_power_loss_on_all_nodes_loses_no_acknowledged_record(tmp_path: Path) -> None:
     with powered(tmp_path, 3) as power:
 
         async def run() -> None:

@@ -177,7 +177,7 @@ def test_kafka_python_and_librdkafka_and_the_sdk_share_a_group(cluster: LocalClu
     asyncio.run(run())
 
 
-def test_positions_of_one_listener_are_those_of_the_other(cluster: LocalCluster) -> None:
+def test_both_listeners_share_committed_offsets(cluster: LocalCluster) -> None:
     async def run() -> None:
         topic = group = "positions"
         where = TopicPartition(topic, 0)
@@ -230,7 +230,7 @@ def test_a_static_member_comes_back_to_its_partitions_and_fences_its_double(clus
     asyncio.run(run())
 
 
-def test_who_does_not_poll_loses_its_partitions_and_comes_back(cluster: LocalCluster) -> None:
+def test_a_member_that_stops_polling_loses_its_partitions_and_rejoins(cluster: LocalCluster) -> None:
     async def run() -> None:
         topic = group = "slow"
         async with Admin(cluster.bootstrap) as admin:

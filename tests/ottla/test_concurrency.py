@@ -36,7 +36,7 @@ def test_the_first_to_end_ends_the_others() -> None:
     simulate(run())
 
 
-def test_who_is_cancelled_takes_all_along() -> None:
+def test_cancelling_the_caller_cancels_all_tasks() -> None:
     """A2: nothing is left running that nobody waits for."""
 
     async def run() -> None:

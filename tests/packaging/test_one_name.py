@@ -60,7 +60,7 @@ def test_the_sdist_has_what_the_wheel_is_made_of(built: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.integration
-def test_a_program_may_have_names_of_ours_for_itself(built: Path, tmp_path: Path) -> None:
+def test_a_program_can_reuse_our_package_names(built: Path, tmp_path: Path) -> None:
     """A file `storage.py` beside a program broke `import ottla`."""
     (wheel,) = built.glob("*.whl")
     site, home = tmp_path / "site", tmp_path / "home"

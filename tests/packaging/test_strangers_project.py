@@ -79,7 +79,7 @@ def test_no_invoice_is_lost_in_a_failover(ottla_cluster, topics, billing):
 """
 
 
-def test_a_stranger_tests_his_service(built: Path, tmp_path: Path) -> None:
+def test_an_external_project_can_test_its_service(built: Path, tmp_path: Path) -> None:
     (wheel,) = built.glob("*.whl")
     venv.create(tmp_path / "venv", with_pip=True)
     python = tmp_path / "venv" / "bin" / "python"

@@ -4,7 +4,7 @@ The ghost log holds every batch that was ever below the high watermark of any re
 alive: such a batch is committed, so whoever else has that offset below its high watermark has the same bytes
 (log matching below the high watermark; bugs I1, I3, I6).
 
-Whoever the controller might elect without loss, the ISR and the ELR, holds all that is committed on its disk. An ISR
+Every replica that can be elected cleanly (the ISR and the ELR) has all committed records on its disk. An ISR
 that is too large is wrong for a few milliseconds only, so this is looked at much more often than the bytes.
 """
 

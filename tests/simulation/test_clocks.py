@@ -151,7 +151,7 @@ def test_offsets_and_producers_outlive_a_wrong_clock(nodes: int, monkeypatch: py
     simulate(run())
 
 
-def test_who_is_wrong_is_named_and_of_two_both_are() -> None:
+def test_a_wrong_clock_is_reported_and_with_two_nodes_both_are() -> None:
     async def named(nodes: int, off_ms: int) -> list[set[int]]:
         cluster = await started(2, nodes)
         cluster.node(1).clock_off_ms = off_ms
@@ -209,7 +209,7 @@ def test_a_clock_that_was_set_right_everywhere_is_believed() -> None:
 
 @pytest.mark.parametrize("nodes", [1, 3])
 @pytest.mark.parametrize("days", [-9, -19_000])
-def test_nothing_is_old_because_the_clocks_were_set(nodes: int, days: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_setting_the_clocks_expires_nothing(nodes: int, days: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Machines that start in 1970, clients and all, and hear the time a minute later."""
     monkeypatch.setattr(coordinators, "EXPIRY_CHECK_S", 1.0)
     monkeypatch.setattr(corrected_time, "ACCEPTED_MS", 20_000)

@@ -71,7 +71,7 @@ def test_any_node_knows_how_far_a_group_is_behind() -> None:
     simulate(run())
 
 
-def test_of_a_node_that_does_not_answer_nothing_is_claimed() -> None:
+def test_nothing_is_reported_for_an_unresponsive_node() -> None:
     """Not even that its partitions are empty, or that a group has read them."""
 
     async def run() -> None:
@@ -90,7 +90,7 @@ def test_of_a_node_that_does_not_answer_nothing_is_claimed() -> None:
     simulate(run())
 
 
-def test_who_asks_at_once_shares_one_answer() -> None:
+def test_concurrent_requests_share_one_response() -> None:
     async def run() -> None:
         cluster, _ = await _with_a_lagging_group(13)
         broker = cluster.brokers()[0]
@@ -103,7 +103,7 @@ def test_who_asks_at_once_shares_one_answer() -> None:
     simulate(run())
 
 
-def test_of_the_nodes_that_are_scraped_the_first_that_lives_tells_of_the_cluster() -> None:
+def test_the_first_live_scraped_node_reports_the_cluster() -> None:
     """The others answer for it when it does not, also while its lease has not run out yet."""
 
     async def run() -> None:

@@ -20,7 +20,7 @@ def damage(node: SimNode) -> None:
 
 
 @pytest.mark.parametrize("seed", range(histories(9)))
-def test_who_cannot_read_its_log_has_others_lead(seed: int) -> None:
+def test_a_broker_with_an_unreadable_log_gives_up_leadership(seed: int) -> None:
     """All were without power, and it is back before those that have everything."""
 
     async def run() -> None:

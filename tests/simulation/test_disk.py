@@ -8,7 +8,7 @@ import pytest
 from ottla.lab.disk import SimDisk, SimFile
 
 
-def test_synced_bytes_survive_and_of_the_rest_a_torn_prefix() -> None:
+def test_a_crash_keeps_synced_bytes_and_a_torn_prefix_of_the_rest() -> None:
     outcomes = set()
     for seed in range(200):
         disk = SimDisk(random.Random(seed))
@@ -54,7 +54,7 @@ def test_a_failed_sync_loses_its_bytes_though_a_later_one_succeeds() -> None:
     assert disk.read_file("f") == bytes(6)
 
 
-def test_what_is_appended_during_a_sync_is_not_covered_by_it() -> None:
+def test_a_sync_does_not_cover_concurrent_appends() -> None:
     lost = False
     for seed in range(30):
         disk = SimDisk(random.Random(seed), sync_seconds=(0.0, 0.0))
@@ -84,7 +84,7 @@ def test_handles_are_dead_after_a_crash() -> None:
         file.read(0, 1)
 
 
-def test_a_sync_under_way_in_a_crash_never_returns_well() -> None:
+def test_a_sync_interrupted_by_a_crash_never_succeeds() -> None:
     disk = SimDisk(random.Random(0))
     file = disk.open("f", create=True)
     disk.on_step = lambda _: disk.crash()
@@ -92,7 +92,7 @@ def test_a_sync_under_way_in_a_crash_never_returns_well() -> None:
         asyncio.run(disk.sync([file]))
 
 
-def test_equal_seeds_forget_the_same() -> None:
+def test_equal_seeds_lose_the_same_data() -> None:
     def story(seed: int) -> dict[str, bytes]:
         disk = SimDisk(random.Random(seed))
         for number in range(5):

@@ -187,7 +187,7 @@ def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
     simulate(run())
 
 
-def test_who_waits_at_a_leader_whose_lease_ends_is_told_to_look_elsewhere() -> None:
+def test_a_leader_redirects_waiting_requests_when_its_lease_ends() -> None:
     """Row 16: producers and readers stood there for as long as their own patience lasted."""
 
     async def run() -> None:

@@ -136,7 +136,7 @@ def test_a_majority_without_folders_waits_for_the_survivor(lost: tuple[int, ...]
 
 
 @pytest.mark.parametrize(("seed", "lost"), [(1, 1), (2, 2), (3, 3), (4, 1)])
-def test_one_lost_folder_mends_itself_in_three_changes(seed: int, lost: int) -> None:
+def test_a_voter_that_lost_its_folder_is_replaced_in_three_changes(seed: int, lost: int) -> None:
     """Row 46, KIP-853: out, in again, a vote; and no acknowledged record is missed."""
 
     async def work(cluster: SimCluster) -> None:
@@ -171,7 +171,7 @@ def test_one_lost_folder_mends_itself_in_three_changes(seed: int, lost: int) -> 
     _run(work, seed)
 
 
-def test_two_clusters_that_are_given_each_other_as_voters_go_on_apart() -> None:
+def test_two_clusters_that_list_each_other_as_voters_stay_separate() -> None:
     async def work(cluster: SimCluster) -> None:
         for node in cluster.nodes:
             node.voters = (node.node_id,)
@@ -219,7 +219,7 @@ def test_nodes_that_come_back_at_another_address_are_let_in(moved: tuple[int, ..
 
 
 @pytest.mark.parametrize("seed", range(histories(30)))
-def test_nodes_find_each_other_whoever_has_moved_and_starts_first(seed: int) -> None:
+def test_moved_nodes_find_each_other_in_any_start_order(seed: int) -> None:
     """Issue 25, row 11: a node heard the leader that had found it, could not answer it, and stayed out forever."""
 
     async def work(cluster: SimCluster) -> None:
@@ -247,7 +247,7 @@ def test_nodes_find_each_other_whoever_has_moved_and_starts_first(seed: int) -> 
     _run(work, seed)
 
 
-def test_a_second_node_with_an_id_that_is_taken_is_told_by_whom() -> None:
+def test_the_error_for_a_duplicate_node_id_names_its_owner() -> None:
     """Row 47."""
 
     async def work(cluster: SimCluster) -> None:
@@ -269,7 +269,7 @@ def test_a_second_node_with_an_id_that_is_taken_is_told_by_whom() -> None:
     _run(work)
 
 
-def test_lists_that_differ_found_nothing_and_are_both_named() -> None:
+def test_different_voter_lists_form_no_cluster_and_are_both_reported() -> None:
     async def work(cluster: SimCluster) -> None:
         cluster.node(2).voters = (1, 2)
         cluster.start_all()

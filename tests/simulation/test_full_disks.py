@@ -76,7 +76,7 @@ def test_when_all_disks_are_full_the_leader_refuses_reads_on_and_recovers() -> N
         for each in cluster.nodes:
             each.disk.capacity = each.disk.used_bytes() + RESERVE_BYTES // 2
         await asyncio.sleep(2.0)
-        broker = await leading(cluster)  # Whoever noticed it last.
+        broker = await leading(cluster)  # The last broker to notice its full disk.
         end = broker.partitions.serve(TOPIC, 0).log.log_end_offset
         with pytest.raises(DiskFullError) as raised:
             await produce(broker, ACKS_ALL, 1.0)
@@ -152,7 +152,7 @@ def test_a_follower_with_a_full_disk_holds_nobody_up_and_comes_back(seed: int) -
     simulate(run())
 
 
-def test_what_a_leader_deletes_makes_room_on_a_followers_full_disk() -> None:
+def test_a_deletion_on_the_leader_frees_a_followers_full_disk() -> None:
     """Shorter retention is the way out that is told: the follower had stopped to listen, and kept all of it."""
 
     async def run() -> None:

@@ -42,7 +42,7 @@ def _fenced(broker: Broker) -> list[int]:
 
 
 @pytest.mark.parametrize("seed", range(histories(5)))
-def test_nobody_is_fenced_for_a_silence_in_which_nothing_ran(seed: int) -> None:
+def test_no_broker_is_fenced_after_a_pause_of_all_nodes(seed: int) -> None:
     async def run() -> None:
         cluster = SimCluster(seed, broker_session_timeout_ms=SESSION_MS, controller_quorum_election_timeout_ms=5000)
         await cluster.found()
@@ -140,7 +140,7 @@ def test_a_broker_that_dies_with_very_many_partitions_holds_nobody_up(monkeypatc
     simulate(run())
 
 
-def test_a_new_incarnation_is_in_no_isr_for_what_the_last_one_had(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_incarnation_does_not_inherit_isr_membership(monkeypatch: pytest.MonkeyPatch) -> None:
     """It comes back before the fencing of the last one is over, without what that one had not synced."""
     settle = QuorumController._settle_some
 

@@ -92,12 +92,12 @@ async def _come_back(seed: int, *, leader_goes: bool, behind_a_snapshot: bool) -
 
 @pytest.mark.parametrize("leader_goes", [True, False])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_it_catches_up_by_the_log(seed: int, leader_goes: bool) -> None:
+def test_a_removed_voter_catches_up_from_the_log(seed: int, leader_goes: bool) -> None:
     simulate(_come_back(seed, leader_goes=leader_goes, behind_a_snapshot=False))
 
 
 @pytest.mark.parametrize("leader_goes", [True, False])
-def test_it_catches_up_by_a_snapshot(leader_goes: bool) -> None:
+def test_a_removed_voter_catches_up_from_a_snapshot(leader_goes: bool) -> None:
     simulate(_come_back(11, leader_goes=leader_goes, behind_a_snapshot=True))
 
 

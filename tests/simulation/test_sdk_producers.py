@@ -29,7 +29,7 @@ def test_a_producer_keeps_its_promises_under_random_faults(first: int) -> None:
 
 
 @pytest.mark.parametrize("seed", LATE_ATTEMPTS)
-def test_what_was_given_up_never_comes_after_what_was_sent_later(seed: int) -> None:
+def test_a_given_up_record_never_arrives_after_a_later_one(seed: int) -> None:
     run(seed)
 
 

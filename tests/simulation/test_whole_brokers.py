@@ -41,7 +41,7 @@ def test_a_single_node_keeps_what_it_acknowledged_through_power_losses(first: in
 
 
 @pytest.mark.parametrize("seed", range(2000, 2000 + histories(10)))
-def test_five_nodes_keep_it_too(seed: int) -> None:
+def test_five_nodes_keep_acknowledged_records(seed: int) -> None:
     run(seed, nodes=5)
 
 

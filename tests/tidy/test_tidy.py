@@ -36,7 +36,7 @@ def test_no_function_is_too_long() -> None:
     assert too_long == {}
 
 
-def test_no_folder_is_a_heap() -> None:
+def test_no_folder_has_too_many_files() -> None:
     counts: dict[Path, int] = {}
     for path in written_python():
         counts[path.parent] = counts.get(path.parent, 0) + 1
@@ -79,7 +79,7 @@ def test_no_path_of_a_machine_is_committed(forbidden: str) -> None:
     assert found == []
 
 
-def test_every_room_is_imported_by_its_one_name() -> None:
+def test_every_package_is_imported_by_one_name() -> None:
     """`import storage` works in a checkout, but creates every class twice, and fails with the installed wheel."""
     rooms = {each.name for each in (ROOT / "ottla").iterdir() if each.is_symlink()}
     found = [

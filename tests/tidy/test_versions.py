@@ -13,7 +13,7 @@ def _locked() -> dict[str, str]:
     return dict(line.split("==") for line in lines if not line.startswith("#"))
 
 
-def test_what_is_installed_is_locked_within_its_range() -> None:
+def test_installed_versions_are_locked_and_in_range() -> None:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     groups = settings["dependency-groups"].values()
     wanted = [*settings["project"]["dependencies"], *(each for group in groups for each in group)]

@@ -21,8 +21,7 @@ SEE_MAX = 0
 
 def _sources() -> Iterator[tuple[Path, str]]:
     for path in written_python():
-        if path.relative_to(ROOT).parts[0] in PRODUCT:
-            yield path, path.read_text(encoding="utf-8")
+        yield path, path.read_text(encoding="utf-8")
 
 
 def _prose() -> Iterator[tuple[Path, str]]:
@@ -37,6 +36,8 @@ def _prose() -> Iterator[tuple[Path, str]]:
 def test_a_class_name_has_one_meaning() -> None:
     places = defaultdict(list)
     for path, source in _sources():
+        if path.relative_to(ROOT).parts[0] not in PRODUCT:
+            continue
         for node in ast.walk(ast.parse(source)):
             if isinstance(node, ast.ClassDef):
                 places[node.name].append(str(path.relative_to(ROOT)))
@@ -57,3 +58,12 @@ def test_no_sentence_begins_with_a_bare_who() -> None:
 def test_docstrings_say_something_themselves() -> None:
     found = [f"{path.relative_to(ROOT)}: {text}" for path, text in _prose() if re.fullmatch(r"See [\w.`]+\.", text)]
     assert len(found) <= SEE_MAX, found[:20]
+
+
+def test_no_test_name_begins_with_who_or_what() -> None:
+    found = [
+        f"{path.relative_to(ROOT)}: {name}"
+        for path, source in _sources()
+        for name in re.findall(r"\bdef (test_(?:who|whoever|what)_\w+)", source)
+    ]
+    assert found == []

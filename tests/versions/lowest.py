@@ -18,7 +18,7 @@ TESTS = (
     "tests/records/test_compression.py",
     "tests/cluster/listeners/test_kafka_connection.py",
     "tests/integration/test_api.py",
-    "tests/integration/test_nodes.py::test_what_a_client_does_wrong_is_named",
+    "tests/integration/test_nodes.py::test_client_mistakes_are_named_in_the_error",
     "tests/ottla/cli/test_messages.py::test_a_cluster_without_a_majority_is_described_as_what_it_is",
 )
 

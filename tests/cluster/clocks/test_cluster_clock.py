@@ -16,11 +16,9 @@ class Machine:
         self.clock = ClusterClock(self, self)
 
     def time(self) -> float:
-        """See Loop."""
         return self.now_ms / 1000
 
     def shown_ms(self) -> int:
-        """See WallClock."""
         return NOON_MS + self.now_ms + self.off_ms
 
     def compared(self, *, asked_ms: int = 0) -> None:
@@ -29,7 +27,7 @@ class Machine:
         self.clock.compared(reply, asked_ms, node_id=1)
 
 
-def test_a_clock_that_is_set_is_noticed_with_the_next_record() -> None:
+def test_a_clock_jump_is_detected_at_the_next_record() -> None:
     machine = Machine()
     machine.compared()
     for off_ms in (0, 9 * DAY_MS, -9 * DAY_MS, 0):
@@ -40,7 +38,7 @@ def test_a_clock_that_is_set_is_noticed_with_the_next_record() -> None:
         assert machine.clock.may_delete is (off_ms == 0)
 
 
-def test_an_answer_that_took_long_says_nothing_of_the_time() -> None:
+def test_a_slow_response_is_not_used_to_compare_clocks() -> None:
     machine = Machine()
     machine.now_ms = SLOW_ANSWER_MS + 1
     machine.compared(asked_ms=0)

@@ -7,7 +7,7 @@ NOON_MS = 1_700_000_000_000
 DAY_MS = 24 * 3_600_000
 
 
-def test_its_own_while_most_agree_and_theirs_otherwise() -> None:
+def test_the_local_clock_is_used_only_while_the_majority_agrees() -> None:
     time = CorrectedTime()
     assert time.read(NOON_MS, 0) == NOON_MS
     assert not time.agrees, "nobody has been asked"
@@ -19,7 +19,7 @@ def test_its_own_while_most_agree_and_theirs_otherwise() -> None:
     assert (time.read(NOON_MS + DAY_MS, 20), time.agrees) == (NOON_MS + DAY_MS, True)
 
 
-def test_where_clocks_differ_it_goes_on_from_where_it_was() -> None:
+def test_time_continues_steadily_when_clocks_disagree() -> None:
     time = CorrectedTime()
     time.compared(NOON_MS, NOON_MS, 0, alone=False)
     time.compared(-1, NOON_MS + DAY_MS, 100, alone=False)
@@ -28,7 +28,7 @@ def test_where_clocks_differ_it_goes_on_from_where_it_was() -> None:
     assert (time.read(NOON_MS + 200, 200), time.agrees) == (NOON_MS + 200, False)
 
 
-def test_alone_it_believes_a_new_time_after_a_while() -> None:
+def test_a_single_node_accepts_a_clock_jump_after_a_while() -> None:
     """Else a machine whose clock was set right after its start would never delete anything."""
     time = CorrectedTime()
     time.compared(-1, NOON_MS, 0, alone=True)
@@ -41,7 +41,7 @@ def test_alone_it_believes_a_new_time_after_a_while() -> None:
     assert time.agrees
 
 
-def test_alone_it_goes_on_when_its_clock_is_set_back() -> None:
+def test_time_continues_on_a_single_node_whose_clock_is_set_back() -> None:
     """For a while: what was noted by the earlier time would be taken for old."""
     time = CorrectedTime()
     time.compared(-1, NOON_MS, 0, alone=True)

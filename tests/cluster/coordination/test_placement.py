@@ -9,10 +9,10 @@ from ottla.cluster.coordination.placement import java_hash, partition_for
     ("text", "number"),
     [("", 0), ("hello", 99162322), ("polygenelubricants", -(2**31)), ("\U0001f642", 0xD83D * 31 + 0xDE42)],
 )
-def test_a_text_has_the_number_that_java_gives_it(text: str, number: int) -> None:
+def test_a_string_has_the_same_hash_code_as_in_java(text: str, number: int) -> None:
     assert java_hash(text) == number
 
 
-def test_a_group_has_a_partition_whatever_its_number() -> None:
+def test_every_group_hash_maps_to_a_partition() -> None:
     assert partition_for("polygenelubricants", 50) == 0
     assert partition_for("hello", 50) == 22

@@ -121,7 +121,7 @@ def on_node(work: Callable[[Node], Awaitable[None]]) -> None:
     simulate(running())
 
 
-def test_an_answer_waits_for_the_log_and_nothing_is_seen_before() -> None:
+def test_responses_and_reads_wait_for_the_commit() -> None:
     async def work(node: Node) -> None:
         assert await node.runtime.shard("a").ask(Add("a")) == 1
         node.flushes = False
@@ -136,7 +136,7 @@ def test_an_answer_waits_for_the_log_and_nothing_is_seen_before() -> None:
     on_node(work)
 
 
-def test_the_next_coordinator_goes_on_where_the_last_one_was() -> None:
+def test_the_next_coordinator_resumes_from_the_same_state() -> None:
     async def work(node: Node) -> None:
         await node.runtime.shard("a").ask(Add("a"))
         after = Node(node.partition)
@@ -148,7 +148,7 @@ def test_the_next_coordinator_goes_on_where_the_last_one_was() -> None:
     on_node(work)
 
 
-def test_who_waits_when_the_lease_ends_is_sent_to_the_next_coordinator() -> None:
+def test_waiting_requests_are_redirected_when_the_lease_ends() -> None:
     async def work(node: Node) -> None:
         node.flushes = False
         asking = asyncio.create_task(node.runtime.shard("a").ask(Add("a")))
@@ -160,7 +160,7 @@ def test_who_waits_when_the_lease_ends_is_sent_to_the_next_coordinator() -> None
     on_node(work)
 
 
-def test_what_time_brings_comes_in_time_and_is_kept() -> None:
+def test_deadlines_fire_on_time_and_their_changes_are_persisted() -> None:
     async def work(node: Node) -> None:
         await node.runtime.shard("a").ask(Add("a"))
         await asyncio.sleep(MAX_WAIT_MS / 2000)

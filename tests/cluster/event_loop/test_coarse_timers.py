@@ -18,7 +18,7 @@ class Sleeper:
         self._ended.append((asyncio.get_running_loop().time(), self))
 
 
-def test_nobody_is_woken_too_early_or_much_too_late() -> None:
+def test_no_timer_fires_early_or_much_too_late() -> None:
     async def run() -> None:
         now_s, ended = asyncio.get_running_loop().time, list[tuple[float, Sleeper]]()
         timetable = CoarseTimers()
@@ -34,7 +34,7 @@ def test_nobody_is_woken_too_early_or_much_too_late() -> None:
     simulate(run())
 
 
-def test_of_many_that_are_due_together_some_end_at_a_time() -> None:
+def test_timers_that_are_due_together_fire_in_batches() -> None:
     """Thousands kept the quorum's heartbeats waiting."""
 
     async def run() -> None:
@@ -49,7 +49,7 @@ def test_of_many_that_are_due_together_some_end_at_a_time() -> None:
     simulate(run())
 
 
-def test_who_is_taken_out_is_left_alone() -> None:
+def test_a_removed_timer_does_not_fire() -> None:
     async def run() -> None:
         ended: list[tuple[float, Sleeper]] = []
         timetable, stays, goes = CoarseTimers(), Sleeper(ended), Sleeper(ended)
@@ -61,7 +61,7 @@ def test_who_is_taken_out_is_left_alone() -> None:
     simulate(run())
 
 
-def test_who_fails_keeps_nobody_else_waiting() -> None:
+def test_a_failing_timer_does_not_delay_others() -> None:
     class Fails(Sleeper):
         def time_is_up(self) -> None:
             raise ValueError

@@ -35,7 +35,7 @@ class Process:
         self.pauses("stop", {"generation": generation})
 
 
-def test_what_took_long_is_not_looked_at_again() -> None:
+def test_a_slow_collection_freezes_the_surviving_objects() -> None:
     process = Process()
     process.collect(LONG_S / 2)
     process.collect(0.1, generation=1)
@@ -44,7 +44,7 @@ def test_what_took_long_is_not_looked_at_again() -> None:
     assert process.did == ["freeze"]
 
 
-def test_after_a_while_everything_is_looked_at_once() -> None:
+def test_frozen_objects_are_scanned_once_after_a_while() -> None:
     process = Process()
     process.collect(0.1)
     process.now_s += UNFREEZE_S / 2
@@ -55,7 +55,7 @@ def test_after_a_while_everything_is_looked_at_once() -> None:
     assert process.did == ["freeze", "freeze", "unfreeze", "freeze", "freeze"]
 
 
-def test_much_that_is_not_looked_at_brings_the_next_look_sooner() -> None:
+def test_many_frozen_objects_cause_an_earlier_full_scan() -> None:
     """Callers that left in the middle of 100,000 calls left 50 MB for an hour."""
     process = Process()
     process.collect(0.1)
@@ -68,7 +68,7 @@ def test_much_that_is_not_looked_at_brings_the_next_look_sooner() -> None:
     assert process.did == ["freeze"] * 3 + ["unfreeze", "freeze", "freeze"]
 
 
-def test_much_that_has_gone_since_is_none_to_look_at() -> None:
+def test_freed_objects_do_not_count_as_frozen() -> None:
     process = Process()
     process.collect(0.1)
     for _ in range(5):

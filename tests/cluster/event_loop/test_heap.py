@@ -29,7 +29,7 @@ assert own_pages() == before
 """
 
 
-def test_long_blocks_have_pages_of_their_own() -> None:
+def test_large_allocations_get_their_own_pages() -> None:
     """In a process of its own: the setting holds for all that a process does."""
     command = (sys.executable, "-c", PROGRAM)
     done = subprocess.run(command, check=False, capture_output=True, text=True)

@@ -7,7 +7,7 @@ from ottla.cluster.event_loop.round_limiter import A_ROUND, RoundLimiter
 from ottla.lab.loop import simulate
 
 
-def test_few_begin_in_a_round_in_the_order_in_which_they_asked() -> None:
+def test_few_tasks_start_per_round_in_arrival_order() -> None:
     async def run() -> list[tuple[int, int]]:
         turns, began, rounds = RoundLimiter(), list[tuple[int, int]](), 0
 
@@ -28,7 +28,7 @@ def test_few_begin_in_a_round_in_the_order_in_which_they_asked() -> None:
     assert max(Counter(when for when, _ in began).values()) <= A_ROUND
 
 
-def test_who_asks_when_nobody_else_does_begins_at_once() -> None:
+def test_an_uncontended_task_starts_at_once() -> None:
     async def run() -> None:
         turns, began = RoundLimiter(), 0
 

@@ -11,7 +11,7 @@ from ottla.cluster.listeners.kafka.request import long_lists
 from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 
-def test_others_have_turns_between_the_things_of_a_list(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_iterating_a_list_yields_to_other_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Time is what each thing takes."""
     now_s = 0.0
     monkeypatch.setattr(real_time, "perf_counter", lambda: now_s)
@@ -44,7 +44,7 @@ def test_names_are_in_order_however_many_runs_they_were_sorted_in(monkeypatch: p
     assert list(asyncio.run(yield_budget.sort_in_pieces(names))) == sorted(names)
 
 
-def test_what_a_long_message_lists_is_freed_in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_items_of_a_large_message_are_freed_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Freed with the message, 100,000 things held everybody up for 60 ms."""
     monkeypatch.setattr("ottla.cluster.listeners.kafka.request.A_PIECE", 2)
     monkeypatch.setattr(yield_budget, "A_PIECE", 2)

@@ -21,7 +21,7 @@ class Controller:
         )
 
 
-def test_without_a_lease_nobody_is_sent_to_this_broker() -> None:
+def test_a_broker_without_a_lease_is_not_advertised() -> None:
     """Row 14: what it led itself has no leader as far as it knows, the rest is as it was."""
     mixed = TopicImage("mixed", UUID(int=1), {0: led_by(1), 1: led_by(2)})
     others = TopicImage("others", UUID(int=2), {0: led_by(2)})

@@ -119,7 +119,7 @@ def test_a_lease_ends_with_the_session_when_nobody_confirms_it() -> None:
 
 
 @pytest.mark.parametrize("deposed", [True, False])
-def test_the_end_of_a_lease_is_told_at_once_and_so_is_the_next(deposed: bool) -> None:
+def test_the_end_and_the_start_of_a_lease_are_reported_at_once(deposed: bool) -> None:
     """Row 16: who waits for an acknowledgement must hear that none will come."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
@@ -139,7 +139,7 @@ def test_the_end_of_a_lease_is_told_at_once_and_so_is_the_next(deposed: bool) ->
     run(work)
 
 
-def test_a_lease_counts_from_the_question_and_not_from_the_answer() -> None:
+def test_a_lease_counts_from_the_request_and_not_from_the_response() -> None:
     """I7: the controller's session may have begun as early as that; the answer may have been on its way for long."""
 
     late_s = 0.4 * SESSION_MS / 1000
@@ -156,7 +156,7 @@ def test_a_lease_counts_from_the_question_and_not_from_the_answer() -> None:
     run(work)
 
 
-def test_a_silence_is_told_once_and_so_is_its_end() -> None:
+def test_controller_silence_and_its_end_are_reported_once() -> None:
     async def work(_lease: BrokerLease, controller: Controller) -> None:
         with structlog.testing.capture_logs() as said:
             controller.refusal = OttlaError("silence")
@@ -168,7 +168,7 @@ def test_a_silence_is_told_once_and_so_is_its_end() -> None:
     run(work)
 
 
-def test_a_lease_is_kept_by_late_answers() -> None:
+def test_late_responses_keep_a_lease_alive() -> None:
     """A controller that is busy takes longer for an answer than it is from one heartbeat to the next."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
@@ -183,7 +183,7 @@ def test_a_lease_is_kept_by_late_answers() -> None:
     run(work)
 
 
-def test_an_answer_that_comes_after_a_later_one_says_nothing_new() -> None:
+def test_an_out_of_order_response_is_ignored() -> None:
     async def work(lease: BrokerLease, controller: Controller) -> None:
         controller.delay_s, controller.reply = 0.22, HeartbeatReply(fenced=True, caught_up=True)
         asked = len(controller.heartbeats)
@@ -215,7 +215,7 @@ def test_a_broker_that_the_controller_does_not_know_registers_again() -> None:
     run(work)
 
 
-def test_what_the_broker_wants_is_told_at_once() -> None:
+def test_fence_and_shutdown_requests_are_sent_at_once() -> None:
     """S1 and controlled shutdown: not with the next heartbeat that is due."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
@@ -229,7 +229,7 @@ def test_what_the_broker_wants_is_told_at_once() -> None:
     run(work)
 
 
-def test_fenced_and_unfenced_are_what_the_controller_said_last() -> None:
+def test_the_fenced_state_follows_the_last_controller_response() -> None:
     async def work(lease: BrokerLease, controller: Controller) -> None:
         assert lease.unfenced.is_set()
         controller.reply = HeartbeatReply(fenced=True, caught_up=True)
@@ -241,7 +241,7 @@ def test_fenced_and_unfenced_are_what_the_controller_said_last() -> None:
     run(work)
 
 
-def test_released_is_who_may_stop_and_nobody_else() -> None:
+def test_a_broker_is_released_only_when_it_may_stop() -> None:
     """KIP-841."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
@@ -256,7 +256,7 @@ def test_released_is_who_may_stop_and_nobody_else() -> None:
     run(work)
 
 
-def test_without_a_controller_nobody_waits_to_be_released() -> None:
+def test_shutdown_does_not_wait_without_a_controller() -> None:
     async def work(lease: BrokerLease, controller: Controller) -> None:
         loop = asyncio.get_running_loop()
         controller.refusal = OttlaError("silence")
@@ -269,7 +269,7 @@ def test_without_a_controller_nobody_waits_to_be_released() -> None:
 
 
 @pytest.mark.parametrize("error", [InconsistentClusterIdError, UnsupportedMetadataLevelError])
-def test_a_refusal_that_no_time_can_mend_ends_the_broker(error: type[OttlaError]) -> None:
+def test_a_fatal_error_stops_the_broker(error: type[OttlaError]) -> None:
     """I9: to try it forever would hide it from the operator."""
 
     async def running() -> None:
@@ -282,7 +282,7 @@ def test_a_refusal_that_no_time_can_mend_ends_the_broker(error: type[OttlaError]
     simulate(running())
 
 
-def test_other_refusals_are_waited_for() -> None:
+def test_other_errors_are_retried() -> None:
     """The last life of this broker may not have been fenced yet."""
 
     async def running() -> None:
@@ -300,7 +300,7 @@ def test_other_refusals_are_waited_for() -> None:
     simulate(running())
 
 
-def test_a_deposed_controller_serves_no_longer_than_its_successor_may_leave_it() -> None:
+def test_a_deposed_controller_shortens_its_own_broker_lease() -> None:
     """What it confirmed to itself, cut off from the majority, is worth nothing after the successor's short lease."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
@@ -317,7 +317,7 @@ def test_a_deposed_controller_serves_no_longer_than_its_successor_may_leave_it()
     run(work)
 
 
-def test_a_slow_answer_does_not_put_off_the_next_question() -> None:
+def test_a_slow_response_does_not_delay_the_next_heartbeat() -> None:
     async def work(_lease: BrokerLease, controller: Controller) -> None:
         controller.delay_s = HEARTBEAT_MS / 1000 * 0.9
         loop = asyncio.get_running_loop()
@@ -328,7 +328,7 @@ def test_a_slow_answer_does_not_put_off_the_next_question() -> None:
     run(work)
 
 
-def test_a_broker_is_out_of_service_before_anybody_hears_that_it_wants_to_be_fenced() -> None:
+def test_a_broker_stops_serving_before_it_asks_to_be_fenced() -> None:
     """Others get what its clients read as soon as the controller has heard it."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:

@@ -37,11 +37,9 @@ class World:
         ControllerClient(self._other, ControllerLocator(driver, links), node, node)
 
     def find(self, node_id: int) -> Peer:
-        """See AddressBook."""
         return Peer(node_id, f"node{node_id}:9190")
 
     async def submit(self, _request: object) -> ControllerAnswer:
-        """See QuorumController."""
         self.asked += 1
         answer = self.answers.pop(0)
         if isinstance(answer, Exception):
@@ -49,7 +47,6 @@ class World:
         return answer
 
     async def call(self, _peer: Peer, method: str, request: bytes, _timeout_s: float, _traffic: object = None) -> bytes:
-        """See PeerNetwork."""
         first = self.answers[0]
         if isinstance(first, PeerGoneError):
             self.asked += 1
@@ -58,13 +55,12 @@ class World:
         return await self._other.endpoints[method].serve(request)
 
     async def applied(self, offset: int) -> None:
-        """See MetadataCache."""
         await asyncio.sleep(0.5)
         self.waited_for.append(offset)
 
 
 @pytest.mark.parametrize("leader", [1, 2])
-def test_a_change_is_told_when_it_is_visible_here(leader: int) -> None:
+def test_a_change_returns_when_it_is_visible_locally(leader: int) -> None:
     """A client that has created a topic must find it with its next request."""
     world = World(leader, ControllerAnswer(7, Done()))
     assert simulate(world.client.ask(REQUEST, 5.0)) == Done()
@@ -72,7 +68,7 @@ def test_a_change_is_told_when_it_is_visible_here(leader: int) -> None:
 
 
 @pytest.mark.parametrize("leader", [1, 2])
-def test_a_refusal_is_raised_as_it_was(leader: int) -> None:
+def test_a_controller_error_is_raised_unchanged(leader: int) -> None:
     world = World(leader, ControllerAnswer(7, Refused(refusal=Refusal.of(UnknownTopicError("no t")))))
     with pytest.raises(OttlaError, match="no t") as raised:
         simulate(world.client.ask(REQUEST, 5.0))
@@ -80,14 +76,14 @@ def test_a_refusal_is_raised_as_it_was(leader: int) -> None:
     assert world.asked == 1
 
 
-def test_it_is_asked_again_until_somebody_answers() -> None:
+def test_a_request_is_retried_until_it_is_answered() -> None:
     world = World(2, PeerGoneError("gone"), NotControllerError("not me"), ControllerAnswer(7, Done()))
     assert simulate(world.client.ask(REQUEST, 5.0)) == Done()
     assert world.asked == 3
 
 
 @pytest.mark.parametrize("error", [PeerGoneError("gone"), NotControllerError("not me")])
-def test_asked_once_means_sent_once(error: OttlaError) -> None:
+def test_a_request_without_retries_is_sent_once(error: OttlaError) -> None:
     """I3: a proposal that is sent a second time behind the leader's back may be taken when it believes it refused."""
     world = World(2, error, ControllerAnswer(7, Done()))
     with pytest.raises(ControllerUnavailableError):
@@ -97,7 +93,7 @@ def test_asked_once_means_sent_once(error: OttlaError) -> None:
     assert world.asked == 2
 
 
-def test_nobody_to_ask_is_said_so_in_time() -> None:
+def test_a_missing_controller_is_reported_in_time() -> None:
     world = World(None)
     with pytest.raises(ControllerUnavailableError, match="within 2 s"):
         simulate(world.client.ask(REQUEST, 2.0))

@@ -23,13 +23,13 @@ from tests.callers import ANYBODY
         ({7}, {7}, "its voters are nodes 7, 1 of them must be up, and node 7 does not answer"),
     ],
 )
-def test_it_names_the_voters_and_the_way_out(voters: set[int], gone: set[int], said: str) -> None:
+def test_the_error_names_the_voters_and_the_remedy(voters: set[int], gone: set[int], said: str) -> None:
     text = no_leader(1, voters, gone)
     assert text.startswith("there is no controller: node 1 knows no leader")
     assert said in text
 
 
-def test_who_came_back_without_a_log_is_no_help() -> None:
+def test_a_voter_that_lost_its_log_does_not_count() -> None:
     text = no_leader(3, {1, 2, 3}, set(), {1, 2, 9})
     assert "2 of them must be up with their metadata logs, but 1 and 2 lost theirs" in text
     assert "stop node 3 and recover from its metadata: `ottla quorum recover`" in text

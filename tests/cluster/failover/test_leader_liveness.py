@@ -30,12 +30,12 @@ class World:
         return loop.time() - began_s
 
 
-def test_nobody_waits_while_all_connections_stand_or_others_broke() -> None:
+def test_there_is_no_wait_while_the_leader_is_connected() -> None:
     assert simulate(World().waits_s()) == 0
     assert simulate(World([1, 3]).waits_s()) == 0
 
 
-def test_a_leader_that_is_vouched_for_is_asked_first() -> None:
+def test_a_leader_is_probed_before_it_is_trusted() -> None:
     async def run() -> float:
         world = World()
         world.found = frozenset([2])
@@ -44,7 +44,7 @@ def test_a_leader_that_is_vouched_for_is_asked_first() -> None:
     assert abs(simulate(run()) - MAX_WAIT_S) < 0.01
 
 
-def test_the_answer_comes_with_the_new_leader() -> None:
+def test_a_new_leader_ends_the_wait() -> None:
     async def run() -> float:
         world = World([2])
 
@@ -58,7 +58,7 @@ def test_the_answer_comes_with_the_new_leader() -> None:
     assert 0.03 < simulate(run()) < 0.05
 
 
-def test_a_connection_that_is_back_ends_the_wait() -> None:
+def test_a_reconnect_ends_the_wait() -> None:
     async def run() -> float:
         world = World([2])
 
@@ -72,7 +72,7 @@ def test_a_connection_that_is_back_ends_the_wait() -> None:
     assert 0.03 < simulate(run()) < 0.05
 
 
-def test_news_that_change_nothing_do_not_end_it_and_patience_does() -> None:
+def test_irrelevant_updates_do_not_end_the_wait_before_its_timeout() -> None:
     async def run() -> float:
         world = World([2])
         asyncio.get_running_loop().call_later(0.04, world.leader_liveness.news)

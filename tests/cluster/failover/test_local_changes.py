@@ -44,7 +44,7 @@ def test_a_new_topic_is_led_or_followed() -> None:
     assert [each.identity.partition for each in changes.followers] == [1]
 
 
-def test_a_new_leader_epoch_begins_again_even_with_the_same_leader() -> None:
+def test_a_new_leader_epoch_restarts_the_role_of_the_same_leader() -> None:
     changes = local_changes(image(topic(part(1, 3))), image(topic(part(1, 4))), ME)
     assert len(changes.leaders) == 1
     assert not changes.updated
@@ -62,7 +62,7 @@ def test_a_partition_that_moves_away_is_removed_and_one_whose_topic_is_gone_dele
     assert local_changes(old, image(), ME).deleted == [(T, 0)]
 
 
-def test_a_recreated_topic_is_another_one() -> None:
+def test_a_recreated_topic_is_a_different_topic() -> None:
     """I8: the name says nothing."""
     other = UUID(int=2)
     changes = local_changes(image(topic(part(1))), image(topic(part(1), topic_id=other)), ME)
@@ -121,7 +121,7 @@ def history(changes: list[tuple[int, str, int, tuple[int, ...]]]) -> list[Metada
 
 
 @given(changes=CHANGES, node_id=st.integers(1, 3))
-def test_a_jump_leads_to_where_the_single_steps_lead(
+def test_skipping_images_gives_the_same_result_as_single_steps(
     changes: list[tuple[int, str, int, tuple[int, ...]]], node_id: int
 ) -> None:
     """A snapshot, or images taken in together, must mean the same as record by record."""

@@ -27,7 +27,7 @@ LOG_KEYS = sorted(TOPIC_KEYS.keys() - NOT_OF_THE_LOG)
 
 @pytest.mark.parametrize("key", LOG_KEYS)
 @pytest.mark.parametrize("at", ["topic", "cluster"])
-def test_no_setting_is_without_effect(key: str, at: str) -> None:
+def test_every_setting_has_an_effect(key: str, at: str) -> None:
     name = key if at == "topic" else TOPIC_SYNONYMS[key]
     text = OTHER.get(key) or str(int(as_text(TOPIC_KEYS[key].default)) // 2 + 100)
     config_layers: dict[str, Any] = {at: {name: text}, "static": {name: text}}
@@ -36,7 +36,7 @@ def test_no_setting_is_without_effect(key: str, at: str) -> None:
     assert as_text(next(iter(changed.values()))) in (text, "compact,delete")
 
 
-def test_producers_are_forgotten_when_the_broker_says() -> None:
+def test_producer_expiry_follows_the_broker_setting() -> None:
     found = log_config(ConfigLayers(cluster={"producer.id.expiration.ms": "77"}))
     assert _changes(found) == {"producer_id_expiration_ms": 77}
 
@@ -46,7 +46,7 @@ def test_the_defaults_of_topics_are_those_of_logs() -> None:
 
 
 @pytest.mark.parametrize("key", LOG_KEYS)
-def test_the_smallest_and_the_largest_value_can_be_had(key: str) -> None:
+def test_the_minimum_and_maximum_values_are_accepted(key: str) -> None:
     definition = TOPIC_KEYS[key]
     for limit in (definition.minimum, definition.maximum):
         if limit is not None:
@@ -60,7 +60,7 @@ def _changes(found: LogConfig) -> dict[str, Any]:
     return {name: value for name, value in msgspec.structs.asdict(found).items() if value != plain[name]}
 
 
-def test_a_change_of_settings_reaches_a_topic_that_was_asked_about_before() -> None:
+def test_a_settings_change_reaches_a_cached_topic() -> None:
     lab = Lab(1)
     lab.create("t", (1,))
     lab.create("u", (1,), configs={"min.insync.replicas": "7"})

@@ -104,7 +104,7 @@ def test_an_isr_change_reaches_the_leader() -> None:
     run(work)
 
 
-def test_a_new_epoch_with_the_same_leader_is_begun() -> None:
+def test_the_same_leader_starts_a_new_epoch() -> None:
     async def work(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
         await until(lambda: leads(harness), 1.0, "the role")
@@ -114,7 +114,7 @@ def test_a_new_epoch_with_the_same_leader_is_begun() -> None:
     run(work)
 
 
-def test_what_is_assigned_elsewhere_or_deleted_leaves_disk_and_memory() -> None:
+def test_a_moved_or_deleted_replica_leaves_disk_and_memory() -> None:
     """I8."""
     elsewhere = PartitionRegistration(replicas=(2, 3), isr=(2, 3), leader=2, leader_epoch=2)
     for end in (image(elsewhere), image(None), image(led_by(2, 0), topic_id=NEW_ID)):
@@ -129,7 +129,7 @@ def test_what_is_assigned_elsewhere_or_deleted_leaves_disk_and_memory() -> None:
         run(work)
 
 
-def test_what_was_deleted_while_this_node_was_away_is_deleted() -> None:
+def test_a_log_deleted_while_the_node_was_down_is_removed() -> None:
     """I8: its log lies in the folder that the namesake needs."""
     on = disk()
 
@@ -190,7 +190,7 @@ def test_a_log_that_is_being_made_gets_the_role_of_the_newest_image() -> None:
     run(work, slow)
 
 
-def test_what_comes_back_while_its_log_is_deleted_begins_again() -> None:
+def test_a_replica_reassigned_during_its_deletion_gets_a_new_log() -> None:
     """What is left of the old log is neither served nor taken for the new replica's, and the new one stays."""
     slow = disk()
     elsewhere = PartitionRegistration(replicas=(2, 3), isr=(2, 3), leader=2, leader_epoch=2)
@@ -211,7 +211,7 @@ def test_what_comes_back_while_its_log_is_deleted_begins_again() -> None:
     run(work, slow)
 
 
-def test_a_replica_whose_log_could_not_be_made_is_made_when_there_is_room() -> None:
+def test_log_creation_is_retried_when_there_is_disk_space() -> None:
     """S7."""
     full = disk()
 
@@ -228,7 +228,7 @@ def test_a_replica_whose_log_could_not_be_made_is_made_when_there_is_room() -> N
     run(work, full)
 
 
-def test_a_role_that_came_with_newer_metadata_is_not_begun_again() -> None:
+def test_a_role_from_newer_metadata_is_not_restarted() -> None:
     """Its leader epoch would begin again, with nothing known of followers that will not say it twice."""
     full = disk()
 
@@ -260,7 +260,7 @@ def test_changed_settings_reach_the_replicas_that_are_here() -> None:
     run(work)
 
 
-def test_a_setting_for_all_reaches_each_replica() -> None:
+def test_a_cluster_wide_setting_reaches_each_replica() -> None:
     async def work(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
         await until(lambda: leads(harness), 1.0, "the role")
@@ -288,7 +288,7 @@ def test_a_setting_that_changes_while_the_log_is_made_is_not_forgotten() -> None
     run(work, slow)
 
 
-def test_whoever_became_eligible_may_join_without_another_ack() -> None:
+def test_a_newly_eligible_replica_joins_without_another_ack() -> None:
     """Its last acknowledgement may have come while it was still fenced; without news none follows."""
 
     async def work(follower: MetadataFollower, harness: Harness) -> None:
@@ -336,7 +336,7 @@ def test_metadata_may_also_be_lost_while_a_node_runs() -> None:
     run(work)
 
 
-def test_no_log_takes_records_before_it_is_durable_that_its_metadata_were_applied() -> None:
+def test_no_log_takes_records_before_its_metadata_position_is_durable() -> None:
     """After a power loss the log would be taken for one that older metadata named, and that was deleted since."""
     on = disk()
 
@@ -353,7 +353,7 @@ def test_no_log_takes_records_before_it_is_durable_that_its_metadata_were_applie
     run(work, on)
 
 
-def test_a_leader_does_not_wait_longer_because_that_is_written_down() -> None:
+def test_persisting_the_metadata_position_does_not_delay_a_leader() -> None:
     on = disk()
 
     async def work(follower: MetadataFollower, harness: Harness) -> None:

@@ -17,7 +17,7 @@ def image(**fenced: bool) -> MetadataImage:
     return MetadataImage(brokers=brokers)
 
 
-def test_a_broker_is_told_for_a_minute_after_it_was_fenced_unless_it_is_back() -> None:
+def test_a_fenced_broker_is_listed_for_a_minute_unless_it_returns() -> None:
     clock = SetClock()
     recent = RecentlyFenced(clock)
     both, one = image(b1=False, b2=False), image(b1=False, b2=True)
@@ -34,7 +34,7 @@ def test_a_broker_is_told_for_a_minute_after_it_was_fenced_unless_it_is_back() -
     assert recent.nodes() == set()
 
 
-def test_a_broker_that_was_away_before_is_not_told() -> None:
+def test_a_broker_that_was_already_fenced_is_not_listed() -> None:
     recent = RecentlyFenced(SetClock())
     recent.metadata_changed(EMPTY_IMAGE, image(b1=False, b2=True))
     assert recent.nodes() == set()

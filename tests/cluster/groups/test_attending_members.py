@@ -48,7 +48,7 @@ def run(work: Coroutine[Any, Any, None]) -> None:
     asyncio.run(work)
 
 
-def test_members_are_called_when_they_have_to_let_go_and_when_partitions_are_free() -> None:
+def test_members_are_notified_of_revocations_and_free_partitions() -> None:
     async def work() -> None:
         calls = Calls()
         harness = calls.harness
@@ -66,7 +66,7 @@ def test_members_are_called_when_they_have_to_let_go_and_when_partitions_are_fre
     run(work())
 
 
-def test_a_member_is_called_once_until_it_is_heard() -> None:
+def test_a_member_is_notified_once_until_its_next_heartbeat() -> None:
     async def work() -> None:
         calls = Calls()
         calls.harness.join("m1")
@@ -105,7 +105,7 @@ def test_members_that_start_together_are_waited_for() -> None:
     run(work())
 
 
-def test_the_calls_of_members_that_are_gone_are_forgotten() -> None:
+def test_notifications_of_departed_members_are_dropped() -> None:
     async def work() -> None:
         calls = Calls()
         calls.harness.join("m1")

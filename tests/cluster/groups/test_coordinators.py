@@ -93,7 +93,7 @@ def test_a_coordinator_without_a_lease_lists_nothing() -> None:
     on_node(work)
 
 
-def test_who_waits_for_a_coordinator_whose_lease_ends_looks_for_the_next() -> None:
+def test_waiting_requests_are_redirected_when_the_lease_ends() -> None:
     """Row 16. When the lease comes back and nobody was elected meanwhile, what was kept is still there."""
 
     async def work(node: Node) -> None:
@@ -122,7 +122,7 @@ async def _refused(work: Awaitable[None]) -> bool:
     return False
 
 
-def test_the_positions_in_a_topic_go_with_it() -> None:
+def test_deleting_a_topic_deletes_its_offsets() -> None:
     """A new topic of that name would be read from where the old one was left."""
 
     async def work(node: Node) -> None:
@@ -137,7 +137,7 @@ def test_the_positions_in_a_topic_go_with_it() -> None:
     on_node(work)
 
 
-def test_a_topic_that_was_recreated_between_two_looks_is_another_one() -> None:
+def test_a_topic_recreated_between_two_images_is_a_different_topic() -> None:
     async def work(node: Node) -> None:
         await node.commit("t", 1000)
         node.see(image(t=2, other=1))
@@ -146,7 +146,7 @@ def test_a_topic_that_was_recreated_between_two_looks_is_another_one() -> None:
     on_node(work)
 
 
-def test_a_position_on_its_way_goes_too_and_one_in_the_new_topic_stays() -> None:
+def test_recreating_a_topic_drops_in_flight_offsets_but_not_new_ones() -> None:
     async def work(node: Node) -> None:
         node.flushes = False
         async with asyncio.TaskGroup() as tasks:
@@ -165,7 +165,7 @@ def test_a_position_on_its_way_goes_too_and_one_in_the_new_topic_stays() -> None
     on_node(work)
 
 
-def test_a_coordinator_that_is_still_loading_forgets_when_it_knows_what_there_is() -> None:
+def test_a_coordinator_drops_offsets_of_deleted_topics_after_loading() -> None:
     async def work(node: Node) -> None:
         await node.commit("t", 1000)
         after = Node(node.partition)

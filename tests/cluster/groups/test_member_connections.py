@@ -22,7 +22,7 @@ def absent(lab: Lab, member_id: str, interval_ms: int | None = None) -> None:
     lab.perform(lab.coordinator.groups.absent(Disconnection(GROUP, member_id, interval_ms), lab.clock))
 
 
-def test_who_reconnects_is_not_absent_when_the_old_connection_breaks() -> None:
+def test_a_reconnected_member_is_unaffected_when_its_old_connection_breaks() -> None:
     connections = MemberConnections()
     connections.heard("old", "g", "m")
     connections.heard("old", "g", "n")
@@ -32,7 +32,7 @@ def test_who_reconnects_is_not_absent_when_the_old_connection_breaks() -> None:
     assert connections.broke("new") == []
 
 
-def test_who_leaves_is_not_absent() -> None:
+def test_a_member_that_left_is_not_reported_as_disconnected() -> None:
     connections = MemberConnections()
     connections.heard("a", "g", "m")
     connections.left("g", "m")
@@ -40,7 +40,7 @@ def test_who_leaves_is_not_absent() -> None:
     assert connections.broke("a") == []
 
 
-def test_the_longest_gap_that_was_seen_often_enough_is_what_is_waited_for() -> None:
+def test_the_longest_heartbeat_gap_is_used_after_enough_samples() -> None:
     connections = MemberConnections()
     for number in range(GAPS_MIN):
         for member_id in ("m", "n"):
@@ -52,7 +52,7 @@ def test_the_longest_gap_that_was_seen_often_enough_is_what_is_waited_for() -> N
     assert connections.broke("a") == [Disconnection("g", "m", 3000), Disconnection("g", "n", None)]
 
 
-def test_what_is_remembered_of_a_connection_is_bounded() -> None:
+def test_the_state_per_connection_is_bounded() -> None:
     connections = MemberConnections()
     for number in range(MEMBERS_MAX + 5):
         connections.heard("a", "g", str(number))
@@ -112,7 +112,7 @@ def test_a_static_member_is_expected_back() -> None:
     assert lab.state == "Stable"
 
 
-def test_who_waited_to_join_is_no_part_of_the_next_generation() -> None:
+def test_a_member_that_disconnects_during_join_misses_the_next_generation() -> None:
     """Else the others would have a leader or a reader that is not there."""
     lab = Lab()
     _, (first, second) = lab.settled("a", "b")
@@ -129,7 +129,7 @@ def test_who_waited_to_join_is_no_part_of_the_next_generation() -> None:
     assert list(lab.group.members) == [first]
 
 
-def test_who_waited_to_join_and_comes_back_is_part_of_it() -> None:
+def test_a_member_that_reconnects_during_join_is_in_the_next_generation() -> None:
     lab = Lab()
     _, (first, second) = lab.settled("a", "b")
     lab.join(second, protocols=(("range", b"changed"),))
@@ -140,7 +140,7 @@ def test_who_waited_to_join_and_comes_back_is_part_of_it() -> None:
     assert set(lab.group.members) == {first, second}
 
 
-def test_who_was_told_its_id_and_is_gone_holds_nobody_up_for_long() -> None:
+def test_a_disconnected_pending_member_delays_others_only_briefly() -> None:
     lab = Lab()
     _, (first, _) = lab.settled("a", "b")
     told = lab.answers[lab.join(told_first=True)]
@@ -152,7 +152,7 @@ def test_who_was_told_its_id_and_is_gone_holds_nobody_up_for_long() -> None:
     assert first in lab.group.members
 
 
-def test_who_waited_for_its_share_has_to_ask_again() -> None:
+def test_a_member_that_disconnects_during_sync_must_retry() -> None:
     lab = Lab()
     first = lab.answers[lab.join()].member_id
     lab.sync(first, 1, {first: b""})
@@ -167,7 +167,7 @@ def test_who_waited_for_its_share_has_to_ask_again() -> None:
     assert lab.answers[lab.sync(second, generation)].assignment == b"2"
 
 
-def test_of_strangers_nothing_is_thought() -> None:
+def test_disconnects_of_unknown_members_are_ignored() -> None:
     lab = Lab()
     absent(lab, "somebody")
     lab.settled("a")

@@ -26,7 +26,7 @@ VALUES = st.none() | st.builds(
 
 
 @given(st.lists(st.tuples(KEYS, VALUES), max_size=40))
-def test_what_is_loaded_is_what_each_record_in_its_turn_would_make(
+def test_loading_gives_the_same_offsets_as_replaying_each_record(
     records: list[tuple[OffsetCommitKey, OffsetCommitValue | None]],
 ) -> None:
     kept, one_by_one, loaded = OffsetLoader(), CommittedOffsets(), CommittedOffsets()
@@ -40,6 +40,6 @@ def test_what_is_loaded_is_what_each_record_in_its_turn_would_make(
     assert loaded._groups == one_by_one._groups
 
 
-def test_groups_are_no_positions() -> None:
+def test_a_group_key_is_not_an_offset_key() -> None:
     assert is_position(encode_key(OffsetCommitKey(group="g")))
     assert not is_position(encode_key(GroupMetadataKey(group="g")))

@@ -18,7 +18,7 @@ def refused(lab: Lab, pending_reply: int) -> ErrorCode:
     return error.code
 
 
-def test_a_position_is_seen_when_it_is_kept_and_not_before() -> None:
+def test_an_offset_is_visible_only_after_it_is_persisted() -> None:
     """KAFKA-5600: what was shown once is never taken back."""
     lab = Lab()
     lab.commit(1)
@@ -29,7 +29,7 @@ def test_a_position_is_seen_when_it_is_kept_and_not_before() -> None:
     assert (lab.committed(), lab.answers[pending_reply]) == (2, 2)
 
 
-def test_a_position_that_was_not_kept_is_not_acknowledged() -> None:
+def test_an_offset_that_fails_to_persist_is_not_acknowledged() -> None:
     """KAFKA-20634."""
     lab = Lab()
     lab.keeps = False
@@ -56,7 +56,7 @@ def test_only_members_of_the_generation_commit(member: str, generation: int, cod
     assert lab.committed() is None
 
 
-def test_who_never_joined_commits_to_a_group_without_members_only() -> None:
+def test_a_non_member_can_commit_only_to_an_empty_group() -> None:
     """A generation says that there was a group; the code is Kafka's."""
     lab = Lab()
     assert refused(lab, lab.commit(3, "somebody", 4)) == ErrorCode.GROUP_ID_NOT_FOUND
@@ -65,7 +65,7 @@ def test_who_never_joined_commits_to_a_group_without_members_only() -> None:
     assert lab.answers[lab.commit(3, "somebody", -1)] == 3
 
 
-def test_while_the_leader_assigns_nobody_commits_and_before_it_the_old_generation_may() -> None:
+def test_commits_are_accepted_during_join_but_not_during_sync() -> None:
     lab = Lab()
     generation, (first, second) = lab.settled("a", "b")
     lab.join(second, protocols=(("range", b"changed"),))
@@ -75,7 +75,7 @@ def test_while_the_leader_assigns_nobody_commits_and_before_it_the_old_generatio
     assert refused(lab, lab.commit(5, first, generation + 1)) == ErrorCode.REBALANCE_IN_PROGRESS
 
 
-def test_a_group_with_members_is_not_deleted_and_one_without_is_with_its_positions() -> None:
+def test_only_an_empty_group_can_be_deleted_with_its_offsets() -> None:
     lab = Lab()
     generation, (only,) = lab.settled("a")
     lab.commit(9, only, generation)
@@ -94,7 +94,7 @@ def test_a_group_with_members_is_not_deleted_and_one_without_is_with_its_positio
 
 
 @pytest.mark.parametrize(("kind", "refused"), [("consumer", False), ("connect", True)])
-def test_some_positions_go_only_where_it_is_known_what_members_read(kind: str, refused: bool) -> None:
+def test_offset_delete_requires_known_subscriptions(kind: str, refused: bool) -> None:
     """Kafka's OffsetDelete: Connect's workers say nothing of topics."""
     lab = Lab()
     with pytest.raises(GroupIdNotFoundError):
@@ -107,7 +107,7 @@ def test_some_positions_go_only_where_it_is_known_what_members_read(kind: str, r
     lab.coordinator.check_delete_offsets(GROUP)
 
 
-def test_positions_outlive_their_group_by_the_retention_time() -> None:
+def test_offsets_outlive_their_group_by_the_retention_time() -> None:
     lab = Lab(offsets_retention_ms=DAY_MS)
     generation, (only,) = lab.settled("a")
     lab.commit(9, only, generation)
@@ -123,7 +123,7 @@ def test_positions_outlive_their_group_by_the_retention_time() -> None:
     assert not lab.coordinator.exists(GROUP)
 
 
-def test_a_group_that_has_nothing_and_nobody_is_not_kept_for_the_retention_time() -> None:
+def test_a_group_without_members_or_offsets_expires_early() -> None:
     """Tools that read without committing leave one behind each."""
     lab = Lab(offsets_retention_ms=DAY_MS)
     told = lab.answers[lab.join(told_first=True)]
@@ -154,7 +154,7 @@ def expire(lab: Lab) -> None:
         lab.perform(step)
 
 
-def test_a_position_that_is_being_committed_again_does_not_expire() -> None:
+def test_an_offset_does_not_expire_while_it_is_recommitted() -> None:
     """Its tombstone would come behind the new position in the log."""
     lab = Lab(offsets_retention_ms=60_000)
     lab.commit(1)
@@ -169,7 +169,7 @@ def test_a_position_that_is_being_committed_again_does_not_expire() -> None:
     assert len(lab.coordinator.expire_offsets(lab.clock)) == 1
 
 
-def test_a_position_that_says_when_it_expires_says_so_to_the_next_coordinator() -> None:
+def test_an_explicit_offset_expiry_survives_a_coordinator_change() -> None:
     """retention_time_ms of OffsetCommit 2 to 4; Kafka keeps it in version 1 of the record, the only one that has it."""
     lab = Lab(offsets_retention_ms=DAY_MS)
     lab.commit(9, expires_wall_ms=lab.wall_ms + 3 * DAY_MS)
@@ -183,7 +183,7 @@ def test_a_position_that_says_when_it_expires_says_so_to_the_next_coordinator() 
     assert after.committed() is None
 
 
-def test_what_is_committed_meanwhile_is_not_taken_back_when_the_clock_is_set() -> None:
+def test_a_clock_correction_does_not_overwrite_a_concurrent_commit() -> None:
     lab = Lab()
     lab.commit(1)
     behind = ClockLag(0, lab.wall_ms, DAY_MS)

@@ -9,7 +9,7 @@ from tests.kraft.metadata.lab import Lab
 GROUP = ConfigResource(ResourceType.GROUP, "g")
 
 
-def test_a_groups_own_times_hold_as_soon_as_they_are_set_and_within_the_limits() -> None:
+def test_group_timeouts_apply_at_once_and_within_the_limits() -> None:
     lab = Lab(1)
     source = GroupSettingsSource(lab, {})
     assert source.current().consumer_times("g") == ConsumerTimes(45_000, 5_000)

@@ -88,7 +88,7 @@ def on_node(work: Callable[[Node], Awaitable[None]], **settings: Any) -> None:
     simulate(running())
 
 
-def test_who_joins_in_place_of_an_empty_group_of_the_other_kind_is_answered_in_time() -> None:
+def test_a_join_to_an_empty_group_of_the_other_type_is_answered_in_time() -> None:
     """The classic group begins when the end of the other is kept, and so do its deadlines."""
 
     async def work(node: Node) -> None:
@@ -117,7 +117,7 @@ def test_heartbeats_leave_no_deadlines_behind() -> None:
     on_node(work)
 
 
-def test_a_deadline_that_comes_nearer_is_kept() -> None:
+def test_a_deadline_that_moves_earlier_is_met() -> None:
     """The session was looked at first, and is long; the next rebalance is to end before it."""
 
     async def work(node: Node) -> None:
@@ -132,7 +132,7 @@ def test_a_deadline_that_comes_nearer_is_kept() -> None:
     on_node(work)
 
 
-def test_positions_that_do_not_fit_into_one_batch_are_kept_and_deleted_all_the_same() -> None:
+def test_offsets_that_exceed_one_batch_can_be_stored_and_deleted() -> None:
     many = 20_000
 
     async def work(node: Node) -> None:
@@ -167,7 +167,7 @@ def test_a_group_that_does_not_fit_into_one_batch_is_refused_for_good() -> None:
     on_node(work)
 
 
-def test_what_is_loaded_lets_others_on_the_loop_take_their_turn() -> None:
+def test_loading_yields_to_other_tasks() -> None:
     """A partition that this node leads, too, would stand still meanwhile."""
 
     async def work(node: Node) -> None:

@@ -20,7 +20,6 @@ class Harness:
 
     @property
     def image(self) -> MetadataImage:
-        """See Metadata."""
         return MetadataImage(quotas=self.rates)
 
     def take(self, count: int, client: str = "c", key: str = PRODUCER_BYTE_RATE) -> float:
@@ -51,7 +50,7 @@ def test_over_time_nobody_gets_more_than_the_rate_and_the_burst() -> None:
     assert RATE * 1000 - 333 < taken <= RATE * 1000 + FREE + 333
 
 
-def test_who_was_quiet_saves_up_no_more_than_a_burst() -> None:
+def test_an_idle_client_saves_up_at_most_one_burst() -> None:
     harness = of_client("c")
     harness.take(FREE)
     harness.clock.seconds += 1_000_000
@@ -66,7 +65,7 @@ def test_without_a_quota_nobody_waits() -> None:
     assert Harness({}).take(10**12) == 0
 
 
-def test_a_default_is_for_each_client_by_itself() -> None:
+def test_a_default_quota_applies_per_client() -> None:
     harness = of_client(None)
     assert harness.take(FREE + 1, "a") > 0
     assert harness.take(FREE, "b") == 0
@@ -93,7 +92,7 @@ ORDER: list[tuple[tuple[str, str | None], ...]] = [
 
 
 @pytest.mark.parametrize("first", range(len(ORDER)))
-def test_the_closest_quota_counts(first: int) -> None:
+def test_the_most_specific_quota_applies(first: int) -> None:
     """KIP-55."""
     others = dict.fromkeys(ORDER[first + 1 :], 1e9)
     harness = Harness({**others, ORDER[first]: RATE})
@@ -101,7 +100,7 @@ def test_the_closest_quota_counts(first: int) -> None:
     assert harness.take(1) > 0
 
 
-def test_a_quota_for_other_bytes_hides_none() -> None:
+def test_a_quota_of_another_type_does_not_shadow_this_one() -> None:
     harness = of_client(None)
     harness.rates[entity({CLIENT_ID: "c"})] = {CONSUMER_BYTE_RATE: 1.0}
     assert harness.take(FREE + 1) > 0
@@ -116,7 +115,7 @@ def test_a_changed_rate_holds_at_once() -> None:
     assert harness.take(10**9) == 0
 
 
-def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_quota_state_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Client ids are strangers' words."""
     monkeypatch.setattr(module, "BUCKETS_MAX", 3)
     harness = of_client(None)
@@ -128,12 +127,12 @@ def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert harness.take(0, "b") == 0, "who was quiet for longest is forgotten"
 
 
-def test_a_reader_is_given_no_more_at_once_than_it_may_use_in_advance() -> None:
+def test_a_fetch_is_limited_to_the_burst_size() -> None:
     harness = of_client("c")
     assert harness.quotas.most("c", PRODUCER_BYTE_RATE, 10**9) == FREE
     assert harness.quotas.most("c", PRODUCER_BYTE_RATE, 5) == 5
     assert harness.quotas.most("x", PRODUCER_BYTE_RATE, 10**9) == 10**9
 
 
-def test_a_wait_is_told_in_whole_milliseconds() -> None:
+def test_throttle_time_is_in_whole_milliseconds() -> None:
     assert [throttle_ms(each) for each in (0.0, 1e-9, 1.0, 1e12)] == [0, 1, 1000, 2**31 - 1]

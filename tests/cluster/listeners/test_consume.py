@@ -45,15 +45,12 @@ class Idle:
         self.partitions = SimpleNamespace(changes=0, claimed=0)
 
     def take(self, _max_bytes: int, _records: int) -> tuple[()]:
-        """See Consumer."""
         return ()
 
     def abandon(self) -> None:
-        """See Consumer."""
         self.leave(0)
 
     def leave(self, _max_wait_s: float) -> None:
-        """See Consumer."""
         self.left_in = self._rounds.number
 
 
@@ -67,7 +64,6 @@ class Client:
         self._subscribes = True
 
     async def read(self) -> Any:
-        """See ServicerContext."""
         if self._subscribes:
             self._subscribes = False
             return pb.ConsumeRequest(subscribe=pb.Subscription(group="g", topics=["t"]))
@@ -76,7 +72,6 @@ class Client:
         return None
 
     async def write(self, message: pb.ConsumeResponse) -> None:
-        """See ServicerContext."""
         assert message == pb.ConsumeResponse()
         self.heard_s.append(asyncio.get_running_loop().time())
 
@@ -119,7 +114,7 @@ def serve(*clients: Client, stirs: bool = True) -> list[Idle]:
     return opened
 
 
-def test_nobody_hears_nothing_for_longer_than_promised() -> None:
+def test_keepalives_arrive_within_the_promised_interval() -> None:
     """Whatever happens at the node meanwhile."""
     client = Client()
     serve(client)
@@ -129,7 +124,7 @@ def test_nobody_hears_nothing_for_longer_than_promised() -> None:
     )
 
 
-def test_signs_that_are_due_together_leave_time_for_others() -> None:
+def test_keepalives_that_are_due_together_are_sent_in_batches() -> None:
     clients = [Client() for _ in range(3 * KEEPALIVES_AT_ONCE)]
     serve(*clients)
     at_once = Counter(when_s for each in clients for when_s in each.heard_s)
@@ -137,14 +132,14 @@ def test_signs_that_are_due_together_leave_time_for_others() -> None:
     assert max(at_once.values()) == KEEPALIVES_AT_ONCE
 
 
-def test_who_looks_on_for_nothing_is_not_kept_by_heartbeats() -> None:
+def test_an_idle_half_closed_stream_ends_without_keepalives() -> None:
     client = Client(stays=False)
     serve(client, stirs=False)
     assert client.heard_s == []
     assert client.ended_s == BEGIN_S + KEEPALIVE_S
 
 
-def test_when_thousands_leave_at_once_others_have_turns_in_between() -> None:
+def test_thousands_of_simultaneous_leaves_yield_to_other_tasks() -> None:
     """A proxy that ended took the nodes' leases with it."""
     consumers = serve(*(Client() for _ in range(5 * A_ROUND)))
     in_a_round = Counter(each.left_in for each in consumers)

@@ -23,16 +23,16 @@ def test_librdkafka_is_known_by_name_or_version(name: str, version: str, found: 
     assert is_librdkafka(ClientSoftware(name, version)) is found
 
 
-def test_what_was_given_delays_the_next_by_its_size() -> None:
+def test_a_response_delays_the_next_by_its_size() -> None:
     assert FetchPace(RATE).next_s([bytes(200_000), bytes(300_000)], 7.0, 7.0) == 7.5
 
 
-def test_a_long_silence_is_no_credit() -> None:
+def test_idle_time_earns_no_credit() -> None:
     assert FetchPace(RATE).next_s([bytes(1_000_000)], 7.0, 100.0) == 101.0 - CREDIT_S
 
 
 @given(st.lists(st.tuples(st.integers(0, 3_000_000), st.floats(0, 0.2)), min_size=1))
-def test_nobody_is_given_more_than_the_rate_but_the_first_answer(answers: list[tuple[int, float]]) -> None:
+def test_only_the_first_response_may_exceed_the_rate(answers: list[tuple[int, float]]) -> None:
     """`late_s`: how much later than due the answer is ready."""
     pace, due_s, now_s, sent = FetchPace(RATE), 0.0, 0.0, 0
     for size, late_s in answers:

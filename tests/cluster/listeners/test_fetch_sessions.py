@@ -52,7 +52,7 @@ def test_an_epoch_is_taken_once_and_in_order() -> None:
     found.continue_session(session.session_id, 2, (), ())
 
 
-def test_the_epoch_after_the_last_is_the_first() -> None:
+def test_the_session_epoch_wraps_around() -> None:
     found = sessions()
     session = begun(found, 0)
     session.epoch = 2**31 - 1
@@ -68,7 +68,7 @@ def test_a_session_that_ended_is_not_found() -> None:
         found.continue_session(session.session_id, 1, (), ())
 
 
-def test_what_was_told_is_told_again_only_when_it_is_other_or_an_error() -> None:
+def test_a_partition_is_resent_only_after_a_change_or_an_error() -> None:
     session = begun(sessions(), 0)
     assert session.news(key(0), SentPartition(5, 0, 0), 0)
     assert not session.news(key(0), SentPartition(5, 0, 0), 0)
@@ -78,13 +78,13 @@ def test_what_was_told_is_told_again_only_when_it_is_other_or_an_error() -> None
         assert session.news(key(0), SentPartition(-1, -1, 6), 0)
 
 
-def test_who_got_records_has_its_next_turn_last() -> None:
+def test_a_partition_that_returned_records_goes_last() -> None:
     session = begun(sessions(), 0, 1)
     session.news(key(0), SentPartition(5, 0, 0), 100)
     assert list(session.wanted) == [key(1), key(0)]
 
 
-def test_nobody_loses_a_session_in_use_to_a_newcomer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_session_does_not_evict_an_active_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """With more consumers than sessions, each evicted consumer evicted another one at its next poll."""
     monkeypatch.setattr(fetch_sessions, "SESSIONS_MAX", 2)
     clock = SetClock()

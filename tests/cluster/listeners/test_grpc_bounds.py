@@ -42,11 +42,11 @@ def ask(entries: int, context: Context) -> int:
     return asyncio.run(bounded(Service(), RequestMemory()).ListOffsets(request, context))
 
 
-def test_what_may_be_asked_for_is_served() -> None:
+def test_requests_within_the_limits_are_served() -> None:
     assert ask(ENTRIES_MAX, Context()) == ENTRIES_MAX
 
 
-def test_one_more_is_refused_by_name() -> None:
+def test_a_request_above_a_limit_is_rejected_by_name() -> None:
     context = Context()
     with pytest.raises(grpc.aio.AbortError):
         ask(ENTRIES_MAX + 1, context)
@@ -62,7 +62,7 @@ def refusal(request: object) -> str:
         return context.details
 
 
-def test_a_text_is_no_longer_than_in_kafkas_protocol() -> None:
+def test_strings_have_kafkas_length_limit() -> None:
     """A group whose name was longer could not be written: struct.error, once a heartbeat."""
     longest = "é" * (TEXT_BYTES_MAX // 2)
     member = groups_pb2.LeavingMember(member_id=longest)
@@ -83,7 +83,7 @@ def test_lists_within_lists_are_bounded_together() -> None:
     assert f"more than {TOTAL_ENTRIES_MAX} entries in total" in refusal(request)
 
 
-def test_records_are_as_long_as_they_like() -> None:
+def test_the_bounds_do_not_limit_record_size() -> None:
     header = pb.Header(key="k" * 2 * TEXT_BYTES_MAX)
     record = pb.Record(headers=[header])
     assert refusal(pb.ProduceRequest(partitions=[pb.PartitionProduce(records=[record])])) == "served"

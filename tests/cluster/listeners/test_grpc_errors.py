@@ -71,7 +71,7 @@ def test_every_error_that_clients_may_see_is_in_the_table() -> None:
 
 
 @pytest.mark.parametrize("name", TABLE)
-def test_an_error_is_told_with_its_code_and_whether_to_try_again(name: str) -> None:
+def test_an_error_carries_its_code_and_retriability(name: str) -> None:
     code, retriable, status = TABLE[name]
     error = KINDS[name]("what happened")
     told = to_proto(error)
@@ -80,14 +80,14 @@ def test_an_error_is_told_with_its_code_and_whether_to_try_again(name: str) -> N
     assert told.message == "what happened"
 
 
-def test_the_leader_is_told_with_the_error() -> None:
+def test_an_error_carries_the_leader() -> None:
     hint = pb.LeaderHint(leader_id=2, leader_epoch=3, host="h", port=1)
     told = to_proto(ottla.cluster.errors.NotLeaderOrFollowerError("elsewhere", 2, 3), hint)
     assert told.leader == hint
 
 
 @pytest.mark.parametrize("name", TABLE)
-def test_every_code_that_is_told_has_a_name_for_clients(name: str) -> None:
+def test_every_error_code_has_a_name_for_clients(name: str) -> None:
     code = KINDS[name].code
     assert pb.ErrorCode.Name(pb.ErrorCode.ValueType(code.value)).endswith(code.name)
 
@@ -103,7 +103,7 @@ def test_every_code_that_is_told_has_a_name_for_clients(name: str) -> None:
     ],
     ids=lambda kind: kind.__name__,
 )
-def test_a_coordinators_number_says_what_its_error_says(kind: type[OttlaError]) -> None:
+def test_a_coordinator_error_code_converts_like_its_exception(kind: type[OttlaError]) -> None:
     whole, number = to_proto(kind("said")), of_code(kind.code, "group g")
     assert number is not None
     assert int(number.code) == int(whole.code) == kind.code.value
@@ -112,7 +112,7 @@ def test_a_coordinators_number_says_what_its_error_says(kind: type[OttlaError]) 
     assert number.message.startswith("group g: ")
 
 
-def test_no_number_is_no_error() -> None:
+def test_code_zero_is_not_an_error() -> None:
     assert of_code(0, "group g") is None
 
 
@@ -123,7 +123,7 @@ class Gone:
         raise grpc.aio.InternalError("Failed")
 
 
-def test_who_has_left_is_told_nothing_and_is_no_bug() -> None:
+def test_aborting_after_the_client_left_cancels_the_handler() -> None:
     """grpc.aio does not cancel a handler that was about to abort: an AssertionError a second later was logged."""
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(abort(Gone(), ottla.kraft.metadata.errors.InvalidRequestError("said")))  # type: ignore[arg-type]

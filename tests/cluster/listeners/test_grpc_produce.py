@@ -49,7 +49,7 @@ async def packed(*parts: pb.PartitionProduce) -> tuple[list[Buffer | OttlaError]
     return found, turns
 
 
-def test_the_loop_turns_while_many_records_are_packed() -> None:
+def test_packing_many_records_does_not_block_the_loop() -> None:
     """An honest client's 100,000 records held it for a second."""
     records = [pb.Record(value=b"%d" % number) for number in range(20_000)]
     [found], turns = asyncio.run(packed(pb.PartitionProduce(topic="t", records=records)))
@@ -82,7 +82,7 @@ def test_many_clients_records_are_packed_by_few_threads(monkeypatch: pytest.Monk
     assert most == CPU_THREADS
 
 
-def test_the_loop_turns_while_thousands_of_partitions_are_refused() -> None:
+def test_rejecting_thousands_of_partitions_does_not_block_the_loop() -> None:
     """Each takes ten microseconds to tell why, and needs no record for it."""
     empty = pb.PartitionProduce(topic="t", sequence=pb.ProducerSequence())
     found, turns = asyncio.run(packed(*[empty] * 10_000))
@@ -106,7 +106,7 @@ def test_each_of_many_partitions_gets_its_own_answer() -> None:
     assert [each.error is None for each in results] == [number % 3 > 0 for number in range(count)]
 
 
-def test_texts_are_keys_and_values() -> None:
+def test_keys_and_values_can_be_text() -> None:
     records = [pb.Record(key_text="a", value_text="ä"), pb.Record(key=b"", value_text="")]
     [found], _ = asyncio.run(packed(pb.PartitionProduce(topic="t", records=records)))
     assert not isinstance(found, OttlaError)

@@ -152,7 +152,7 @@ def test_json_is_answered_by_json_and_protobuf_by_protobuf_over_one_connection()
         None,
     ],
 )
-def test_what_any_web_page_may_send_publishes_nothing(content_type: str | None) -> None:
+def test_a_simple_cross_origin_request_cannot_publish(content_type: str | None) -> None:
     """Browsers ask nobody before they post such a "simple" request to an address in their user's network."""
 
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
@@ -166,7 +166,7 @@ def test_what_any_web_page_may_send_publishes_nothing(content_type: str | None) 
     with_listener(use)
 
 
-def test_a_browser_that_asks_whether_a_page_may_send_json_gets_no_permission() -> None:
+def test_a_cors_preflight_gets_no_permission() -> None:
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
         asked = {
@@ -202,7 +202,7 @@ def test_a_browser_that_asks_whether_a_page_may_send_json_gets_no_permission() -
         (b"[" * 300_000, {}, (429, "resource_exhausted"), "200000 values"),
     ],
 )
-def test_what_is_wrong_is_said_as_connect_says_it(
+def test_errors_use_the_connect_format(
     body: bytes, headers: Mapping[str, str], found: tuple[int, str], said: str
 ) -> None:
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
@@ -228,12 +228,12 @@ def test_a_refusal_has_the_details_that_grpc_gives() -> None:
     with_listener(use)
 
 
-def test_every_status_that_a_call_can_end_with_has_one_in_http() -> None:
+def test_every_call_status_maps_to_an_http_status() -> None:
     never = {grpc.StatusCode.OK, grpc.StatusCode.CANCELLED}
     assert set(HTTP_STATUS) == set(grpc.StatusCode) - never
 
 
-def test_who_calls_what_there_is_not_hears_what_there_is() -> None:
+def test_the_error_for_an_unknown_method_lists_the_known_ones() -> None:
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
         answer = await (await Client.to(port)).ask(b"{}", path="/ottla.v1.MessagingService/Publsh")
         assert code(answer) == (404, "unimplemented")
@@ -242,14 +242,14 @@ def test_who_calls_what_there_is_not_hears_what_there_is() -> None:
     with_listener(use)
 
 
-def test_a_node_that_opens_its_folder_sends_callers_elsewhere() -> None:
+def test_a_starting_node_sends_callers_elsewhere() -> None:
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
         assert code(await (await Client.to(port)).ask(HELLO)) == (503, "unavailable")
 
     with_listener(use, opened=False)
 
 
-def test_a_node_that_ends_tells_those_who_wait() -> None:
+def test_a_stopping_node_answers_waiting_calls() -> None:
     async def use(port: int, publisher: Publisher, calls: ConnectCalls) -> None:
         publisher.go_on.clear()
         client = await Client.to(port)
@@ -263,7 +263,7 @@ def test_a_node_that_ends_tells_those_who_wait() -> None:
     with_listener(use)
 
 
-def test_the_deadline_is_the_callers_own() -> None:
+def test_the_caller_sets_the_deadline() -> None:
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
         await client.ask(HELLO, {**JSON, "Connect-Timeout-Ms": "60000"})
@@ -278,7 +278,7 @@ def test_the_deadline_is_the_callers_own() -> None:
     with_listener(use)
 
 
-def test_nobody_works_for_who_has_left() -> None:
+def test_a_call_is_cancelled_when_its_client_leaves() -> None:
     """A long poll would take records for nobody."""
 
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
@@ -331,7 +331,7 @@ def test_the_next_request_may_come_while_one_is_answered() -> None:
     with_listener(use)
 
 
-def test_curl_waits_to_be_told_to_go_on_and_then_sends_in_chunks() -> None:
+def test_expect_continue_and_chunked_bodies_are_supported() -> None:
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
         head = f"POST {PUBLISH} HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\n"
@@ -357,7 +357,7 @@ def test_a_body_that_is_too_long_is_refused_before_it_comes() -> None:
     with_listener(use)
 
 
-def test_who_sends_too_much_without_saying_so_still_hears_why_it_ends() -> None:
+def test_an_oversized_body_without_a_length_gets_an_error_response() -> None:
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
         client.writer.write(
@@ -388,7 +388,7 @@ def test_gzip_is_taken_and_a_bomb_is_not() -> None:
     with_listener(use)
 
 
-def test_all_bodies_together_have_a_limit_and_short_ones_always_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bodies_share_a_memory_limit_that_exempts_small_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "BodyBudget", lambda: BodyBudget(limit_bytes=100_000))
 
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
@@ -406,7 +406,7 @@ def test_all_bodies_together_have_a_limit_and_short_ones_always_room(monkeypatch
     with_listener(use)
 
 
-def test_who_sends_slowly_is_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slow_sender_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peer, "BODY_S", 0.05)
 
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
@@ -418,7 +418,7 @@ def test_who_sends_slowly_is_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
     with_listener(use)
 
 
-def test_health_is_told_while_many_wait_for_records(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_health_checks_are_answered_while_many_polls_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     """Neither long polls nor bodies that never come hide a node."""
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 8)
     monkeypatch.setattr(connect, "CALLS_MAX", 5)
@@ -440,7 +440,7 @@ def test_health_is_told_while_many_wait_for_records(monkeypatch: pytest.MonkeyPa
     with_listener(use)
 
 
-def test_who_has_asked_before_keeps_its_connection_longer_than_who_has_not(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unused_connections_are_evicted_before_used_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 4)
 
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
@@ -454,7 +454,7 @@ def test_who_has_asked_before_keeps_its_connection_longer_than_who_has_not(monke
     with_listener(use)
 
 
-def test_long_messages_are_read_and_written_beside_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_messages_are_decoded_and_encoded_off_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     threads: list[Any] = []
     to_thread = asyncio.to_thread
 

@@ -41,6 +41,6 @@ def test_names_of_this_node_pass(host: str) -> None:
         "1.2.3",
     ],
 )
-def test_names_of_strangers_do_not(host: str) -> None:
+def test_foreign_host_names_are_rejected(host: str) -> None:
     """DNS rebinding: a stranger's page has its own name point to this node."""
     assert not HOSTS.passes(host)

@@ -56,7 +56,7 @@ async def one(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
     return head.partition(b"\r\n")[0], await reader.readexactly(length)
 
 
-def test_several_questions_over_one_connection() -> None:
+def test_one_connection_serves_several_requests() -> None:
     async def use(port: int) -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         for _ in range(3):
@@ -93,7 +93,7 @@ def test_a_probe_without_any_header_is_answered_and_let_go() -> None:
         (b"GET /page HTTP/1.1\r\nHost: a\r\nX: " + b"x" * (20 << 10), 431),
     ],
 )
-def test_what_is_not_served_ends_with_its_status(sent: bytes, status: int) -> None:
+def test_an_unsupported_request_gets_its_error_status(sent: bytes, status: int) -> None:
     async def use(port: int) -> None:
         assert (await answers(port, sent)).startswith(b"HTTP/1.1 %d " % status)
 
@@ -132,7 +132,7 @@ def test_a_bug_costs_one_connection_and_not_the_node(monkeypatch: pytest.MonkeyP
     asyncio.run(with_listener(use))
 
 
-def test_strangers_bytes_end_their_connection_and_nothing_else(
+def test_garbage_closes_only_its_own_connection(
     caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Pieces of right requests in a wrong order, cut anywhere."""
@@ -157,7 +157,7 @@ def test_strangers_bytes_end_their_connection_and_nothing_else(
     assert "Traceback" not in capsys.readouterr().out + caplog.text
 
 
-def test_who_says_nothing_is_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_silent_client_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection, "FIRST_REQUEST_S", 0.05)
 
     async def use(port: int) -> None:
@@ -166,7 +166,7 @@ def test_who_says_nothing_is_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
     asyncio.run(with_listener(use))
 
 
-def test_a_crowd_of_silent_connections_does_not_hide_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_silent_connections_do_not_block_probes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 3)
 
     async def use(port: int) -> None:
@@ -178,7 +178,7 @@ def test_a_crowd_of_silent_connections_does_not_hide_a_node(monkeypatch: pytest.
     asyncio.run(with_listener(use))
 
 
-def test_who_is_being_answered_is_not_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_connection_is_not_closed_while_it_is_served(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 1)
     here, go_on = asyncio.Event(), asyncio.Event()
 

@@ -39,7 +39,7 @@ requests = st.builds(
 
 
 @given(requests, st.booleans())
-def test_what_protobuf_writes_is_read(request: pb.PublishRequest, proto_names: bool) -> None:
+def test_protobuf_output_can_be_parsed(request: pb.PublishRequest, proto_names: bool) -> None:
     written = json_format.MessageToJson(request, preserving_proto_field_name=proto_names)
     assert JSON.read(pb.PublishRequest, written.encode()) == request
     assert JSON.read(pb.PublishRequest, JSON.write(request)) == request
@@ -71,7 +71,7 @@ values = st.recursive(
 
 
 @given(values.map(json.dumps).map(str.encode) | st.binary(max_size=60))
-def test_whatever_comes_is_a_message_or_refused(body: bytes) -> None:
+def test_any_input_is_parsed_or_rejected(body: bytes) -> None:
     for form in (JSON, PROTO):
         with suppress(OttlaError):
             form.read(pb.PublishRequest, body)
@@ -110,7 +110,7 @@ def test_json_is_utf_8_and_nothing_else() -> None:
         JSON.read(pb.PublishRequest, '{"topic":"a"}'.encode("utf-16-le"))
 
 
-def test_what_stands_in_texts_is_not_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_string_contents_do_not_count_as_items(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(item_limits, "ITEMS_MAX", 5)
     check_json(json.dumps({"a": '[[[,,,{{{"' * 9, "b\\": ["\\", '\\"']}).encode())
     for body in (b"[0,0,0,0,0,0]", b"[[[[[[", rb'{"\\":[{},{},{}]}', b'["","","","","",""]'):

@@ -82,6 +82,6 @@ def test_origins_are_taken_as_browsers_send_them(value: str) -> None:
 
 
 @pytest.mark.parametrize("value", ["*", "shop.example", f"{SHOP}/", "https://*.example"])
-def test_what_no_browser_sends_is_refused_at_the_start(value: str) -> None:
+def test_an_invalid_origin_is_rejected_at_startup(value: str) -> None:
     with pytest.raises(OttlaError, match=r"http\.allowed\.origins"):
         node_config.load(None, {}, [f"http.allowed.origins={value}"])

@@ -108,7 +108,7 @@ def error(found: FetchResponse) -> int:
     return found.responses[0].partitions[0].error_code
 
 
-def test_the_same_question_gets_the_same_answer_and_is_not_looked_into() -> None:
+def test_a_repeated_idle_poll_gets_the_cached_response() -> None:
     async def use(consumer: Consumer, looks: Looks) -> None:
         first = await consumer.poll(1)
         for _ in range(5):
@@ -137,7 +137,7 @@ def test_a_record_that_comes_while_a_poll_waits_ends_the_wait() -> None:
     run(partition, use)
 
 
-def test_a_poll_that_news_has_ended_is_not_answered_again_when_its_time_is_up() -> None:
+def test_a_poll_that_ended_early_is_not_answered_again_at_its_timeout() -> None:
     async def use(consumer: Consumer, _looks: Looks) -> None:
         await consumer.poll(1, 50)
         consumer.ask(1, 50)
@@ -150,7 +150,7 @@ def test_a_poll_that_news_has_ended_is_not_answered_again_when_its_time_is_up() 
     run(partition, use)
 
 
-def test_what_came_between_two_polls_is_told_by_the_second() -> None:
+def test_records_between_two_polls_are_returned_by_the_second() -> None:
     async def use(consumer: Consumer, looks: Looks) -> None:
         await consumer.poll(1)
         looks.wait_long()
@@ -161,7 +161,7 @@ def test_what_came_between_two_polls_is_told_by_the_second() -> None:
     run(partition, use)
 
 
-def test_who_reads_elsewhere_is_answered_for_that_place() -> None:
+def test_a_poll_at_another_offset_gets_its_own_response() -> None:
     async def use(consumer: Consumer, looks: Looks) -> None:
         await consumer.poll(1)
         looks.wait_long()
@@ -189,7 +189,7 @@ def test_a_lost_leadership_is_told_before_and_during_the_wait() -> None:
     run(partition, use)
 
 
-def test_a_partition_that_is_gone_or_another_is_noticed() -> None:
+def test_a_deleted_or_replaced_partition_is_detected() -> None:
     places = [leading(0, 10)]
 
     def lookup(topic: str, index: int) -> Partition:
@@ -230,7 +230,7 @@ def test_a_session_goes_on_from_epoch_to_epoch() -> None:
     run(partition, use)
 
 
-def test_what_a_session_wants_from_now_on_is_answered() -> None:
+def test_a_changed_fetch_session_gets_a_fresh_response() -> None:
     async def use(consumer: Consumer, looks: Looks) -> None:
         session = (await consumer.poll(1, session=(0, 0))).session_id
         await consumer.poll(session=(session, 1), named=False)
@@ -241,7 +241,7 @@ def test_what_a_session_wants_from_now_on_is_answered() -> None:
     run(leading(0, 10), use)
 
 
-def test_where_there_are_quotas_every_poll_is_looked_into() -> None:
+def test_polls_are_not_cached_when_there_are_quotas() -> None:
     async def use(consumer: Consumer, looks: Looks) -> None:
         for count in (1, 2, 3):
             await consumer.poll(1)
@@ -250,7 +250,7 @@ def test_where_there_are_quotas_every_poll_is_looked_into() -> None:
     run(leading(0, 10), use, quotas={entity({CLIENT_ID: None}): {CONSUMER_BYTE_RATE: 1e9}})
 
 
-def test_what_is_sent_behind_a_poll_is_answered_behind_it() -> None:
+def test_a_request_behind_a_poll_is_answered_after_it() -> None:
     async def at_listener(listener: KafkaListener) -> None:
         async with connected(listener) as (reader, writer):
             consumer = Consumer(reader, writer)
@@ -263,7 +263,7 @@ def test_what_is_sent_behind_a_poll_is_answered_behind_it() -> None:
     asyncio.run(with_listener(at_listener, lookup=lambda *_: partition))
 
 
-def test_of_many_that_one_record_wakes_few_are_looked_into_in_a_round_of_the_loop() -> None:
+def test_polls_woken_by_one_record_are_spread_over_loop_rounds() -> None:
     async def at_listener(listener: KafkaListener) -> None:
         async with AsyncExitStack() as stack:
             many = [Consumer(*await stack.enter_async_context(connected(listener))) for _ in range(3 * A_ROUND)]

@@ -78,7 +78,7 @@ def asked(listener: KafkaListener, count: int) -> tuple[Wire, list[OrderedRespon
     return wire, dispatcher.slots
 
 
-def test_what_one_commit_acknowledges_is_sent_together_and_in_order() -> None:
+def test_the_acks_of_one_commit_are_sent_together_and_in_order() -> None:
     async def use(listener: KafkaListener) -> None:
         wire, (first, second, third, fourth) = asked(listener, 4)
         for slot, answer in ((second, b"2"), (first, b"1"), (third, b"3")):

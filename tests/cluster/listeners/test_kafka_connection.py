@@ -150,7 +150,7 @@ def test_thousands_of_requests_in_one_portion_are_answered_in_their_order() -> N
     asyncio.run(with_listener(use))
 
 
-def test_who_produces_more_than_its_quota_is_answered_and_then_not_heard_for_a_while() -> None:
+def test_a_producer_over_its_quota_is_answered_and_then_muted() -> None:
     """KIP-219. What is used in ten seconds may be used at once; here none pass while the requests are read."""
     rate = 1000.0
     free = int(10 * rate) // (len(produce(0)) - LENGTH.size)
@@ -182,7 +182,7 @@ def test_a_client_that_waits_holds_up_no_other_and_is_not_taken_for_idle() -> No
             assert response.throttle_time_ms > 60_000
             speaks.write(heartbeat(3))
             assert [number for number, _ in await answers(other, 1)] == [3]
-            # Whoever is idle is sent away after 50 ms here; then this client is still there.
+            # Idle connections are closed after 50 ms here, but this client stays connected.
             assert await other.read() == b""
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0):
@@ -215,7 +215,7 @@ def test_a_slow_request_holds_back_its_connection_and_no_other() -> None:
     asyncio.run(run())
 
 
-def test_who_leaves_while_it_waits_to_join_need_not_wait_for_that() -> None:
+def test_a_leave_does_not_wait_behind_a_pending_join() -> None:
     """librdkafka sends so when it is closed. What else comes behind a request that waits does wait."""
 
     async def run() -> None:
@@ -258,7 +258,7 @@ def test_who_leaves_while_it_waits_to_join_need_not_wait_for_that() -> None:
     asyncio.run(run())
 
 
-def test_a_connection_that_broke_is_told_of_unless_the_listener_closes() -> None:
+def test_a_broken_connection_is_reported_unless_the_listener_closes() -> None:
     async def run() -> None:
         told: list[Connection] = []
         broken = asyncio.Event()
@@ -300,7 +300,7 @@ def test_a_connection_that_broke_is_told_of_unless_the_listener_closes() -> None
         fetch(1, partitions=100_001),
     ],
 )
-def test_bytes_that_are_no_request_end_the_connection_and_nothing_else(garbage: bytes) -> None:
+def test_garbage_closes_only_its_own_connection(garbage: bytes) -> None:
     async def use(listener: KafkaListener) -> None:
         async with connected(listener) as (other, speaks):
             async with connected(listener) as (reader, writer):
@@ -312,7 +312,7 @@ def test_bytes_that_are_no_request_end_the_connection_and_nothing_else(garbage: 
     asyncio.run(with_listener(use))
 
 
-def test_an_api_versions_request_of_a_version_to_come_is_answered_in_version_0() -> None:
+def test_a_future_api_versions_request_is_answered_in_version_0() -> None:
     async def use(listener: KafkaListener) -> None:
         async with connected(listener) as (reader, writer):
             writer.write(framed(18, 77, 5, b"whatever that will be", flexible=False))
@@ -333,7 +333,7 @@ def test_an_api_versions_request_of_a_version_to_come_is_answered_in_version_0()
     asyncio.run(with_listener(use))
 
 
-def test_more_connections_than_allowed_are_sent_away() -> None:
+def test_connections_above_the_limit_are_rejected() -> None:
     async def use(listener: KafkaListener) -> None:
         async with connected(listener) as (kept, speaks):
             async with connected(listener) as (leaving, writer):
@@ -425,7 +425,7 @@ def writes_without_a_word(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "silent", "uvloop"])
-def test_what_a_client_does_not_read_counts_until_it_does_or_leaves(monkeypatch: pytest.MonkeyPatch, loop: str) -> None:
+def test_unsent_bytes_count_until_the_client_reads_or_disconnects(monkeypatch: pytest.MonkeyPatch, loop: str) -> None:
     if loop == "silent":
         writes_without_a_word(monkeypatch)
 
@@ -462,7 +462,7 @@ def test_what_a_client_does_not_read_counts_until_it_does_or_leaves(monkeypatch:
     run(with_listener(use, KafkaLimits(max_unsent_bytes=1 << 20)))
 
 
-def test_a_librdkafka_that_was_given_much_waits_for_more_and_others_do_not() -> None:
+def test_only_librdkafka_is_paced_after_a_large_fetch() -> None:
     async def use(listener: KafkaListener) -> None:
         async with connected(listener) as (paced, writer), connected(listener) as (other, other_writer):
             writer.write(hello(1, "confluent-kafka-python", "2.16.1-librdkafka-2.16.0"))

@@ -146,7 +146,7 @@ def test_a_group_is_described_as_it_is() -> None:
     simulate(run())
 
 
-def test_a_topic_that_is_gone_has_no_name_to_be_shown_by() -> None:
+def test_a_deleted_topic_is_omitted_from_a_description() -> None:
     async def run() -> None:
         listener = ListenerUnderTest()
         listener.harness.join("m1")
@@ -158,7 +158,7 @@ def test_a_topic_that_is_gone_has_no_name_to_be_shown_by() -> None:
     simulate(run())
 
 
-def test_tools_of_classic_groups_are_told_that_it_is_none() -> None:
+def test_classic_describe_does_not_find_a_consumer_group() -> None:
     async def run() -> None:
         listener = ListenerUnderTest()
         listener.harness.join("m1")
@@ -200,7 +200,7 @@ def test_groups_that_another_broker_coordinates_by_now_are_left_out_of_the_list(
         ("m2", 1, ErrorCode.UNKNOWN_MEMBER_ID),
     ],
 )
-def test_who_reads_offsets_says_who_it_is(member: str | None, epoch: int, code: ErrorCode) -> None:
+def test_offset_fetch_validates_the_member_and_its_epoch(member: str | None, epoch: int, code: ErrorCode) -> None:
     async def run() -> None:
         listener = ListenerUnderTest()
         listener.harness.join("m1")
@@ -224,7 +224,7 @@ def test_features_are_announced_once_there_was_a_controller() -> None:
     assert features(EMPTY_IMAGE).epoch == -1
 
 
-def test_while_groups_are_read_members_hear_only_what_clients_expect() -> None:
+def test_members_get_only_expected_errors_while_groups_load() -> None:
     """aiokafka ends its membership for good when a heartbeat is refused with COORDINATOR_LOAD_IN_PROGRESS."""
 
     async def run() -> None:

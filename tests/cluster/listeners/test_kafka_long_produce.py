@@ -12,7 +12,7 @@ from tests.cluster.replication.replicas import lead, replica
 from tests.storage.batches import batch
 
 
-def test_what_takes_long_is_appended_before_what_comes_after_it() -> None:
+def test_a_slow_produce_is_appended_before_later_ones() -> None:
     """Row 8: the records of a compacted topic are decoded, and that is done in a thread."""
     partition = replica(1)
     partition.log.reconfigure(LogConfig(cleanup_policy="compact"))

@@ -23,7 +23,7 @@ class _Name(str):
     __hash__ = str.__hash__
 
 
-def test_names_that_stand_twice_are_found_in_one_go() -> None:
+def test_duplicate_names_are_found_in_one_pass() -> None:
     """A request of 8 MiB has a million names: each compared with each other would take hours."""
     names = [_Name(f"t{number}") for number in (*range(COUNT), 0)]
     topics = tuple(CreatableTopic(name=name, num_partitions=0) for name in names)

@@ -58,7 +58,7 @@ CLIENT = Client(ANYBODY, VERSION)
 @pytest.mark.parametrize(
     ("members", "turns"), [(1, ["answer"]), (10_000, ["somebody else", "answer", "somebody else"])]
 )
-def test_others_have_their_turns_while_a_long_request_is_read_and_answered(members: int, turns: list[str]) -> None:
+def test_a_large_request_yields_to_other_tasks(members: int, turns: list[str]) -> None:
     wanted = tuple(MemberIdentity(member_id=f"m{each}") for each in range(members))
     frame = memoryview(encode(LeaveGroupRequest(group_id="g", members=wanted), VERSION, True))
     header = RequestHeader(LeaveGroupRequest.API_KEY, VERSION, 1, "c", 0)
@@ -180,9 +180,7 @@ def _looking_for_users(_handler: Any) -> Awaitable[object]:
         (_looking_for_users, 1),
     ],
 )
-def test_others_have_turns_between_things_that_are_refused_at_once(
-    ask: Any, times: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_rejecting_many_items_yields_to_other_tasks(ask: Any, times: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """As if each took as long as one may. times: how often each is passed on its way, which is exact, so that a turn
     more at one place does not hide that there is none at another.
     """

@@ -76,7 +76,7 @@ def test_several_batches_and_those_that_begin_before_the_offset() -> None:
     assert found.next_offset == 1000
 
 
-def test_a_record_longer_than_the_room_comes_alone() -> None:
+def test_a_record_above_the_size_limit_is_returned_alone() -> None:
     data = batch(b"a", b"b" * 5000, b"c")
     answers = read_all(PlainRecords(), data, 1000)
     assert [[each.offset for each in answer.records] for answer in answers] == [[0], [1], [2]]
@@ -85,13 +85,13 @@ def test_a_record_longer_than_the_room_comes_alone() -> None:
     assert nothing.next_offset == 1
 
 
-def test_a_record_longer_than_the_client_takes_is_refused_with_the_way_out() -> None:
+def test_a_record_above_the_client_limit_is_rejected_with_a_remedy() -> None:
     data = batch(b"a", b"b" * (RECORD_BYTES + 1))
     with pytest.raises(RecordExceedsFetchLimitError, match=r"offset 1 of t-0 has 41943.*max_bytes"):
         read_all(PlainRecords(), data, 1000)
 
 
-def test_what_cannot_be_read_is_told_once_it_is_the_first_and_passed() -> None:
+def test_an_unreadable_batch_is_reported_when_it_is_first_and_then_skipped() -> None:
     data = batch(b"a") + rubbish(1, 3) + batch(b"b", first=4)
     before, damage, after = read_all(PlainRecords(), data, 10_000)
     assert [each.value for each in before.records] == [b"a"]
@@ -101,7 +101,7 @@ def test_what_cannot_be_read_is_told_once_it_is_the_first_and_passed() -> None:
     assert [each.value for each in after.records] == [b"b"]
 
 
-def test_the_loop_turns_while_many_records_are_unpacked() -> None:
+def test_unpacking_many_records_does_not_block_the_loop() -> None:
     data = batch(*[b""] * 15_000)
 
     async def run() -> int:
@@ -144,7 +144,7 @@ HEADERS = st.lists(st.tuples(st.text(max_size=300), st.none() | st.binary(max_si
 
 
 @given(st.none() | st.binary(max_size=300), st.none() | st.binary(max_size=300), HEADERS)
-def test_no_record_weighs_more_than_was_reckoned(key: bytes | None, value: bytes | None, headers: list[Header]) -> None:
+def test_no_record_exceeds_its_estimated_size(key: bytes | None, value: bytes | None, headers: list[Header]) -> None:
     data = encode_batch([(2**62, key, value, headers)], base_offset=2**62)
     message = pb.PartitionFetched()
     result = Fetched("t", 0, None, batches=memoryview(data), next_offset=2**62 + 1)

@@ -3,14 +3,14 @@
 from ottla.cluster.listeners.kafka.protocol_error_log import HOSTS_MAX, PAUSE_S, ProtocolErrorLog
 
 
-def test_a_host_gets_a_line_a_minute_that_says_how_much_was_kept_back() -> None:
+def test_a_host_logs_one_line_a_minute_with_the_suppressed_count() -> None:
     complaints = ProtocolErrorLog()
     found = [complaints.due("a", second / 10) for second in range(int(PAUSE_S) * 20)]
     assert [each for each in found if each is not None] == [0, int(PAUSE_S) * 10 - 1]
     assert complaints.due("b", 1.0) == 0
 
 
-def test_it_remembers_so_many_hosts() -> None:
+def test_the_number_of_tracked_hosts_is_bounded() -> None:
     complaints = ProtocolErrorLog()
     for number in range(2 * HOSTS_MAX):
         assert complaints.due(str(number), 0.0) == 0

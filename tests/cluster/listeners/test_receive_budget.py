@@ -15,7 +15,7 @@ class Receiver:
         self.reading = True
 
 
-def test_above_the_limit_one_reads_on_and_the_others_follow_when_it_is_done() -> None:
+def test_above_the_limit_one_connection_reads_at_a_time() -> None:
     budget = ReceiveBudget(100)
     first, second, third = Receiver(), Receiver(), Receiver()
     assert budget.update(first, 90)
@@ -30,7 +30,7 @@ def test_above_the_limit_one_reads_on_and_the_others_follow_when_it_is_done() ->
 
 
 @given(st.lists(st.tuples(st.integers(0, 5), st.integers(0, 80)), max_size=200))
-def test_somebody_who_holds_something_can_always_go_on(changes: list[tuple[int, int]]) -> None:
+def test_one_connection_that_holds_memory_can_always_proceed(changes: list[tuple[int, int]]) -> None:
     budget = ReceiveBudget(100)
     receivers = [Receiver() for _ in range(6)]
     for index, held in changes:

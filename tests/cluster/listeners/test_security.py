@@ -31,7 +31,7 @@ from tests.cluster.served import Served
 CLIENT = Client(ANYBODY, 0)
 
 
-def test_of_all_users_none_and_of_each_that_is_named_that_it_is_not_there() -> None:
+def test_describing_scram_credentials_finds_no_users() -> None:
     for users in (None, ()):
         everybody = DescribeUserScramCredentialsRequest(users=users)
         found = asyncio.run(describe_credentials(CLIENT, everybody))
@@ -41,7 +41,7 @@ def test_of_all_users_none_and_of_each_that_is_named_that_it_is_not_there() -> N
     assert (bob.user, bob.error_code) == ("bob", ErrorCode.RESOURCE_NOT_FOUND)
 
 
-def test_who_asks_for_permissions_hears_that_there_are_none() -> None:
+def test_acl_requests_report_that_security_is_disabled() -> None:
     """User interfaces list them before anything else, and say "broker too old" when nobody answers."""
 
     async def run() -> None:

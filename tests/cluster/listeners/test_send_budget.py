@@ -16,7 +16,7 @@ from tests.callers import ANYBODY
 from tests.clocks import SetClock
 
 
-def test_room_is_what_the_connections_leave_and_never_less_than_none() -> None:
+def test_the_free_budget_is_the_unused_part_and_never_negative() -> None:
     budget = SendBudget(100)
     budget.update("a", 70)
     budget.update("b", 20)
@@ -28,7 +28,7 @@ def test_room_is_what_the_connections_leave_and_never_less_than_none() -> None:
     assert budget.room_bytes == 80
 
 
-def test_a_fetch_is_given_no_more_than_there_is_room() -> None:
+def test_a_fetch_is_limited_to_the_free_budget() -> None:
     given: list[int] = []
 
     class Handler:

@@ -130,7 +130,7 @@ def test_a_call_whose_subscriptions_have_all_ended_ends() -> None:
     assert call.ended_s == 5 + LINGER_S
 
 
-def test_who_leaves_while_an_answer_is_written_gets_all_of_it() -> None:
+def test_a_client_that_leaves_during_a_write_gets_the_whole_response() -> None:
     """gRPC takes a write that is cut short for a bug, and says so in the log."""
 
     class ReadsSlowly(Call):
@@ -153,7 +153,7 @@ def test_who_leaves_while_an_answer_is_written_gets_all_of_it() -> None:
     assert call.ended_s == 2
 
 
-def test_who_subscribes_to_something_else_in_time_is_served_on() -> None:
+def test_a_client_that_resubscribes_in_time_keeps_its_stream() -> None:
     async def story(call: Call) -> None:
         call.say("t")
         await asyncio.sleep(1)
@@ -171,7 +171,7 @@ def test_who_subscribes_to_something_else_in_time_is_served_on() -> None:
     assert call.heard[-1][1].partitions[0].next_offset == 1
 
 
-def test_who_unsubscribes_may_subscribe_again_much_later() -> None:
+def test_a_client_can_resubscribe_long_after_unsubscribing() -> None:
     async def story(call: Call) -> None:
         call.say("t")
         await asyncio.sleep(1)
@@ -181,7 +181,7 @@ def test_who_unsubscribes_may_subscribe_again_much_later() -> None:
     assert play(story).ended_s is None
 
 
-def test_of_many_that_one_commit_calls_few_answer_in_a_round_of_the_loop() -> None:
+def test_streams_woken_by_one_commit_are_spread_over_loop_rounds() -> None:
     """Heartbeats go on in between: 3,000 subscriptions cost a node its lease."""
 
     async def run() -> list[int]:
@@ -210,7 +210,7 @@ def test_of_many_that_one_commit_calls_few_answer_in_a_round_of_the_loop() -> No
     assert max(simulate(run())) <= A_ROUND
 
 
-def test_beyond_what_a_node_can_serve_the_newest_are_told_to_come_later() -> None:
+def test_an_overloaded_node_asks_the_newest_streams_to_retry() -> None:
     async def run() -> None:
         first, second, third = Call(), Call(), Call()
         fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"))

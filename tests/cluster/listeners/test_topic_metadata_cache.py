@@ -45,7 +45,7 @@ def told(
     return read
 
 
-def test_every_version_is_told_as_if_nothing_had_been_kept() -> None:
+def test_cached_and_uncached_responses_match_in_every_version() -> None:
     image = image_of(topic("t", LED, LED))
     to = TopicMetadataCache()
     for version in range(LAST + 1):
@@ -53,7 +53,7 @@ def test_every_version_is_told_as_if_nothing_had_been_kept() -> None:
             assert told(to, image, version=version) == told(TopicMetadataCache(), image, version=version)
 
 
-def test_the_same_is_encoded_once() -> None:
+def test_unchanged_metadata_is_encoded_once() -> None:
     image = image_of(topic("t", LED), topic("u", LED))
     to = TopicMetadataCache()
     found = image.topics_by_name["t"]
@@ -63,14 +63,14 @@ def test_the_same_is_encoded_once() -> None:
     assert to.topic(other, found, LAST, with_operations=False) is first
 
 
-def test_a_new_leader_is_told() -> None:
+def test_a_new_leader_is_reported() -> None:
     to = TopicMetadataCache()
     assert told(to, image_of(topic("t", LED))).partitions[0].leader_id == 1
     moved = replace(LED, leader=2, leader_epoch=5)
     assert told(to, image_of(topic("t", moved))).partitions[0].leader_id == 2
 
 
-def test_a_broker_that_is_away_is_told_although_the_topic_is_the_same() -> None:
+def test_an_offline_broker_is_reported_although_the_topic_is_unchanged() -> None:
     to = TopicMetadataCache()
     image = image_of(topic("t", LED))
     assert told(to, image).partitions[0].offline_replicas == ()
@@ -79,7 +79,7 @@ def test_a_broker_that_is_away_is_told_although_the_topic_is_the_same() -> None:
     assert told(to, image).partitions[0].offline_replicas == ()
 
 
-def test_operations_are_told_to_who_asks() -> None:
+def test_authorized_operations_are_returned_on_request() -> None:
     to = TopicMetadataCache()
     image = image_of(topic("t", LED))
     for _ in range(2):
@@ -88,7 +88,7 @@ def test_operations_are_told_to_who_asks() -> None:
         assert (plain, asked) == (NOT_ASKED, topic_metadata_cache.TOPIC_OPERATIONS)
 
 
-def test_no_more_is_kept_than_allowed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cache_size_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(topic_metadata_cache, "KEPT_MAX", 2)
     image = image_of(*(topic(name, LED) for name in "abcde"))
     to = TopicMetadataCache()

@@ -18,7 +18,7 @@ for text in ('Failed "execute_batch": (1, 2)', "something nobody thought of"):
 """
 
 
-def test_a_client_that_has_gone_is_no_bug_and_everything_else_is() -> None:
+def test_only_client_disconnects_are_not_logged_as_bugs() -> None:
     said = subprocess.run(
         [sys.executable, "-c", SAYS], capture_output=True, text=True, timeout=LIMIT_S, check=True
     ).stderr
@@ -34,7 +34,7 @@ logging.getLogger("ottla").warning("%s: not there", "orders-0")
 """
 
 
-def test_what_apps_have_too_is_a_line_like_any_other() -> None:
+def test_code_shared_with_apps_logs_in_the_node_format() -> None:
     said = subprocess.run(
         [sys.executable, "-c", SHARED], capture_output=True, text=True, timeout=LIMIT_S, check=True
     ).stderr
@@ -57,7 +57,7 @@ warnings.warn("this is old", DeprecationWarning)
 """
 
 
-def test_what_asyncio_and_python_complain_of_are_lines_for_machines_too() -> None:
+def test_asyncio_and_python_warnings_are_logged_as_json() -> None:
     """18 of 37 lines of a JSON log were plain text: a future that nobody had waited for."""
     said = subprocess.run(
         [sys.executable, "-W", "always", "-c", OTHERS], capture_output=True, text=True, timeout=LIMIT_S, check=True
@@ -69,7 +69,7 @@ def test_what_asyncio_and_python_complain_of_are_lines_for_machines_too() -> Non
     assert "this is old" in old["event"]
 
 
-def test_a_node_that_cannot_live_says_so_to_machines_too(tmp_path: Path) -> None:
+def test_a_fatal_node_error_is_logged_as_json(tmp_path: Path) -> None:
     folder = tmp_path / "file"
     folder.touch()
     settings = ("log.format=json", f"log.dir={folder}/data", "listeners=PEER://127.0.0.1:0")

@@ -19,19 +19,19 @@ def _steps(members: Membership, join: JoinQuorum) -> tuple[list[ChangeKind], Mem
     return kinds, members
 
 
-def test_a_lost_folder_is_mended_in_three_changes() -> None:
+def test_a_voter_that_lost_its_folder_is_replaced_in_three_changes() -> None:
     """KIP-853: a voter never changes its folder in one step, or what it had acknowledged would count on."""
     kinds, after = _steps(MEMBERS, LOST)
     assert kinds == [ChangeKind.REMOVE_LOST, ChangeKind.ADD_LEARNER, ChangeKind.PROMOTE]
     assert after.find(3) == Member(3, "c:1", directory_id=b"3'")
 
 
-def test_not_while_the_other_one_is_heard() -> None:
+def test_a_live_voter_is_not_replaced() -> None:
     with pytest.raises(NodeIdTakenError, match="node 3 runs at c:1"):
         next_change(MEMBERS, LOST, silent=False)
 
 
-def test_who_was_taken_out_gets_no_vote_by_itself() -> None:
+def test_a_removed_voter_is_not_promoted_automatically() -> None:
     out = next(change.applied_to(MEMBERS) for change in [next_change(MEMBERS, LOST, silent=True)] if change is not None)
     kept_out = Membership(out.members, (3,))
     kinds, _ = _steps(kept_out, LOST)

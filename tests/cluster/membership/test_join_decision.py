@@ -19,20 +19,20 @@ def heard(*answers: NodeIntroduction) -> Mapping[int, NodeIntroduction]:
     return {each.node_id: each for each in answers}
 
 
-def test_the_lowest_founds_when_all_others_are_new_and_have_the_same_list() -> None:
+def test_the_lowest_node_bootstraps_when_all_are_new_and_have_the_same_list() -> None:
     assert next_step(new(1), heard(new(2), new(3, 3, 2, 1))) == FormCluster()
     assert isinstance(next_step(new(2), heard(new(1), new(3))), KeepAsking)
     assert next_step(new(7, 7), heard()) == FormCluster()
 
 
-def test_nobody_founds_while_one_has_not_answered() -> None:
+def test_no_node_bootstraps_until_all_have_answered() -> None:
     step = next_step(new(1), heard(new(2)))
     assert isinstance(step, KeepAsking)
     assert "waits for node 3" in step.reason
     assert "Start node 3" in step.reason
 
 
-def test_who_hears_of_a_cluster_joins_it() -> None:
+def test_a_node_joins_a_cluster_that_it_discovers() -> None:
     """Also when the other voters are new, or do not answer."""
     assert next_step(new(1), heard(new(2), member(3))) == JoinCluster((3,))
     assert next_step(new(1), heard(member(3, ""))) == JoinCluster((3,)), "it is being founded"
@@ -53,7 +53,7 @@ def test_an_answer_of_another_node_at_that_address_counts_for_nothing() -> None:
         (new(1, cluster_id="A"), (member(2, "B"), new(3)), "those that answer belong to B"),
     ],
 )
-def test_who_waits_says_why(own: NodeIntroduction, answers: tuple[NodeIntroduction, ...], told: str) -> None:
+def test_a_waiting_node_reports_why(own: NodeIntroduction, answers: tuple[NodeIntroduction, ...], told: str) -> None:
     step = next_step(own, heard(*answers))
     assert isinstance(step, KeepAsking)
     assert told in step.reason

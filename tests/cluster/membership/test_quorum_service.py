@@ -64,7 +64,6 @@ class Node:
         self.handler = QuorumService(self, node, PeerRpc(1, node, node), locator, SetClock(), AllowAll())
 
     def find(self, node_id: int) -> Peer:
-        """See AddressBook."""
         return Peer(node_id, f"node{node_id}:9190")
 
     def status(self) -> RaftStatus:
@@ -107,14 +106,14 @@ def test_the_leader_admits_a_node_and_takes_its_new_address() -> None:
     assert [(each.kind, each.node_id) for each in node.changes] == [(ChangeKind.ADD_LEARNER, 5), (ChangeKind.UPDATE, 4)]
 
 
-def test_who_does_not_lead_changes_nothing() -> None:
+def test_a_non_leader_changes_nothing() -> None:
     """R9: a change must be appended by the leader of a term that knows what is committed."""
     node = Node(replace(LEADING, role=Role.FOLLOWER, leader_id=2, followers=()))
     assert node.serve(JoinQuorum(5, "node5:9190", directory_id=b"5", forwarded=True)) == ErrorCode.NOT_CONTROLLER
     assert node.changes == []
 
 
-def test_a_question_is_handed_on_once() -> None:
+def test_a_request_is_forwarded_once() -> None:
     """Two nodes that take each other for the leader would ask each other forever."""
     node = Node(replace(LEADING, role=Role.FOLLOWER, leader_id=2, followers=()))
     assert node.serve(JoinQuorum(5, "node5:9190", directory_id=b"5")) == ErrorCode.BROKER_NOT_AVAILABLE
@@ -148,7 +147,7 @@ def test_only_members_become_voters_or_are_removed() -> None:
     assert [(each.kind, each.node_id) for each in node.changes] == [(ChangeKind.PROMOTE, 4), (ChangeKind.REMOVE, 3)]
 
 
-def test_a_silent_leader_leaves_what_is_known_here() -> None:
+def test_local_state_is_used_when_the_leader_is_silent() -> None:
     node = Node(replace(LEADING, role=Role.FOLLOWER, leader_id=2, followers=()))
     described = simulate(node.handler.describe(ANYBODY))
     assert (described.node_id, described.leader_id) == (1, 2)

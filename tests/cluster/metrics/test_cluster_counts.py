@@ -24,7 +24,7 @@ def broker(node_id: int, *listeners: str, fenced: bool = False) -> BrokerRegistr
     )
 
 
-def test_what_is_wrong_with_partitions_and_nodes() -> None:
+def test_unhealthy_partitions_and_nodes_are_counted() -> None:
     parts = (part(1, 1, 2, 3), part(2, 1, 2, 3), part(3, 1, 3), part(1, 1), part(-1))
     topic = TopicImage("t", ID, dict(enumerate(parts)))
     brokers = (broker(1, "HTTP", "PEER"), broker(2, "PEER"), broker(3, "HTTP_HOST", fenced=True))
@@ -36,7 +36,7 @@ def test_what_is_wrong_with_partitions_and_nodes() -> None:
     )
 
 
-def test_no_topic_can_ask_for_more_in_sync_than_it_has_replicas() -> None:
+def test_min_isr_is_capped_at_the_replica_count() -> None:
     topic = TopicImage("t", ID, {0: part(1, 1, 2, 3)})
     image = MetadataImage(topics_by_id={ID: topic}, topics_by_name={"t": topic})
     assert asyncio.run(count_cluster(image, {"t": 5}.__getitem__)).under_min == 0

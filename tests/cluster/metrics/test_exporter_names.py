@@ -40,7 +40,7 @@ def test_a_groups_lag_by_partition_and_in_sum() -> None:
     assert 'kafka_consumergroup_lag{consumergroup="g\\"1",topic="t",partition="2"}' not in found
 
 
-def test_thousands_of_partitions_are_told_by_topic() -> None:
+def test_thousands_of_partitions_are_reported_per_topic() -> None:
     """The scrape must not be the outage, and the sums of the boards stay right."""
     found = text(facts(10_000))
     assert '\nkafka_topic_partition_current_offset{topic="t"} 100000\n' in found

@@ -22,7 +22,7 @@ def test_a_counter_in_both_formats() -> None:
     assert found.endswith("\n# EOF\n")
 
 
-def test_a_kind_that_does_not_fit_its_name_is_left_open() -> None:
+def test_a_metric_whose_type_does_not_fit_its_name_is_untyped() -> None:
     family = one("lag_sum", MetricKind.ANY, "Records.", 3)
     assert "# TYPE lag_sum untyped\n" in text(family)
     assert "# TYPE lag_sum unknown\n" in text(family, openmetrics=True)
@@ -36,7 +36,7 @@ def test_a_family_without_series_is_not_mentioned() -> None:
     assert "empty" not in text(Family("empty", MetricKind.GAUGE, "Nothing.", ()))
 
 
-def test_what_is_too_much_is_dropped_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_excess_series_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(exposition, "SERIES_MAX", 10)
     found = text(
         Family("many", MetricKind.GAUGE, "Many.", (Sample(labels(n=n), n) for n in range(17))),
@@ -46,7 +46,7 @@ def test_what_is_too_much_is_dropped_and_counted(monkeypatch: pytest.MonkeyPatch
     assert "\nottla_metrics_dropped_series 8\n" in found
 
 
-def test_others_get_a_turn_meanwhile() -> None:
+def test_rendering_yields_to_other_tasks() -> None:
     """10,000 series take 40 turns of the loop; in one they would hold up every client."""
 
     async def run() -> None:

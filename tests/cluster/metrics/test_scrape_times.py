@@ -39,7 +39,7 @@ class Scraped:
 
 
 @pytest.mark.parametrize("scraped", [{1, 2, 3}, {3, 4, 5}, {5}, {2, 4}])
-def test_one_of_those_that_are_scraped_answers(scraped: set[int]) -> None:
+def test_only_one_scraped_node_reports_the_cluster(scraped: set[int]) -> None:
     for seed in range(50):
         cluster = Scraped(seed, {1, 2, 3, 4, 5}, scraped)
         assert len(cluster.interval()) <= 1
@@ -48,7 +48,7 @@ def test_one_of_those_that_are_scraped_answers(scraped: set[int]) -> None:
             assert cluster.interval() == [min(scraped)]
 
 
-def test_the_next_answers_at_once_for_one_that_is_dead() -> None:
+def test_the_next_node_takes_over_at_once_from_a_dead_one() -> None:
     for seed in range(50):
         cluster = Scraped(seed, {1, 2, 3}, {1, 2, 3})
         for _ in range(3):
@@ -57,7 +57,7 @@ def test_the_next_answers_at_once_for_one_that_is_dead() -> None:
         assert cluster.interval() == [2]
 
 
-def test_the_next_answers_for_one_that_is_not_scraped_any_more() -> None:
+def test_the_next_node_takes_over_from_one_that_is_no_longer_scraped() -> None:
     for seed in range(50):
         cluster = Scraped(seed, {1, 2, 3}, {1, 2, 3})
         for _ in range(3):

@@ -96,7 +96,7 @@ def test_a_node_asks_the_controller_before_it_says_that_a_topic_is_not_there() -
     run(work)
 
 
-def test_what_there_is_not_is_named() -> None:
+def test_the_error_names_the_missing_topic_or_partition() -> None:
     async def work(cluster: SimCluster) -> None:
         broker = broker_of(cluster, 1)
         with pytest.raises(UnknownTopicOrPartitionError, match="there is no topic 'other'"):
@@ -107,7 +107,7 @@ def test_what_there_is_not_is_named() -> None:
     run(work)
 
 
-def test_a_namesake_is_not_the_topic_that_was_asked_for() -> None:
+def test_a_topic_with_the_same_name_but_another_id_is_not_served() -> None:
     """I8, KAFKA-12257: the image knows the new topic before its replica is made, the old one's may still be here."""
 
     async def work(cluster: SimCluster) -> None:
@@ -138,7 +138,7 @@ def test_a_leader_without_its_log_does_not_send_clients_to_itself() -> None:
     run(work)
 
 
-def test_only_the_incarnation_that_lives_and_stays_may_join_an_isr() -> None:
+def test_only_a_live_incarnation_that_is_not_stopping_may_join_an_isr() -> None:
     """KIP-841, KIP-903."""
 
     async def work(cluster: SimCluster) -> None:
@@ -175,7 +175,7 @@ def test_a_broker_that_leaves_leads_nothing_and_hands_the_quorum_over() -> None:
     run(work)
 
 
-def test_who_leads_the_quorum_hands_it_to_nobody_when_all_others_are_gone() -> None:
+def test_the_last_live_node_does_not_transfer_quorum_leadership() -> None:
     """A whole cluster that is stopped at once: the last one does not wait for an heir."""
 
     async def work(cluster: SimCluster) -> None:
@@ -210,7 +210,7 @@ def test_a_broker_acts_on_metadata_that_know_its_own_registration() -> None:
 
 
 @pytest.mark.parametrize("peaceful", [True, False])
-def test_every_life_is_another_incarnation_on_the_same_disk(peaceful: bool) -> None:
+def test_each_restart_is_a_new_incarnation_on_the_same_disk(peaceful: bool) -> None:
     """KIP-903; KIP-966: the controller must be told how the last life ended, and that the disk is the one it knows."""
 
     async def work(cluster: SimCluster) -> None:
@@ -235,7 +235,7 @@ def test_every_life_is_another_incarnation_on_the_same_disk(peaceful: bool) -> N
     run(work)
 
 
-def test_the_end_of_a_life_saves_what_is_committed() -> None:
+def test_shutdown_saves_the_high_watermarks() -> None:
     """I6."""
 
     async def work(cluster: SimCluster) -> None:

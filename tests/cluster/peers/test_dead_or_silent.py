@@ -61,7 +61,7 @@ def run(world: World, work: Callable[[World], Awaitable[None]]) -> None:
     simulate(running())
 
 
-def test_nobody_at_the_address_means_dead() -> None:
+def test_a_peer_that_does_not_listen_is_dead() -> None:
     async def work(world: World) -> None:
         await until(lambda: world.died, 1.0, "the word")
         assert world.links.dead == {2}
@@ -71,7 +71,7 @@ def test_nobody_at_the_address_means_dead() -> None:
     run(World(Probe.DEAD), work)
 
 
-def test_silence_proves_nothing() -> None:
+def test_a_silent_peer_is_not_declared_dead() -> None:
     """A paused or cut off peer has its lease; to call it dead would fence brokers on every hiccup of the network."""
 
     async def work(world: World) -> None:
@@ -82,7 +82,7 @@ def test_silence_proves_nothing() -> None:
     run(World(Probe.SILENT), work)
 
 
-def test_who_speaks_lives() -> None:
+def test_a_peer_that_responds_is_alive() -> None:
     """Whatever the last probe found: a restarted peer calls before it is probed again."""
 
     async def work(world: World) -> None:

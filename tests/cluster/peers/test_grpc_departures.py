@@ -11,7 +11,7 @@ class Something:
     """What a call has made."""
 
 
-def test_who_leaves_leaves_nothing_to_the_garbage_collector() -> None:
+def test_a_cancelled_call_leaves_no_reference_cycles() -> None:
     """When thousands leave at once, everybody would wait for it."""
     made: list[weakref.ref[Something]] = []
 

@@ -65,7 +65,7 @@ def test_a_stream_tells_where_the_node_that_opened_it_is_reached() -> None:
     asyncio.run(run())
 
 
-def test_a_stream_whose_channel_is_closed_by_somebody_else_is_a_peer_that_is_gone() -> None:
+def test_an_externally_closed_channel_counts_as_a_lost_peer() -> None:
     """grpc.aio cancels what is open on a channel that is closed; the reader's task must hear of it, not end."""
 
     async def run() -> None:

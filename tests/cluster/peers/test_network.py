@@ -10,7 +10,7 @@ def test_the_right_node_of_the_same_or_a_not_yet_known_cluster_is_welcome(ours: 
     assert check_greeting(Greeting(2, 1, theirs), 1, ours) is None
 
 
-def test_a_caller_who_means_another_node_is_refused() -> None:
+def test_a_call_addressed_to_another_node_is_rejected() -> None:
     """An address that meanwhile belongs to somebody else must not get the old one's messages."""
     refusal = check_greeting(Greeting(2, 3, "c"), 1, "c")
     assert refusal is not None

@@ -151,7 +151,7 @@ def _broken_after_asking(network: _Asked, listens: Probe) -> tuple[frozenset[int
         (9.0, Probe.DEAD, {2}, {2}),
     ],
 )
-def test_a_peer_that_says_nothing_when_it_is_asked_is_doubted(
+def test_a_peer_that_ignores_a_probe_is_suspected(
     answers_s: float | None, listens: Probe, at_once: AbstractSet[int], later: AbstractSet[int]
 ) -> None:
     """A dying process may still be connected to, and a busy one may be slow: only a break is a reason for doubt."""
@@ -172,7 +172,7 @@ class _Breaking(_Asked):
         raise PeerGoneError("connection reset")
 
 
-def test_two_who_ask_for_a_heartbeat_at_once_wait_for_the_same_one() -> None:
+def test_concurrent_probes_wait_for_the_same_heartbeat() -> None:
     """A producer and a consumer see their leader die at the same moment: the second was told that it leads."""
 
     async def run() -> None:
@@ -188,7 +188,7 @@ def test_two_who_ask_for_a_heartbeat_at_once_wait_for_the_same_one() -> None:
     simulate(run())
 
 
-def test_what_a_peer_said_before_is_no_heartbeat() -> None:
+def test_an_earlier_message_does_not_count_as_a_heartbeat() -> None:
     """It was asked for somebody else, and died a moment later: a librdkafka client was told that it leads."""
 
     async def run() -> None:
@@ -203,7 +203,7 @@ def test_what_a_peer_said_before_is_no_heartbeat() -> None:
     simulate(run())
 
 
-def test_many_who_ask_a_slow_peer_wait_for_one_answer() -> None:
+def test_concurrent_probes_of_a_slow_peer_share_one_response() -> None:
     async def run() -> float:
         async with _linked(_Asked(0.04)) as links:
             loop = asyncio.get_running_loop()
@@ -214,7 +214,7 @@ def test_many_who_ask_a_slow_peer_wait_for_one_answer() -> None:
     assert simulate(run()) < 0.05
 
 
-def test_who_gives_up_asking_leaves_it_to_the_next() -> None:
+def test_the_next_caller_takes_over_a_cancelled_probe() -> None:
     async def run() -> None:
         network = _Breaking()
         async with _linked(network) as links, asyncio.TaskGroup() as tasks:

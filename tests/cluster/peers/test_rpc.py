@@ -20,7 +20,6 @@ class Halving:
     """Knows the half of an even number."""
 
     async def handle_rpc(self, question: int) -> int:
-        """See Part."""
         if question % 2:
             raise NotCaughtUpError(f"{question} is odd")
         return question // 2
@@ -34,11 +33,9 @@ class Wires:
         self.garbles = self.refuses = False
 
     def find(self, node_id: int) -> Peer | None:
-        """See AddressBook."""
         return Peer(node_id, "") if node_id in self.nodes else None
 
     async def call(self, peer: Peer, method: str, request: bytes, _timeout_s: float, traffic: Traffic) -> bytes:
-        """See PeerNetwork."""
         assert traffic is Traffic.CLIENTS
         if self.refuses:
             raise PeerRefusedError("of another cluster")
@@ -70,7 +67,7 @@ def test_every_node_answers_and_refuses_alike(endpoint: RpcEndpoint[int, int], n
     assert refusal.value.retriable
 
 
-def test_who_cannot_be_asked_has_gone(wires: Wires, endpoint: RpcEndpoint[int, int]) -> None:
+def test_an_unreachable_node_counts_as_gone(wires: Wires, endpoint: RpcEndpoint[int, int]) -> None:
     for node_id, reason in ((-1, "no leader"), (3, "no address")):
         with pytest.raises(PeerGoneError, match=reason):
             simulate(endpoint.ask(node_id, 6, 1.0))
@@ -96,11 +93,9 @@ class Targets:
         self.nodes = list(nodes)
 
     async def find(self, _: int) -> int:
-        """See RpcTarget."""
         return self.nodes.pop(0) if len(self.nodes) > 1 else self.nodes[0]
 
     def describe(self, question: int) -> str:
-        """See RpcTarget."""
         return f"the node that halves {question}"
 
 
@@ -124,7 +119,6 @@ class SlowTarget(Targets):
     """Takes a while to find the node."""
 
     async def find(self, question: int) -> int:
-        """See RpcTarget."""
         await asyncio.sleep(3)
         return await super().find(question)
 
@@ -140,7 +134,6 @@ class Sleeping:
     """A node that does not answer."""
 
     async def handle_rpc(self, _: int) -> int:
-        """See RpcHandler."""
         await asyncio.sleep(60)
         return 0
 

@@ -60,11 +60,9 @@ class Harness:
         yield here
 
     def find(self, node_id: int) -> Peer:
-        """See AddressBook."""
         return Peer(node_id, f"node{node_id}:9190")
 
     def eligible(self, node_id: int, _broker_epoch: int) -> bool:
-        """See IsrController."""
         return node_id not in self.unfit
 
     async def propose(self, proposals: list[WantedIsr]) -> list[IsrAnswer]:

@@ -108,9 +108,7 @@ class Led:
         self.stuck: list[Partition] = []
 
     def consider_join(self, partition: Partition) -> None:
-        """See leader_session.Led."""
         self.caught_up.append(partition)
 
     def consider_leave(self, partition: Partition) -> None:
-        """See leader_session.Led."""
         self.stuck.append(partition)

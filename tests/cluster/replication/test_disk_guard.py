@@ -11,7 +11,7 @@ from ottla.storage.errors import DiskFullError
 from tests.cluster.replication.replicas import append, disk, lead, replica
 
 
-def test_below_the_reserve_nothing_is_appended_and_it_ends_by_itself() -> None:
+def test_appends_pause_while_free_space_is_below_the_reserve() -> None:
     async def run() -> None:
         small = disk()
         guard = DiskGuard(small, reserve_bytes=1000)

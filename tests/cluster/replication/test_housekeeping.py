@@ -61,7 +61,7 @@ def values(partition: Partition) -> list[bytes | None]:
     return found
 
 
-def test_old_segments_go() -> None:
+def test_old_segments_are_deleted() -> None:
     partition = filled(retention_ms=HOUR_MS)
     harness, _ = keeper(partition, now_ms=NOW_MS + 2 * HOUR_MS)
     simulate(look_after(harness))
@@ -89,7 +89,7 @@ def test_a_compacted_topic_keeps_the_newest_of_each_key() -> None:
 
 
 @pytest.mark.parametrize("policy", ["delete", "compact"])
-def test_what_is_not_committed_is_left_alone(policy: str) -> None:
+def test_uncommitted_records_are_left_alone(policy: str) -> None:
     """I6: a follower may still need it, and the record that it stands for may be cut away again."""
     partition = filled(cleanup_policy=policy, min_cleanable_dirty_ratio=0.0, retention_ms=HOUR_MS)
     partition.role.high_watermark = 3
@@ -107,7 +107,7 @@ def test_closed_segments_are_settled_so_that_a_start_need_not_read_them() -> Non
 
 
 @pytest.mark.parametrize(("threads", "together"), [(1, 1), (2, 2), (9, 3)])
-def test_so_many_logs_are_worked_on_at_a_time(threads: int, together: int) -> None:
+def test_the_number_of_logs_cleaned_at_once_is_bounded(threads: int, together: int) -> None:
     """`log.cleaner.threads`."""
     busy = most = 0
 
@@ -165,7 +165,7 @@ def test_a_replica_that_goes_away_meanwhile_disturbs_nothing(steps: int) -> None
     simulate(run())
 
 
-def test_all_partitions_together_remember_so_many_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_request_ids_are_bounded_across_all_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(housekeeping, "REQUESTS_MAX", 20)
     monkeypatch.setattr(request_ids, "CHAPTER_MAX", 5)
     partitions = [replica(1, index) for index in range(3)]

@@ -63,7 +63,7 @@ def test_a_proposal_that_was_taken_stays_in_flight_until_the_metadata_says_so() 
     after(controller, 1, check)
 
 
-def test_silence_proves_nothing_and_is_asked_again() -> None:
+def test_an_unanswered_proposal_is_retried() -> None:
     controller = Controller(None, None)
 
     def check(partition: Partition) -> None:
@@ -73,7 +73,7 @@ def test_silence_proves_nothing_and_is_asked_again() -> None:
     after(controller, 3, check)
 
 
-def test_what_cannot_be_false_alone_stays_in_flight() -> None:
+def test_a_proposal_stays_in_flight_after_an_ambiguous_error() -> None:
     """These answers may mean that an earlier sending was taken."""
     for code in (ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.NOT_CONTROLLER):
         after(Controller(code), 1, lambda partition: _in_flight(partition, True))
@@ -82,7 +82,7 @@ def test_what_cannot_be_false_alone_stays_in_flight() -> None:
 @pytest.mark.parametrize(
     "code", [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.NOT_CONTROLLER]
 )
-def test_what_is_refused_for_newer_metadata_is_asked_again_until_they_come(code: ErrorCode) -> None:
+def test_a_stale_proposal_is_retried_until_newer_metadata_arrives(code: ErrorCode) -> None:
     """They may be a change that is never committed: then nothing else would ever end what is in flight."""
 
     async def run() -> None:
@@ -108,11 +108,11 @@ def test_what_is_refused_for_newer_metadata_is_asked_again_until_they_come(code:
     simulate(run())
 
 
-def test_the_definite_refusal_of_the_only_sending_ends_it() -> None:
+def test_a_definite_rejection_of_the_only_attempt_ends_a_proposal() -> None:
     after(Controller(ErrorCode.INELIGIBLE_REPLICA), 1, lambda partition: _in_flight(partition, False))
 
 
-def test_a_refusal_after_silence_is_answered_with_a_withdrawal() -> None:
+def test_a_proposal_rejected_after_a_timeout_is_withdrawn() -> None:
     """The first sending may still be on its way: only a newer partition epoch makes it come too late."""
     controller = Controller(None, ErrorCode.INELIGIBLE_REPLICA)
 
@@ -123,7 +123,7 @@ def test_a_refusal_after_silence_is_answered_with_a_withdrawal() -> None:
     after(controller, 3, check)
 
 
-def test_a_refused_joiner_is_proposed_again_after_a_rest() -> None:
+def test_a_rejected_join_is_proposed_again_after_a_backoff() -> None:
     """What made it unfit needs time to go; without a rest leader and controller would talk of nothing else."""
 
     async def run() -> None:
@@ -198,7 +198,7 @@ def test_thousands_of_refused_joiners_are_proposed_again_a_few_at_a_time() -> No
     simulate(run())
 
 
-def test_a_refusal_of_what_a_replica_was_before_it_left_does_not_rest_its_successor() -> None:
+def test_a_new_replica_does_not_inherit_the_backoff_of_the_old_one() -> None:
     """It may be assigned here again at once, and its follower says only once that it has caught up."""
 
     async def run() -> None:

@@ -23,7 +23,7 @@ def subscription(number: int, *, epoch: int = 1, index: int = 0, offset: int = 0
     return Subscribe(number, TOPIC_ID, index, epoch, offset, -1, offset)
 
 
-def test_whoever_catches_up_is_told_of() -> None:
+def test_a_caught_up_follower_is_reported() -> None:
     """Joining the ISR begins here."""
 
     async def run() -> None:
@@ -166,7 +166,7 @@ def test_garbage_ends_the_leaders_session_and_nothing_else(garbage: bytes) -> No
     simulate(run())
 
 
-def test_a_leader_that_is_none_any_more_says_so() -> None:
+def test_a_former_leader_notifies_its_followers() -> None:
     async def run() -> None:
         leader = replica(1)
         lead(leader, 1)

@@ -62,7 +62,7 @@ def test_a_leader_epoch_is_in_the_log_before_its_first_record() -> None:
     assert partition.log.latest_epoch == 3
 
 
-def test_a_waiter_is_done_when_leader_and_follower_are_durable() -> None:
+def test_a_wait_completes_when_leader_and_follower_have_synced() -> None:
     async def run() -> None:
         partition = replica(1)
         lead(partition, 1)
@@ -78,7 +78,7 @@ def test_a_waiter_is_done_when_leader_and_follower_are_durable() -> None:
 
 
 @pytest.mark.parametrize("again", [False, True])
-def test_a_waiter_is_never_done_by_another_epoch(again: bool) -> None:
+def test_another_epoch_never_completes_a_wait(again: bool) -> None:
     """KAFKA-20634: the offset may be reached by other records, even when this node leads again."""
 
     async def run() -> None:
@@ -130,7 +130,7 @@ def test_a_change_of_roles_keeps_the_high_watermark() -> None:
     assert partition.high_watermark == 1
 
 
-def test_what_is_cut_away_is_not_called_committed() -> None:
+def test_truncated_records_are_not_reported_as_committed() -> None:
     """I6: after an unclean election the leader may not have what was committed here."""
     partition = replica(1)
     lead(partition, 1)
@@ -145,7 +145,7 @@ def test_what_is_cut_away_is_not_called_committed() -> None:
     assert partition.high_watermark == 10
 
 
-def test_an_append_counts_who_was_caught_up_until_then() -> None:
+def test_an_append_after_idle_time_does_not_make_followers_lag() -> None:
     """After a silence a follower must not be called lagging because of records that it cannot have yet."""
     partition = replica(1)
     state = lead(partition, 1)
@@ -182,7 +182,7 @@ def test_a_waiter_of_a_closed_or_broken_replica_is_told() -> None:
     simulate(run())
 
 
-def test_a_duplicate_waits_for_the_first_sending() -> None:
+def test_a_duplicate_waits_for_the_original() -> None:
     """G4: the retry of an unacknowledged batch is not appended, and not acknowledged before the batch is."""
 
     async def run() -> None:
@@ -258,7 +258,7 @@ def test_a_full_disk_is_no_reason_to_go_offline() -> None:
     assert put(partition, batch()).base_offset == 1
 
 
-def test_what_was_refused_for_want_of_replicas_comes_before_what_was_sent_after_it() -> None:
+def test_a_batch_rejected_for_too_few_replicas_is_not_overtaken() -> None:
     """A new producer has two batches on their way while the ISR shrinks and grows again."""
     partition = replica(1)
     lead(partition, 1, isr=(1,))

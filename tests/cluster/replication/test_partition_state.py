@@ -42,7 +42,7 @@ def test_the_high_watermark_is_the_smallest_durable_end_of_the_isr() -> None:
     assert state.high_watermark == 5
 
 
-def test_a_member_without_room_leaves_at_once_as_long_as_enough_are_left() -> None:
+def test_a_replica_with_a_full_disk_leaves_the_isr_if_enough_remain() -> None:
     state = leader(min_isr=2)
     assert state.without_room(frozenset()) == frozenset()
     state.follower_has_room(2, room=False)
@@ -105,7 +105,7 @@ def test_a_member_proposed_for_removal_counts_until_it_is_gone() -> None:
     assert state.high_watermark == 11
 
 
-def test_an_ack_that_comes_late_takes_nothing_back() -> None:
+def test_a_late_ack_does_not_undo_progress() -> None:
     """An old stream may bring it after a new one has brought more."""
     state = leader(isr=(1, 2), end=10)
     ack(state, 3, 10)
@@ -147,14 +147,14 @@ def test_a_rebooted_follower_begins_again() -> None:
     assert state.may_join(anyone) is None
 
 
-def test_an_earlier_life_is_not_heard_any_more() -> None:
+def test_an_earlier_incarnation_is_ignored() -> None:
     state = leader(isr=(1, 2), end=10)
     state.follower_acked(3, 2, log_end_offset=10, broker_epoch=31, now_ms=0)
     ack(state, 3, 10)
     assert state.may_join(anyone) is None
 
 
-def test_who_speaks_before_the_leader_knows_of_its_assignment_joins_without_another_word() -> None:
+def test_a_follower_that_acks_before_its_assignment_joins_without_another_ack() -> None:
     """An addition does not begin a leader epoch, and while nothing is appended a follower speaks only once."""
     state = leader(isr=(1, 2), end=10)
     state.follower_acked(4, 10, log_end_offset=10, broker_epoch=40, now_ms=0)
@@ -164,7 +164,7 @@ def test_who_speaks_before_the_leader_knows_of_its_assignment_joins_without_anot
     assert state.propose_join(4) == {1: -1, 2: -1, 4: 40}
 
 
-def test_who_spoke_before_the_leader_knew_of_its_assignment_has_the_full_lag_time() -> None:
+def test_a_follower_that_acks_before_its_assignment_gets_the_full_lag_time() -> None:
     """It may join with the high watermark alone, and is not to be taken out again at once."""
     state = leader(isr=(1, 2), end=10)
     state.flushed(100)
@@ -174,7 +174,7 @@ def test_who_spoke_before_the_leader_knew_of_its_assignment_has_the_full_lag_tim
     assert 4 in state.lagging(100, 10_000, 60_001)
 
 
-def test_the_high_watermark_stands_below_min_isr() -> None:
+def test_the_high_watermark_does_not_advance_below_min_isr() -> None:
     """KIP-966, I4: what the last one standing alone holds would be lost with it."""
     state = leader(isr=(1,), end=0)
     assert not state.flushed(10)
@@ -268,9 +268,7 @@ STEPS = st.lists(
 
 
 @given(steps=STEPS, min_isr=st.integers(1, 3))
-def test_whatever_happens_the_high_watermark_is_on_every_possible_isr(
-    steps: list[tuple[str, int, int]], min_isr: int
-) -> None:
+def test_every_possible_isr_always_has_the_high_watermark(steps: list[tuple[str, int, int]], min_isr: int) -> None:
     """I3 (ReplicationQuorumSuperset): on all of the committed and all of the proposed ISR, and never goes back."""
     state = leader(min_isr=min_isr)
     ends = {1: 0, 2: 0, 3: 0}

@@ -29,18 +29,18 @@ def among(*nodes: int) -> Callable[[int], bool]:
     return nodes.__contains__
 
 
-def test_the_replica_of_the_same_rack_that_is_furthest() -> None:
+def test_the_most_advanced_replica_in_the_rack_is_chosen() -> None:
     state = leader((2, 5), (3, 8), (4, 9))
     assert nearest_replica(state, 4, 0, among(2, 3)) == 3
     assert nearest_replica(state, 4, 0, among(2)) == 2
     assert nearest_replica(leader((2, 8), (3, 8)), 4, 0, among(2, 3)) == 3
 
 
-def test_nobody_is_sent_away_from_a_leader_of_the_same_rack() -> None:
+def test_a_leader_in_the_same_rack_does_not_redirect() -> None:
     assert nearest_replica(leader((2, 10)), 0, 0, among(1, 2)) is None
 
 
-def test_nobody_is_sent_where_nothing_is_near() -> None:
+def test_there_is_no_redirect_without_a_replica_in_the_rack() -> None:
     assert nearest_replica(leader((2, 10)), 0, 0, among()) is None
     assert nearest_replica(leader((2, 10)), 0, 0, among(9)) is None
 
@@ -53,6 +53,6 @@ def test_a_replica_that_lacks_the_offset_or_is_out_of_sync_serves_nobody() -> No
     assert nearest_replica(leader((2, 10), isr=(1, 3)), 0, 0, among(2)) is None
 
 
-def test_an_offset_before_the_log_is_for_the_leader_to_judge() -> None:
+def test_the_leader_handles_offsets_before_the_log_start() -> None:
     assert nearest_replica(leader((2, 10)), 2, 3, among(2)) is None
     assert nearest_replica(leader((2, 10)), -1, 0, among(2)) is None

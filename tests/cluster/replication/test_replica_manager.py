@@ -125,7 +125,7 @@ def test_a_new_leader_alone_in_its_isr_commits_what_is_durable() -> None:
     run(work)
 
 
-def test_a_leader_that_gives_way_to_another_is_left() -> None:
+def test_a_follower_unsubscribes_from_a_replaced_leader() -> None:
     """I1: its stream may live on for long, and bring what the new leader never had."""
 
     async def work(harness: Harness) -> None:
@@ -161,7 +161,7 @@ def test_a_follower_knows_which_partitions_of_a_leader_get_records() -> None:
     run(work)
 
 
-def test_who_leads_follows_nobody() -> None:
+def test_a_new_leader_stops_following() -> None:
     async def work(harness: Harness) -> None:
         partition = await harness.have()
         harness.manager.follow(T0, led_by(2, 1))
@@ -282,7 +282,7 @@ def test_a_failed_sync_takes_the_replica_offline_until_a_restart() -> None:
     run(work)
 
 
-def test_a_removed_replica_leaves_nothing_that_a_namesake_could_find() -> None:
+def test_a_removed_replica_leaves_nothing_for_a_recreated_topic() -> None:
     """I8, KAFKA-12257."""
 
     async def work(harness: Harness) -> None:
@@ -296,7 +296,7 @@ def test_a_removed_replica_leaves_nothing_that_a_namesake_could_find() -> None:
     run(work)
 
 
-def test_a_follower_with_nothing_to_say_says_so() -> None:
+def test_an_idle_follower_sends_heartbeats() -> None:
     """Row 15: on a connection that is cut, only what was sent and not confirmed tells that it is."""
 
     async def work(harness: Harness) -> None:
@@ -331,7 +331,7 @@ def test_a_changed_min_isr_counts_at_once() -> None:
     run(work)
 
 
-def test_a_smaller_isr_answers_those_who_waited_for_the_larger() -> None:
+def test_an_isr_shrink_completes_waiting_requests() -> None:
     async def work(harness: Harness) -> None:
         await harness.have()
         harness.manager.lead(T0, led_by(1, 1), 1)

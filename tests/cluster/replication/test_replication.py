@@ -111,7 +111,7 @@ def test_a_broker_that_registers_again_is_known_by_its_new_epoch() -> None:
     simulate(run())
 
 
-def test_what_the_leader_appends_arrives_and_is_committed() -> None:
+def test_appended_records_are_replicated_and_committed() -> None:
     async def run() -> None:
         pair = Pair([replica(1)], [replica(2)])
         lead(pair.leaders[0], 1)
@@ -146,7 +146,7 @@ def test_a_tail_that_the_new_leader_never_had_is_cut() -> None:
     simulate(run())
 
 
-def test_not_a_record_more_than_needed_is_cut() -> None:
+def test_truncation_removes_no_more_than_needed() -> None:
     """KIP-101: below the leader's answer all may be acknowledged, whatever high watermark the follower has heard of.
 
     It is in the ISR: if the leader dies before the cut records have come again, it is elected without them.
@@ -160,7 +160,7 @@ def test_not_a_record_more_than_needed_is_cut() -> None:
     assert _common_end(follower, 1, 2) == 2
 
 
-def test_of_an_epoch_that_only_the_leader_knows_nothing_is_kept() -> None:
+def test_a_follower_truncates_at_an_epoch_that_only_the_leader_knows() -> None:
     """KIP-279: its end says where the leader went on; ours, of the epoch before, where we left it."""
     follower = replica(2)
     for epoch, value in ((0, b"a"), (2, b"b"), (2, b"c")):
@@ -170,7 +170,7 @@ def test_of_an_epoch_that_only_the_leader_knows_nothing_is_kept() -> None:
     assert _common_end(follower, 1, 2) == 1
 
 
-def test_logs_that_parted_twice_find_their_common_part() -> None:
+def test_logs_that_diverged_twice_find_their_common_prefix() -> None:
     """KIP-279: the leader's largest epoch not above the follower's, again and again."""
 
     async def run() -> None:
@@ -289,7 +289,7 @@ def test_a_replica_knows_the_producers_of_records_that_are_deleted(deleted: int)
     simulate(run())
 
 
-def test_deleted_records_are_told_without_new_ones() -> None:
+def test_a_new_log_start_is_replicated_without_new_records() -> None:
     async def run() -> None:
         pair = Pair([replica(1)], [replica(2)])
         leader, follower = pair.leaders[0], pair.followers[0]
@@ -385,7 +385,7 @@ def test_many_partitions_share_a_frame_and_all_arrive() -> None:
     simulate(run())
 
 
-def test_what_cannot_be_sent_of_one_partition_holds_no_other_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_partition_that_cannot_be_sent_does_not_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """A release before took batches that no stream between nodes carries."""
 
     async def run() -> None:
@@ -413,7 +413,7 @@ def test_what_cannot_be_sent_of_one_partition_holds_no_other_back(monkeypatch: p
     simulate(run())
 
 
-def test_who_has_much_to_read_before_a_cut_holds_no_other_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slow_truncation_does_not_block_other_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
     """The producers of a gigabyte of records must be known first."""
     may_cut, facts_for_truncation = asyncio.Event(), PartitionLog.facts_for_truncation
 
@@ -443,7 +443,7 @@ def test_who_has_much_to_read_before_a_cut_holds_no_other_back(monkeypatch: pyte
     simulate(run())
 
 
-def test_a_follower_that_appends_is_sent_on_beyond_the_window() -> None:
+def test_the_send_window_advances_as_a_follower_appends() -> None:
     async def run() -> None:
         pair = Pair([replica(1)], [replica(2)])
         lead(pair.leaders[0], 1)

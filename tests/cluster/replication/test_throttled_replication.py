@@ -56,7 +56,7 @@ def test_a_listed_replica_catches_up_at_its_rate(side: str) -> None:
 
 
 @pytest.mark.parametrize("side", ["leader", "follower", "both"])
-def test_who_is_in_sync_is_never_slowed(side: str) -> None:
+def test_an_in_sync_replica_is_never_throttled(side: str) -> None:
     """The high watermark waits for it: it would leave the ISR, and producers would wait."""
 
     async def run() -> None:
@@ -100,7 +100,7 @@ def test_a_changed_limit_holds_at_once(side: str) -> None:
 
 
 @pytest.mark.parametrize("side", ["leader", "follower"])
-def test_who_waits_for_a_low_limit_does_not_wait_for_it_after_it_was_raised(side: str) -> None:
+def test_raising_the_limit_wakes_a_throttled_replica(side: str) -> None:
     async def run() -> None:
         pair = _behind()
         for each in _quotas(pair, side):

@@ -52,7 +52,6 @@ class Nobody:
         self.asked: list[tuple[Operation, Resource]] = []
 
     def authorize(self, caller: Caller, operation: Operation, resource: Resource) -> None:
-        """See Authorizer."""
         self.asked.append((operation, resource))
         raise AuthorizationError(caller, operation, resource)
 
@@ -151,7 +150,7 @@ def _heartbeat(nobody: Nobody) -> Awaitable[object]:
         (_raised(lambda nobody: _quorum(nobody).transfer(ANYBODY, 2)), Operation.ALTER, CLUSTER),
     ],
 )
-def test_who_may_not_is_refused_before_anything_is_looked_at(
+def test_an_unauthorized_caller_is_rejected_before_any_lookup(
     ask: Callable[[Nobody], Awaitable[OttlaError | None]], operation: Operation, resource: Resource
 ) -> None:
     """There is nothing behind these handlers: whatever they looked at first would end in an error of ours."""
@@ -197,7 +196,7 @@ def _configs(kind: ResourceType, name: str) -> AlterConfigs:
         (ReadIndex(), []),
     ],
 )
-def test_a_change_needs_what_it_needs_in_kafka(
+def test_a_change_needs_the_same_permissions_as_in_kafka(
     request_: ControllerRequest, expected: list[tuple[Operation, Resource]]
 ) -> None:
     assert list(rights_for(request_)) == expected

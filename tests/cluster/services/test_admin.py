@@ -37,7 +37,7 @@ class Controller:
         return ProducerIdBlock(first_id=first_id, count=COUNT)
 
 
-def test_a_node_that_has_just_started_does_not_say_what_there_is_not() -> None:
+def test_a_starting_node_does_not_report_topics_as_missing() -> None:
     """I9: "no such topic" from an empty image makes clients give up."""
     follower = SimpleNamespace(begun=False)
     admin = AdminService(1, None, MetadataCache(), {}, follower, None, AllowAll())  # type: ignore[arg-type]
@@ -48,7 +48,7 @@ def test_a_node_that_has_just_started_does_not_say_what_there_is_not() -> None:
     assert admin.current_image() is EMPTY_IMAGE
 
 
-def test_what_has_settings_is_listed_by_name_and_what_has_no_name_is_refused() -> None:
+def test_config_resources_are_listed_by_name_and_unnamed_ones_are_rejected() -> None:
     """Groups and subscriptions are there for this as long as something is set on them."""
     kinds = (ResourceType.GROUP, ResourceType.CLIENT_METRICS, ResourceType.TOPIC)
     image = MetadataImage(
@@ -69,7 +69,7 @@ def test_what_has_settings_is_listed_by_name_and_what_has_no_name_is_refused() -
             admin.configs(ConfigResource(kind, ""))
 
 
-def test_producer_ids_are_given_once_whoever_asks_at_the_same_time() -> None:
+def test_concurrent_requests_get_unique_producer_ids() -> None:
     """G4: two producers of one id would be told that their records are duplicates."""
 
     async def run() -> None:
@@ -84,7 +84,7 @@ def test_producer_ids_are_given_once_whoever_asks_at_the_same_time() -> None:
     simulate(run())
 
 
-def test_what_a_nodes_file_says_holds_on_that_node() -> None:
+def test_a_config_file_applies_to_its_own_node() -> None:
     """Row 33: `auto.create.topics.enable=false` had no effect there, and nobody was told."""
     key = "auto.create.topics.enable"
     for static, wanted in (({}, True), ({key: "false"}, False)):

@@ -1,4 +1,4 @@
-"""Whose quotas are shown, and what is asked of the controller (KIP-546)."""
+"""Tests which quotas are described and which changes reach the controller (KIP-546)."""
 
 import asyncio
 from collections.abc import Mapping
@@ -74,7 +74,7 @@ def test_an_entity_is_shown_when_it_has_all_that_is_asked_for() -> None:
         ([("ip", NameMatch.ANY, None), (USER, NameMatch.ANY, None)], "cannot be combined"),
     ],
 )
-def test_wrong_questions_are_refused(components: list[tuple[str, int, str | None]], words: str) -> None:
+def test_invalid_filters_are_rejected(components: list[tuple[str, int, str | None]], words: str) -> None:
     with pytest.raises(InvalidRequestError, match=words):
         shown(*components, strict=False)
 
@@ -96,7 +96,7 @@ def test_parts_may_come_in_any_order_and_once() -> None:
     assert [each.entity for each in admin.asked[0].alterations] == [(client, user)]
 
 
-def test_nobody_is_asked_for_nothing_and_a_failure_is_the_whole_requests() -> None:
+def test_an_empty_change_is_not_sent_and_an_error_fails_the_whole_request() -> None:
     admin = Admin(InvalidRequestError("no"))
     assert asyncio.run(handler(admin).alter(ANYBODY, [], validate_only=False, time_left_s=None)) == []
     assert admin.asked == []

@@ -42,7 +42,7 @@ class NobodyIsSuspected(LeaderLiveness):
         pass
 
     async def settled(self, leaders: Callable[[MetadataImage], Iterable[int]], limit_s: float = 0) -> None:
-        """See Suspicion."""
+        """Return at once: no leader is suspected."""
 
 
 def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
@@ -61,7 +61,7 @@ def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
     return len(topic.partitions), len(topic.partitions[0].replicas), segment
 
 
-def test_the_founders_file_says_how_the_topic_of_groups_is_made() -> None:
+def test_the_bootstrap_nodes_file_configures_the_offsets_topic() -> None:
     """Row 33: what it said of partitions, replicas and segments had no effect, and nobody was told."""
     assert made(Lab(3, static=STATIC), comes_at=0) == (7, 3, "12345")
 

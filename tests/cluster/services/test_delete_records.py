@@ -46,7 +46,7 @@ def test_records_are_deleted_up_to_the_high_watermark_and_not_beyond() -> None:
 
 
 @pytest.mark.parametrize("topic", INTERNAL_TOPICS)
-def test_what_groups_are_made_of_is_not_deleted(topic: str) -> None:
+def test_records_of_the_offsets_topic_cannot_be_deleted(topic: str) -> None:
     """The next coordinator would know of no position any more."""
     partition = leading()
     refused = simulate(deleting(partition).delete(ANYBODY, topic, 0, 1))

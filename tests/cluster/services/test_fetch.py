@@ -69,13 +69,13 @@ def fetch(
     return simulate(run())
 
 
-def test_what_is_there_is_answered_at_once() -> None:
+def test_available_records_are_returned_at_once() -> None:
     found, took_s = fetch(handler(leading(0, 10, 10)), at(0), wait_s=5.0)
     assert found[0].next_offset == 2
     assert took_s == 0
 
 
-def test_nothing_new_is_waited_for_as_long_as_was_asked() -> None:
+def test_an_empty_fetch_waits_for_its_max_wait() -> None:
     found, took_s = fetch(handler(leading(0, 10)), at(1), wait_s=0.5)
     assert found[0].next_offset == 1
     assert found[0].error is None
@@ -97,7 +97,7 @@ def test_the_wait_ends_when_there_is_enough() -> None:
     simulate(run())
 
 
-def test_thousands_of_partitions_leave_others_their_turns_and_miss_nothing() -> None:
+def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
     """All were read at once: 2,000 held the event loop for half a second."""
     count = 5 * A_ROUND
 
@@ -136,7 +136,7 @@ def test_thousands_of_partitions_leave_others_their_turns_and_miss_nothing() -> 
     simulate(run())
 
 
-def test_while_it_waits_only_what_has_moved_is_read_again() -> None:
+def test_a_waiting_fetch_rereads_only_changed_partitions() -> None:
     async def run() -> None:
         partitions = [leading(index) for index in range(50)]
         read: list[int] = []
@@ -199,7 +199,7 @@ def test_an_old_epoch_is_fenced() -> None:
     assert isinstance(found[0].error, FencedLeaderEpochError)
 
 
-def test_an_epoch_that_the_node_has_not_heard_of_is_waited_for() -> None:
+def test_a_fetch_waits_for_an_unknown_epoch() -> None:
     """librdkafka rests for half a second when it is told: it knew the new leader before the leader did."""
 
     async def run() -> None:
@@ -218,7 +218,7 @@ def test_an_epoch_that_the_node_has_not_heard_of_is_waited_for() -> None:
     simulate(run())
 
 
-def test_an_epoch_that_the_node_does_not_hear_of_in_time_is_told() -> None:
+def test_an_epoch_that_stays_unknown_is_an_error() -> None:
     found, took_s = fetch(handler(leading()), at(0, epoch=9), wait_s=0.5)
     assert isinstance(found[0].error, UnknownLeaderEpochError)
     assert took_s == pytest.approx(0.5)
@@ -231,7 +231,7 @@ def test_beyond_the_log_end_is_out_of_range() -> None:
     assert isinstance(found[0].error, OffsetOutOfRangeError)
 
 
-def test_no_offset_beyond_the_high_watermark_is_told() -> None:
+def test_no_offset_beyond_the_high_watermark_is_returned() -> None:
     """I6: what is not committed may be gone with the next leader."""
     partition = replica(1)
     state = lead(partition, 1)
@@ -283,7 +283,7 @@ def fetch_nearby(
     return simulate(run())
 
 
-def test_a_follower_serves_what_its_leader_has_told_to_be_committed() -> None:
+def test_a_follower_serves_up_to_the_high_watermark_from_its_leader() -> None:
     """KIP-392: nothing above the high watermark, which may still be lost."""
     partition = following(10, 10, 10, committed=2)
     found, _ = fetch_nearby(partition, at(0))
@@ -294,7 +294,7 @@ def test_a_follower_serves_what_its_leader_has_told_to_be_committed() -> None:
     assert fetch_nearby(partition, at(2))[0].next_offset == 3
 
 
-def test_a_follower_sends_whoever_is_further_back_to_the_leader() -> None:
+def test_a_follower_sends_a_reader_that_is_ahead_of_it_to_the_leader() -> None:
     """It cannot tell a reader that is ahead of it from one that is lost, and the lost one would begin again."""
     partition = following(10, committed=1)
     found, took_s = fetch_nearby(partition, at(2), wait_s=5.0)
@@ -349,7 +349,7 @@ def test_offsets_by_name_and_by_time() -> None:
     assert isinstance(run(offsets.find(ANYBODY, "t", 5, OffsetQuery.LATEST, -1)).error, UnknownTopicOrPartitionError)
 
 
-def test_a_place_found_in_an_epoch_that_ended_meanwhile_is_not_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_offset_found_in_an_epoch_that_has_ended_is_not_returned(monkeypatch: pytest.MonkeyPatch) -> None:
     """Row 13: the next leader may have other records there."""
     partition = leading(0, 10, 10)
     find = PartitionLog.offset_for_timestamp

@@ -70,20 +70,20 @@ class Node:
         return [each.error_code for each in answer.topics[0].partitions]
 
 
-def test_positions_are_kept_in_parts() -> None:
+def test_offsets_are_committed_in_chunks() -> None:
     node = Node()
     assert simulate(node.commit()) == [ErrorCode.NONE] * MANY
     assert node.steps == PARTS
     assert len(node.handler.positions(ANYBODY, G, None)) == MANY
 
 
-def test_after_a_refusal_nothing_more_is_kept_and_that_is_told() -> None:
+def test_a_rejected_chunk_fails_the_remaining_ones() -> None:
     node = Node(ends_after=1)
     codes = simulate(node.commit())
     assert codes == [ErrorCode.NONE] * A_PART + [ErrorCode.NOT_COORDINATOR] * (MANY - A_PART)
 
 
-def test_positions_are_deleted_in_parts() -> None:
+def test_offsets_are_deleted_in_chunks() -> None:
     async def run() -> None:
         node = Node()
         await node.commit()
@@ -97,7 +97,7 @@ def test_positions_are_deleted_in_parts() -> None:
     simulate(run())
 
 
-def test_members_are_taken_out_in_parts_and_told_in_order() -> None:
+def test_members_are_removed_in_chunks_and_reported_in_order() -> None:
     async def run() -> None:
         node = Node()
         members = tuple(MemberIdentity(member_id=f"m{each}") for each in range(MANY))

@@ -77,7 +77,7 @@ def test_pipelined_requests_are_appended_in_the_order_in_which_they_began() -> N
 
 
 @pytest.mark.parametrize("topic", INTERNAL_TOPICS)
-def test_nobody_but_coordinators_writes_what_groups_are_made_of(topic: str) -> None:
+def test_only_coordinators_write_to_the_offsets_topic(topic: str) -> None:
     """A client could move the positions of others, or leave a record that no coordinator can read."""
 
     async def run() -> None:
@@ -102,7 +102,7 @@ def test_a_gap_in_the_sequence_is_refused_and_does_not_shift_the_next() -> None:
 
 
 @pytest.mark.parametrize("acks", [ACKS_NONE, ACKS_LEADER])
-def test_without_acks_all_nobody_is_waited_for(acks: int) -> None:
+def test_only_acks_all_waits_for_replicas(acks: int) -> None:
     async def run() -> None:
         produced = send(handler(leading()), batch(), acks)
         await ProduceService.wait_for_replicas([produced], 0.0)
@@ -113,7 +113,7 @@ def test_without_acks_all_nobody_is_waited_for(acks: int) -> None:
 
 
 @pytest.mark.parametrize("acks", [ACKS_NONE, ACKS_LEADER, ACKS_ALL])
-def test_what_was_appended_is_on_its_way_to_the_disk(acks: int) -> None:
+def test_an_append_requests_a_flush(acks: int) -> None:
     """S5: whatever the client waits for; followers and a later leader count on it."""
 
     async def run() -> None:
@@ -187,7 +187,7 @@ def test_each_partition_has_its_own_outcome() -> None:
     simulate(run())
 
 
-def test_a_client_that_leaves_takes_no_other_waiter_with_it() -> None:
+def test_a_disconnect_does_not_cancel_other_waiters() -> None:
     """A3: cancelled at its only await, the records stay and others are answered."""
 
     async def run() -> None:
@@ -223,7 +223,7 @@ LARGE = batch(bytes(4_000_000), key=b"k")
     ],
     ids=["keys", "all records", "unpacked and packed", "packed", "many batches"],
 )
-def test_others_have_their_turn_while_a_batch_is_looked_into(data: bytes, config: dict[str, Any]) -> None:
+def test_validating_a_batch_yields_to_other_tasks(data: bytes, config: dict[str, Any]) -> None:
     """Row 8: 50 ms is the most that anybody waits for what a client sends."""
 
     async def run() -> tuple[Produced, int]:
@@ -245,7 +245,7 @@ def test_others_have_their_turn_while_a_batch_is_looked_into(data: bytes, config
     assert turns > 3
 
 
-def test_what_is_wrong_is_told_the_same_way_in_turn() -> None:
+def test_the_slow_and_fast_paths_return_the_same_errors() -> None:
     async def run() -> None:
         partition = leading(alone=True)
         partition.log.reconfigure(LogConfig(cleanup_policy="compact"))
@@ -265,7 +265,7 @@ def test_what_is_wrong_is_told_the_same_way_in_turn() -> None:
     asyncio.run(run())
 
 
-def test_a_few_bytes_that_become_megabytes_take_long() -> None:
+def test_a_highly_compressed_batch_takes_the_slow_path() -> None:
     """Where anybody looks into them; honest ones of that size do not."""
     partition = leading(alone=True)
     partition.log.reconfigure(LogConfig(cleanup_policy="compact"))
@@ -281,7 +281,7 @@ def test_a_few_bytes_that_become_megabytes_take_long() -> None:
     [batch(b"x" * 16_000, key=b"k"), batch(*[b"x"] * 900, key=b"k"), LARGE, MANY],
     ids=["usual", "many small", "large", "packed"],
 )
-def test_what_is_not_looked_into_is_appended_at_once(data: bytes) -> None:
+def test_a_batch_that_is_not_decoded_takes_the_fast_path(data: bytes) -> None:
     partition = leading(alone=True)
     partition.log.reconfigure(LogConfig(max_message_bytes=5_000_000))
     assert not handler(partition).takes_long(ANYBODY, [PartitionBatches("t", 0, data)])

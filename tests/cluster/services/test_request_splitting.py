@@ -44,19 +44,19 @@ def topics(count: int, partitions: int = 1) -> CreateTopics:
     return CreateTopics(topics=wanted, validate_only=True)
 
 
-def test_many_topics_are_made_in_parts_and_told_in_order() -> None:
+def test_many_topics_are_created_in_chunks_and_reported_in_order() -> None:
     reply, asked = change(topics(2 * A_PART + 1))
     assert asked == [A_PART, A_PART, 1]
     assert isinstance(reply, TopicsCreated)
     assert [each.name for each in reply.topics] == [f"t{n}" for n in range(2 * A_PART + 1)]
 
 
-def test_what_is_small_or_no_list_is_asked_at_once() -> None:
+def test_small_and_non_list_requests_are_not_split() -> None:
     requests = (topics(A_PART), topics(0), ElectLeaders(), CreatePartitions(topic="t", total_count=9))
     assert [change(each)[1] for each in requests] == [[A_PART], [0], [1], [1]]
 
 
-def test_others_have_turns_between_parts_that_are_answered_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing is written for what is refused, so that nobody waits for anything."""
     monkeypatch.setattr(yield_budget, "HELD_S", -1.0)
     turns = 0

@@ -52,7 +52,7 @@ def test_a_topic_waits_for_the_brokers_of_a_cluster_that_starts() -> None:
     simulate(run())
 
 
-def test_when_they_do_not_come_the_refusal_names_them_and_is_retriable() -> None:
+def test_the_error_for_missing_brokers_names_them_and_is_retriable() -> None:
     async def run() -> None:
         loop = asyncio.get_running_loop()
         began_s = loop.time()
@@ -65,7 +65,7 @@ def test_when_they_do_not_come_the_refusal_names_them_and_is_retriable() -> None
     simulate(run())
 
 
-def test_what_no_waiting_can_help_is_refused_at_once() -> None:
+def test_a_permanent_error_is_returned_at_once() -> None:
     async def run() -> None:
         for brokers, factor in ((1, 4), (3, 4), (1, -2)):
             cluster = Cluster(brokers)

@@ -38,7 +38,7 @@ class Harness:
         return offsets
 
 
-def test_what_is_committed_later_wakes_the_reader() -> None:
+def test_a_later_commit_wakes_the_reader() -> None:
     harness = Harness()
     harness.subscriptions.add(at(0))
     assert harness.take_all() == [0]
@@ -48,7 +48,7 @@ def test_what_is_committed_later_wakes_the_reader() -> None:
     assert harness.take_all() == [1]
 
 
-def test_who_subscribes_without_the_lease_and_reads_with_it_hears_of_the_next_records() -> None:
+def test_a_subscription_made_before_the_lease_gets_later_records() -> None:
     harness = Harness()
     harness.holds = False
     harness.subscriptions.add(at(0))
@@ -58,7 +58,7 @@ def test_who_subscribes_without_the_lease_and_reads_with_it_hears_of_the_next_re
     assert harness.take_all() == [1]
 
 
-def test_a_replica_that_takes_the_place_of_another_is_listened_to() -> None:
+def test_a_subscription_follows_a_replaced_replica() -> None:
     harness = Harness()
     harness.subscriptions.add(at(0))
     harness.take_all()
@@ -70,7 +70,7 @@ def test_a_replica_that_takes_the_place_of_another_is_listened_to() -> None:
     assert not len(before.on_commit)
 
 
-def test_an_error_is_the_last_that_is_heard() -> None:
+def test_an_error_ends_the_subscription() -> None:
     harness = Harness()
     harness.subscriptions.add(at(0))
     harness.take_all()
@@ -84,7 +84,7 @@ def test_an_error_is_the_last_that_is_heard() -> None:
     assert not len(harness.partition.on_commit)
 
 
-def test_who_leaves_is_called_no_more() -> None:
+def test_a_reader_that_left_is_not_notified() -> None:
     harness = Harness()
     harness.subscriptions.add(at(0))
     harness.subscriptions.add(FetchPosition("t", 1, 0, -1, 1 << 20))

@@ -32,7 +32,7 @@ def test_names_hosts_and_ports() -> None:
 @pytest.mark.parametrize(
     "text", ["a:1", "PEER://a", "PEER://a:x", "PEER://a:65536", "WEB://a:1", "PEER://a:1,PEER://b:2"]
 )
-def test_what_is_wrong_is_named(text: str) -> None:
+def test_the_error_for_an_invalid_endpoint_names_the_cause(text: str) -> None:
     with pytest.raises(ConfigurationError, match="listeners") as raised:
         parse_endpoints("listeners", text)
     assert text.partition("://")[0] in str(raised.value)
@@ -43,7 +43,7 @@ def test_a_node_needs_a_listener_for_its_peers() -> None:
         listeners(config("GRPC://a:1"))
 
 
-def test_what_others_are_told() -> None:
+def test_advertised_endpoints_default_to_the_listeners() -> None:
     told = advertised(
         config("GRPC://0.0.0.0:0,PEER://a:2,GRPC_X://b:3", "GRPC_X://outside:4"), {"GRPC": 1234}, "machine"
     )
@@ -54,7 +54,7 @@ def test_what_others_are_told() -> None:
     }
 
 
-def test_a_node_of_its_own_is_reached_by_its_machines_clients() -> None:
+def test_a_standalone_node_is_reachable_by_local_clients() -> None:
     """Through published ports a container's name leads nowhere."""
     alone = NodeConfig(listeners="GRPC://0.0.0.0:9090,KAFKA://0.0.0.0:9092,PEER://a:3")
     told = advertised(alone, {}, "f3c1d2")
@@ -66,7 +66,7 @@ def test_an_ipv6_address_stands_in_brackets_however_it_was_written() -> None:
     assert [each.address for each in found.values()] == ["[::1]:9092", "[::1]:9090"]
 
 
-def test_who_tells_other_machines_its_address_is_open_to_them() -> None:
+def test_externally_advertised_listeners_count_as_exposed() -> None:
     text = (
         "GRPC://127.0.0.2:1,GRPC_A://[::1]:2,GRPC_B://node1:3,PEER://10.0.0.1:4,"
         "KAFKA://192.168.1.5:5,KAFKA_A://[fd00::1]:6,HTTP://log.example.org:7"
@@ -84,7 +84,7 @@ def test_only_listeners_can_be_advertised() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "1@a", "x@a:1", "1@:1", "a:1", "1@a:1,1@b:2"])
-def test_voters_that_are_none(text: str) -> None:
+def test_invalid_voters_are_rejected(text: str) -> None:
     with pytest.raises(ConfigurationError, match=r"controller\.quorum\.voters"):
         parse_voters(text)
 

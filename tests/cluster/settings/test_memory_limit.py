@@ -26,7 +26,7 @@ NONE_OF_V1 = 9223372036854771712
         ("", {}, None),
     ],
 )
-def test_the_lowest_limit_on_the_way_up_counts(
+def test_the_lowest_limit_in_the_cgroup_hierarchy_applies(
     tmp_path: Path, own: str, groups: dict[str, object], limit: int | None
 ) -> None:
     (tmp_path / "own").write_text(own, encoding="ascii")

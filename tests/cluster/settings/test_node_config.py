@@ -20,7 +20,7 @@ def write(folder: Path, text: str) -> Path:
     return file
 
 
-def test_defaults_are_enough_for_one_node_and_who_has_others_says_so() -> None:
+def test_the_defaults_configure_a_single_node() -> None:
     config = load(None, {}, LEAST)
     assert (config.node_id, config.log_dir, config.alone) == (1, "ottla-data", False)
     config = load(None, {}, [])
@@ -34,12 +34,12 @@ def test_defaults_are_enough_for_one_node_and_who_has_others_says_so() -> None:
         ("controller.quorum.voters=1@a:1", r"node\.id must be set, too.*OTTLA_NODE_ID"),
     ],
 )
-def test_half_of_who_and_with_whom_is_refused(given: str, missing: str) -> None:
+def test_node_id_and_voters_must_be_set_together(given: str, missing: str) -> None:
     with pytest.raises(ConfigurationError, match=missing):
         load(None, {}, [given])
 
 
-def test_each_layer_goes_over_the_one_before(tmp_path: Path) -> None:
+def test_each_layer_overrides_the_previous_one(tmp_path: Path) -> None:
     file = write(tmp_path, 'log.dir = "file"\nbroker.rack = "file"\nlog.level = "debug"\n')
     environment = {"OTTLA_BROKER_RACK": "environment", "OTTLA_LOG_LEVEL": "warning"}
     config = load(file, environment, [*LEAST, "log.level=error"])
@@ -51,7 +51,7 @@ def test_a_toml_table_is_a_prefix(tmp_path: Path) -> None:
     assert load(file, {}, LEAST).broker_heartbeat_interval_ms == 123
 
 
-def test_an_unknown_key_is_told_with_its_origin_and_the_nearest_one(tmp_path: Path) -> None:
+def test_an_unknown_key_is_reported_with_its_origin_and_a_suggestion(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match=r"broker\.rak in --set; did you mean broker\.rack"):
         load(None, {}, [*LEAST, "broker.rak=a"])
     file = write(tmp_path, "nonsense = 1\n")
@@ -100,7 +100,7 @@ OWN = [key for key in known_keys() if key.endswith(".ms") and key not in BROKER_
 
 
 @given(values=st.dictionaries(st.sampled_from(OWN), st.integers(50, 10**9)), seed=st.integers())
-def test_it_does_not_matter_where_a_value_stands(values: dict[str, int], seed: int) -> None:
+def test_a_value_means_the_same_in_every_source(values: dict[str, int], seed: int) -> None:
     """The same configuration, whether it comes by environment or by --set, or by both in any split."""
     rng = random.Random(seed)
     by_set = [f"{key}={value}" for key, value in values.items()]

@@ -102,7 +102,7 @@ class Service(NamedTuple):
         self.workers.append((Worker(programs, [address, TOPIC], self.output), programs, address))
 
     def a_node(self) -> int:
-        """Whose turn it is to suffer."""
+        """Choose the node for the next fault."""
         return self.rng.choice((1, 2, 3))
 
     def serving(self, node_id: int) -> None:

@@ -81,7 +81,7 @@ def test_curl_publishes_at_each_node(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.usefixtures("orders")
-def test_a_script_deals_once_with_all_that_there_is(cluster: LocalCluster) -> None:
+def test_a_script_processes_each_available_record_once(cluster: LocalCluster) -> None:
     tool("jq")
     for each in cluster.nodes:
         in_shell(each, PUBLISHES)
@@ -116,7 +116,7 @@ def test_the_client_of_connect_publishes_and_understands_refusals(cluster: Local
     assert done.stdout.splitlines() == wanted, done.stderr
 
 
-def test_who_waits_at_a_node_that_ends_is_sent_elsewhere(tmp_path: Path) -> None:
+def test_a_stopping_node_redirects_waiting_clients(tmp_path: Path) -> None:
     with three_nodes(tmp_path / "cluster") as own:
         strict = ("--replication-factor", "3", "--config", "min.insync.replicas=3")
         ottla(own, "topics", "create", "orders", *strict)

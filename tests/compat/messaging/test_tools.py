@@ -46,7 +46,7 @@ def judged(checker: Sequence[str], text: str) -> str:
     return subprocess.run(checker, input=text, capture_output=True, text=True, timeout=LIMIT_S, check=False).stderr
 
 
-def test_envoy_would_take_its_file(tmp_path: Path) -> None:
+def test_envoy_accepts_its_config_file(tmp_path: Path) -> None:
     """There is no Envoy to be had from a registry; its protos know all fields, and what each may be."""
     checker = go(MODULE, "envoy.go", tmp_path / "envoy")
     assert judged(checker, ENVOY) == ""

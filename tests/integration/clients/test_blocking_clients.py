@@ -162,7 +162,7 @@ def test_after_a_fork_clients_work_or_say_why_not(
     assert (done.returncode, done.stdout.split("\n")[:-1]) == (0, [*says, "ended with 0"]), done.stderr
 
 
-def test_who_lets_go_at_the_end_may_commit(cluster: LocalCluster) -> None:
+def test_on_revoked_can_commit_during_close(cluster: LocalCluster) -> None:
     """`on_revoked` is called within `close`, and the program keeps there what it has done (Java's `close`)."""
     _create(cluster, "revoked")
     with ottla.sync.Producer(cluster.bootstrap) as producer:

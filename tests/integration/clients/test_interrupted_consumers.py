@@ -21,7 +21,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     yield from quick_cluster(tmp_path_factory.mktemp("cluster"))
 
 
-def test_who_is_cancelled_while_it_waits_has_done_the_rest_and_while_it_works_has_not(cluster: LocalCluster) -> None:
+def test_a_cancelled_consumer_commits_only_if_it_was_polling(cluster: LocalCluster) -> None:
     """Ctrl-C cancels a program's main task, mostly in `poll`."""
 
     async def run() -> None:

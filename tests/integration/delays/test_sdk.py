@@ -14,7 +14,7 @@ RECORDS = 200
 DELAY = timedelta(seconds=3)
 
 
-def test_records_for_later_come_later_and_in_order(ottla_cluster: Cluster) -> None:
+def test_delayed_records_arrive_later_and_in_order(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(partitions=3)
 
     async def send() -> datetime:
@@ -34,7 +34,7 @@ def test_records_for_later_come_later_and_in_order(ottla_cluster: Cluster) -> No
     assert [each.value for each in found] == [b"now", *(b"%d" % each for each in range(RECORDS))]
 
 
-def test_so_they_do_without_asyncio(ottla_cluster: Cluster) -> None:
+def test_delayed_records_work_without_asyncio(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     with ottla.sync.Producer(ottla_cluster.grpc) as producer:
         futures = [
@@ -48,7 +48,7 @@ def test_so_they_do_without_asyncio(ottla_cluster: Cluster) -> None:
     assert found[-1].value == b"later"
 
 
-def test_a_refusal_is_heard_of(ottla_cluster: Cluster) -> None:
+def test_a_rejection_reaches_the_caller(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(configs={"cleanup.policy": "compact"})
     with ottla.sync.Producer(ottla_cluster.grpc) as producer:
         with pytest.raises(ottla.BrokerError, match="key"):

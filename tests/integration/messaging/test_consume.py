@@ -40,7 +40,7 @@ def test_each_record_comes_once_and_is_acknowledged(ottla_cluster: Cluster, list
     stream.cancel()
 
 
-def test_the_next_of_a_key_waits_for_the_last_one(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_record_waits_for_the_previous_one_of_its_key(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=1)
     publish(listeners[0], topic, "a", "a1", "a2")
     publish(listeners[0], topic, "b", "b1")
@@ -94,7 +94,7 @@ def test_a_record_waits_in_the_retry_log_while_its_consumers_change(
     second.cancel()
 
 
-def test_what_is_rejected_goes_to_the_dead_letters(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_rejected_record_becomes_a_dead_letter(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     publish(listeners[0], topic, "a", "bad", "good")
     stream = Stream(listeners[0], group, [topic])
@@ -106,7 +106,7 @@ def test_what_is_rejected_goes_to_the_dead_letters(ottla_cluster: Cluster, liste
     stream.cancel()
 
 
-def test_after_so_many_deliveries_a_record_is_given_up(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_record_is_given_up_after_max_deliveries(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     publish(listeners[0], topic, "a", "bad", "good")
     stream = Stream(listeners[0], group, [topic], max_deliveries=3)
@@ -119,7 +119,7 @@ def test_after_so_many_deliveries_a_record_is_given_up(ottla_cluster: Cluster, l
     stream.cancel()
 
 
-def test_what_a_dead_client_had_goes_to_others_at_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_records_of_a_dead_client_are_redelivered_at_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=2), ottla_cluster.group()
     one = Stream(listeners[0], group, [topic], show_assignments=True)
     other = Stream(listeners[1], group, [topic], show_assignments=True)
@@ -176,7 +176,7 @@ def test_one_ack_for_all_of_a_partition(ottla_cluster: Cluster, listeners: list[
     stream.cancel()
 
 
-def test_no_more_is_out_than_was_asked_for(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_outstanding_records_stay_within_the_limit(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=2)
     for number in range(20):
         publish(listeners[0], topic, f"key {number}", str(number))
@@ -216,7 +216,7 @@ def test_new_partitions_are_read_soon(ottla_cluster: Cluster, listeners: list[An
     stream.cancel()
 
 
-def test_who_can_acknowledge_nothing_looks_on(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_half_closed_stream_still_receives_records(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """As grpcurl does, which ends its side with its last message."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     publish(listeners[0], topic, "a", "a1")
@@ -226,7 +226,7 @@ def test_who_can_acknowledge_nothing_looks_on(ottla_cluster: Cluster, listeners:
     assert stream.texts == ["a1"]
 
 
-def test_who_says_nothing_more_leaves_to_others_what_is_out(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_half_close_releases_unacknowledged_records(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     publish(listeners[0], topic, "a", "a1")
     publish(listeners[0], topic, "b", "b1")
@@ -254,7 +254,7 @@ def refused(stream: Stream) -> tuple[grpc.StatusCode, str, str]:
     return error.code(), info.reason, status.message
 
 
-def test_bad_input_is_told_what_is_wrong(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_the_error_for_bad_input_names_the_cause(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     listener, group = listeners[0], ottla_cluster.group()
     topic = ottla_cluster.topic(partitions=1)
     invalid, not_found = grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.NOT_FOUND

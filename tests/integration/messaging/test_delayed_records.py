@@ -53,13 +53,13 @@ def test_a_delayed_record_is_seen_when_it_is_due(ottla_cluster: Cluster, listene
     assert found[-1].timestamp_ms >= began_ms + DELAY_MS
 
 
-def test_a_time_that_is_over_is_now(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_past_time_is_due_at_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic()
     sent = request(topic, "x", deliver_at=at(now_ms() - 1000))
     assert places(listeners[0].Publish(sent)) == [(0, 0)]
 
 
-def test_a_delayed_request_that_comes_again_is_kept_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_repeated_delayed_request_is_stored_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """While it waits, and when it has been delivered."""
     topic = ottla_cluster.topic()
     sent = request(topic, "once", name=str(uuid.uuid4()), delay_ms=DELAY_MS)
@@ -75,9 +75,7 @@ def test_a_delayed_request_that_comes_again_is_kept_once(ottla_cluster: Cluster,
     assert [each.value for each in ottla_cluster.read(topic, 2)] == [b"once", b"after"]
 
 
-def test_what_the_topic_would_refuse_when_it_is_due_is_refused_at_once(
-    ottla_cluster: Cluster, listeners: list[Any]
-) -> None:
+def test_an_invalid_delayed_record_is_rejected_at_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     small = ottla_cluster.topic(configs={"max.message.bytes": "1000"})
     compacted = ottla_cluster.topic(configs={"cleanup.policy": "compact"})
     invalid, missing = grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.NOT_FOUND
@@ -124,7 +122,7 @@ def test_the_pages_program_does_what_it_says(
 
 @pytest.mark.extended
 @pytest.mark.ottla(fresh=True)
-def test_delayed_records_are_there_once_whoever_keeps_them_dies(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_delayed_records_arrive_once_when_their_coordinator_dies(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """The node that keeps them is killed when they are taken, and the next one when they are due."""
     topic = ottla_cluster.topic(configs=STAMPED)
     insist(listeners, 0, request(topic, "warm", delay_ms=1))

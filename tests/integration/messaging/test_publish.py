@@ -79,7 +79,7 @@ def test_each_node_takes_each_record(ottla_cluster: Cluster, listeners: list[Any
         assert of_key == [b"0", b"mixed", b"1", b"mixed", b"2", b"mixed"]
 
 
-def test_a_request_that_comes_again_gets_its_first_offsets(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_repeated_request_gets_its_original_offsets(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """At every node, also when the leader that took it is dead; in another topic it is another request."""
     topic, other = ottla_cluster.topic(), ottla_cluster.topic()
     listeners[0].Publish(request(topic, "before"))
@@ -108,7 +108,7 @@ def test_a_repeat_waits_for_the_same_commit(ottla_cluster: Cluster, listeners: l
 
 
 @pytest.mark.extended
-def test_a_thousand_requests_are_there_once_whoever_dies(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_thousand_requests_are_stored_once_when_nodes_die(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=3)
     done = itertools.count()
     half, all_done = threading.Event(), threading.Event()
@@ -189,7 +189,7 @@ def test_a_refusal_ends_a_stream_when_all_before_it_is_answered(ottla_cluster: C
     assert refusal(lambda: next(answers)) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_REQUEST", False)
 
 
-def test_what_never_helps_is_refused_with_its_reason(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_permanent_error_states_its_reason(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(configs={"max.message.bytes": "1000"})
     twice = log_pb2.Record(key=b"a", key_text="a")
     listeners[0].Publish(request(topic, "one", name="used"))
@@ -210,7 +210,7 @@ def test_what_never_helps_is_refused_with_its_reason(ottla_cluster: Cluster, lis
             assert refusal(lambda d=listener, s=sent: d.Publish(s)) == (status, reason, False)
 
 
-def test_what_no_node_could_send_to_the_leader_is_refused_at_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_request_too_large_to_forward_is_rejected_at_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """It was sent again and again until its deadline, and each attempt took its size in memory."""
     topic = ottla_cluster.topic()
     sent = request(topic, "x" * (FRAME_BYTES_MAX + 1))
@@ -223,7 +223,7 @@ def test_what_no_node_could_send_to_the_leader_is_refused_at_once(ottla_cluster:
 
 
 @pytest.mark.ottla(fresh=True)
-def test_who_has_to_wait_too_long_is_told_to_send_it_again(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_request_that_times_out_is_retriable(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """Before the deadline, which would tell nothing: too few replicas are in sync."""
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     leader = ottla_cluster.leader_of(topic)
@@ -240,9 +240,7 @@ def test_who_has_to_wait_too_long_is_told_to_send_it_again(ottla_cluster: Cluste
 
 
 @pytest.mark.ottla(fresh=True, nodes=5)
-def test_who_is_being_served_by_a_node_that_ends_is_sent_elsewhere(
-    ottla_cluster: Cluster, listeners: list[Any]
-) -> None:
+def test_a_stopping_node_redirects_its_clients(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     sent = request(topic, "one", name="one")
     insist(listeners, 0, sent)
@@ -264,7 +262,7 @@ def _serves(listener: Any) -> bool:
         return False
 
 
-def test_a_request_of_too_many_things_is_not_taken_apart(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_request_with_too_many_items_is_not_parsed(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """32 MiB of empty records held a node for six seconds, and took 2.7 GB."""
     topic = ottla_cluster.topic()
     empty_records = pb.PublishRequest(topic=topic).SerializeToString() + b"\x12\x00" * 500_000

@@ -36,7 +36,7 @@ def texts(records: Iterable[pb.ReceivedRecord]) -> list[str]:
     return [each.record.value_text for each in records]
 
 
-def test_any_node_lends_and_takes_back(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_any_node_serves_pulls_and_acks(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=3), ottla_cluster.group()
     publish(listeners[0], topic, "abcdefghij")
     seen: list[str] = []
@@ -52,7 +52,7 @@ def test_any_node_lends_and_takes_back(ottla_cluster: Cluster, listeners: list[A
     assert not pull(listeners[0], group, max_wait_ms=SHORT_MS)
 
 
-def test_who_has_gone_while_it_waited_gets_nothing(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_an_abandoned_pull_gets_no_records(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """At whichever node it waited, the next one gets the record at once, as if nobody had been there."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     pull(listeners[0], group, topic, max_wait_ms=SHORT_MS)
@@ -91,7 +91,7 @@ def test_a_record_that_one_client_does_not_take_waits_for_another_and_holds_up_n
     assert not pull(listeners[1], group, **small)
 
 
-def test_more_time_and_another_chance(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_pulled_records_can_be_extended_nacked_or_rejected(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     publish(listeners[0], topic, "abc")
     a, b, c = pull(listeners[0], group, topic)
@@ -116,9 +116,7 @@ def test_many_polls_share_the_records(ottla_cluster: Cluster, listeners: list[An
 
 
 @pytest.mark.extended
-def test_more_polls_than_a_node_keeps_are_sent_away_and_others_are_served(
-    ottla_cluster: Cluster, listeners: list[Any]
-) -> None:
+def test_polls_above_the_limit_are_rejected_and_others_are_served(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(), ottla_cluster.group()
     request = pb.PullRequest(group=group, topics=[topic], max_records=1, max_wait_ms=WAIT_MS_MAX, text=True)
     ended: SimpleQueue[Any] = SimpleQueue()
@@ -141,7 +139,7 @@ def test_more_polls_than_a_node_keeps_are_sent_away_and_others_are_served(
         ({"topics": ["t"], "max_wait_ms": 100_000}, grpc.StatusCode.INVALID_ARGUMENT),
     ],
 )
-def test_bad_input_is_told_what_is_wrong(
+def test_the_error_for_bad_input_names_the_cause(
     ottla_cluster: Cluster, listeners: list[Any], wanted: dict[str, Any], code: grpc.StatusCode
 ) -> None:
     topic = ottla_cluster.topic()

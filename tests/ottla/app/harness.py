@@ -28,10 +28,9 @@ EXPIRES_S = 1.0
 
 
 class LoopClock(SdkClock):
-    """See Clock: the loop's time."""
+    """A clock that uses the event loop's time."""
 
     def now_ms(self) -> int:
-        """See Clock."""
         return int(asyncio.get_running_loop().time() * 1000)
 
 
@@ -74,7 +73,7 @@ class _Append(NamedTuple):
 
 
 class Process:
-    """See Cluster and Logs. `kill` ends it: what it has begun to append may still arrive, in its order."""
+    """A simulated process's cluster access. After `kill`, its pending appends may still arrive, in order."""
 
     def __init__(self, harness: Harness) -> None:
         self._harness = harness
@@ -87,7 +86,6 @@ class Process:
 
     @property
     def logs(self) -> "Process":
-        """See Cluster."""
         return self
 
     def kill(self) -> None:
@@ -107,44 +105,38 @@ class Process:
             await asyncio.get_running_loop().create_future()
 
     async def open(self) -> None:
-        """See Cluster."""
+        """Do nothing: there is no connection to open."""
 
     async def close(self) -> None:
-        """See Cluster."""
+        """Do nothing: there is nothing to release."""
 
     async def join(self, group: str, topics: Sequence[str] | Pattern[str]) -> "SimMember":
-        """See Cluster."""
         self.member = SimMember(self._harness, self)
         return self.member
 
     async def make_topic(self, name: str, like: str | None) -> None:
-        """See Cluster."""
         await self.alive()
         count = 1 if like is None else len(self._harness.topics[like])
         self._harness.partition(name, count - 1)
 
     async def topic_id(self, topic: str) -> str:
-        """See Cluster."""
         return topic
 
     async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
-        """See Cluster."""
         await self.alive()
         return {where: self._harness.partition(*where).end for where in partitions}
 
     async def start_position(self, where: TopicPartition) -> int:
-        """See Cluster."""
         return 0
 
     async def publish(
         self, topic: str, record: NewRecord, partition: int | None = None, due: DeliveryTime | None = None
     ) -> Awaitable[object]:
-        """See ClusterPort. All records are delivered at once."""
+        """All records are delivered at once."""
         assert due is None
         return await self.send(topic, partition or 0, record)
 
     async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
-        """See Logs."""
         await self.alive()
         where = TopicPartition(topic, partition)
         done: asyncio.Future[int] = asyncio.get_running_loop().create_future()
@@ -172,25 +164,20 @@ class Process:
                 done.set_result(offset)
 
     async def read(self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20) -> Sequence[Record]:
-        """See Logs."""
         await self.alive()
         await asyncio.sleep(self._harness.rng.random() * DELAY_S)
         return self._harness.partition(topic, partition).read(offset, 10)
 
     async def start(self, topic: str, partition: int) -> int:
-        """See Logs."""
         return self._harness.partition(topic, partition).start
 
     async def end(self, topic: str, partition: int) -> int:
-        """See Logs."""
         return self._harness.partition(topic, partition).end
 
     def follow(self, topic: str, partition: int, start: int | None = None) -> "SlowTail":
-        """See Logs."""
         return SlowTail(self, self._harness.partition(topic, partition), self._harness.rng)
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:
-        """See Logs."""
         await self.alive()
         found = self._harness.partition(topic, partition)
         if offset > found.start:
@@ -199,7 +186,7 @@ class Process:
 
 
 class SlowTail:
-    """See Tail."""
+    """Follows a partition with random delays."""
 
     def __init__(self, process: Process, partition: MemoryPartition, rng: random.Random) -> None:
         self._process = process
@@ -208,7 +195,6 @@ class SlowTail:
         self._next = partition.start
 
     async def read(self) -> Sequence[Record]:
-        """See Tail."""
         await asyncio.sleep(self._rng.random() * DELAY_S)
         await self._process.alive()
         while self._next >= self._partition.end:
@@ -219,11 +205,11 @@ class SlowTail:
         return found
 
     def close(self) -> None:
-        """See Tail."""
+        """Do nothing: there is nothing to release."""
 
 
 class SimMember:
-    """See Member."""
+    """A simulated member of a consumer group."""
 
     is_connected = True
 
@@ -239,23 +225,19 @@ class SimMember:
         """As a zombie it does not speak to the coordinator, and knows of nothing."""
 
     async def subscribe(self, topics: Sequence[str] | Pattern[str], *, listener: object | None = None) -> None:
-        """See Member."""
         self._listener = listener
         self._harness.members.append(self)
 
     async def unsubscribe(self) -> None:
-        """See Member."""
         await self._give_up(set(self._positions))
         self._harness.expire(self)
 
     async def stop(self, *, commit: bool) -> None:
-        """See Member."""
         self._harness.expire(self)
 
     async def poll_partitions(
         self, timeout_s: float, max_records: int
     ) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
-        """See Member."""
         await self._process.alive()
         now_s = asyncio.get_running_loop().time()
         if now_s < self.silent_until_s:
@@ -298,7 +280,7 @@ class SimMember:
                 del self._harness.owners[where]
 
     async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
-        """See Member. Commits arrive in their order, as those of the SDK."""
+        """Commits arrive in their order, as those of the SDK."""
         async with self._committing:
             await self._commit(offsets)
 
@@ -317,19 +299,15 @@ class SimMember:
     async def committed(
         self, partitions: Iterable[tuple[str, int]]
     ) -> Mapping[TopicPartition, OffsetAndMetadata | None]:
-        """See Member."""
         await self._process.alive()
         wanted = [TopicPartition(*each) for each in partitions]
         return {where: self._harness.committed.get(where) for where in wanted}
 
     def seek(self, where: tuple[str, int], offset: int) -> None:
-        """See Member."""
         self._positions[TopicPartition(*where)] = offset
 
     def pause(self, where: tuple[str, int]) -> None:
-        """See Member."""
         self._paused.add(TopicPartition(*where))
 
     def resume(self, where: tuple[str, int]) -> None:
-        """See Member."""
         self._paused.discard(TopicPartition(*where))

@@ -96,7 +96,6 @@ class Transaction:
         await self._process.alive()
 
     async def first_time(self, message_id: str) -> bool:
-        """See `ottla.database.Inbox`."""
         database = self._database
         await self.ask()
         while (other := database.locks.get(message_id)) is not None and other._is_open:

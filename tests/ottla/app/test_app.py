@@ -66,7 +66,7 @@ def test_a_failing_key_waits_and_the_others_do_not(ottla_cluster: Cluster) -> No
     assert calls["customer-1", 2] == 4
 
 
-def test_what_is_given_up_is_among_the_dead_letters(ottla_cluster: Cluster) -> None:
+def test_a_given_up_record_becomes_a_dead_letter(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     group = ottla_cluster.group()
     app = App(group, bootstrap=ottla_cluster.grpc)
@@ -94,7 +94,7 @@ def test_what_is_given_up_is_among_the_dead_letters(ottla_cluster: Cluster) -> N
     assert second.value == b"no JSON"
 
 
-def test_a_restart_goes_on_where_the_last_one_was(ottla_cluster: Cluster) -> None:
+def test_a_restarted_app_resumes_where_it_stopped(ottla_cluster: Cluster) -> None:
     topic, group = ottla_cluster.topic(), ottla_cluster.group()
     done: list[int] = []
     well = False

@@ -48,7 +48,7 @@ class Journal:
         self.lines.append("file closes")
 
 
-def test_what_is_made_first_is_closed_last_and_each_is_made_once() -> None:
+def test_dependencies_are_created_once_and_closed_in_reverse_order() -> None:
     journal = Journal()
 
     async def connection(pool: Annotated[str, Depends(journal.pool)], message: Message) -> str:
@@ -93,7 +93,7 @@ def test_factories_hear_of_a_failure_and_cannot_hide_it() -> None:
     assert journal.lines == ["pool opens", "caught", "pool closes"]
 
 
-def test_what_was_opened_is_closed_when_a_later_factory_fails() -> None:
+def test_open_dependencies_are_closed_when_a_later_factory_fails() -> None:
     journal = Journal()
 
     async def failing(_: Annotated[str, Depends(journal.pool)]) -> str:
@@ -133,6 +133,6 @@ async def hen(egg: Annotated[str, Depends(egg)]) -> str:
     return egg
 
 
-def test_a_circle_is_named() -> None:
+def test_a_dependency_cycle_is_reported() -> None:
     with pytest.raises(AppError, match="egg depends on itself"):
         Dependencies(parameters(hen, "hen"), [])

@@ -70,7 +70,7 @@ DEAD_LETTERS = 10_000
 
 
 @pytest.mark.extended
-def test_letters_come_back_once_though_their_redrive_is_killed(ottla_cluster: Cluster) -> None:
+def test_dead_letters_return_once_although_their_redrive_is_killed(ottla_cluster: Cluster) -> None:
     topic, group, mended = ottla_cluster.topic(partitions=3), ottla_cluster.group(), False
     handled: Counter[bytes | None] = Counter()
     app = App(group, bootstrap=ottla_cluster.grpc)

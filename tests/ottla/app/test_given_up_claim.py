@@ -16,10 +16,9 @@ from ottla.testing.memory_cluster import MemoryCluster, MemoryLogReader
 
 
 class Nowhere:
-    """See Positions."""
+    """Fails every commit."""
 
     async def commit(self, position: tuple[int, str]) -> bool:
-        """See Positions."""
         return False
 
 
@@ -29,12 +28,10 @@ class Endless(MemoryLogReader):
     closed = False
 
     async def read(self) -> Sequence[Record]:
-        """See Tail."""
         nothing: asyncio.Future[Sequence[Record]] = asyncio.get_running_loop().create_future()
         return await nothing
 
     def close(self) -> None:
-        """See Tail."""
         self.closed = True
 
 
@@ -42,7 +39,6 @@ class Silent(MemoryCluster):
     """Takes records and gives none."""
 
     def follow(self, topic: str, partition: int, start: int | None = None) -> Endless:
-        """See Logs."""
         self.tail = Endless(self.topics[topic][partition], start)
         return self.tail
 

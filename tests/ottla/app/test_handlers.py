@@ -71,7 +71,7 @@ def test_an_hour_of_waiting_takes_no_time() -> None:
     assert seen == [(0, 1), (0, 2), (0, 3), (0, 4), (0, 5), (1, 1), (2, 1)]
 
 
-def test_handlers_say_what_becomes_of_a_record() -> None:
+def test_handlers_decide_the_outcome_of_a_record() -> None:
     app, seen = App("billing"), list[int]()
 
     @app.listen("orders", retry=Retry(non_retryable=KeyError))
@@ -99,7 +99,7 @@ def test_handlers_say_what_becomes_of_a_record() -> None:
 
 
 @pytest.mark.parametrize("after", ["skip", "follow", "block"])
-def test_what_becomes_of_a_key_whose_record_is_given_up(after: str) -> None:
+def test_a_key_follows_its_policy_after_a_record_is_given_up(after: str) -> None:
     app, seen, well = App("billing"), list[int](), False
 
     @app.listen("orders", retry=Retry(attempts=2, after_exhaustion=after))
@@ -157,7 +157,7 @@ def test_patterns_take_topics_of_others_and_not_those_of_apps() -> None:
     assert seen == {"orders-eu", "old-orders", "payments"}
 
 
-def test_what_a_handler_returns_is_sent_with_the_key_of_its_record() -> None:
+def test_a_handler_result_is_sent_with_the_key_of_its_record() -> None:
     app = App("billing")
 
     @app.listen("orders", to="receipts")
@@ -347,7 +347,7 @@ def test_a_function_that_cannot_be_served_is_refused_at_once(
 
 
 @pytest.mark.parametrize("second", [{"batch": 5}, {"batch": 6}, {}])
-def test_nobody_shares_a_topic_with_a_batch_handler(second: dict[str, Any]) -> None:
+def test_a_batch_handler_cannot_share_its_topic(second: dict[str, Any]) -> None:
     app = App("billing")
     app.listen("orders", batch=5)(_nothing)
     with pytest.raises(AppError, match="_nothing"):
@@ -407,7 +407,7 @@ def test_a_handler_asks_another_one() -> None:
     assert paid == [0, 100, 200]
 
 
-def test_who_is_not_answered_is_told_so() -> None:
+def test_an_unanswered_request_raises_an_error() -> None:
     app, told = App("billing"), list[str]()
 
     @app.listen("orders")
@@ -423,7 +423,7 @@ def test_who_is_not_answered_is_told_so() -> None:
     assert "no reply to the request to nobody within 0.01 s" in told[0]
 
 
-def test_what_a_handler_sets_in_its_context_is_not_there_for_the_next_one() -> None:
+def test_context_variables_do_not_leak_between_handlers() -> None:
     app, seen, tenant = App("billing"), list[str](), ContextVar("tenant", default="nobody")
 
     @app.listen("orders", concurrency=1)

@@ -52,7 +52,6 @@ class BrokenCluster(MemoryCluster):
         super().__init__()
 
     async def join(self, group: str, topics: Any) -> MemoryMember:
-        """See MemoryCluster."""
         self.members.append(BrokenMember(self, group))
         return self.members[-1]
 

@@ -93,7 +93,6 @@ class WithoutTopic(Process):
     """A cluster in which one topic is missing."""
 
     async def topic_id(self, topic: str) -> str:
-        """See Cluster."""
         if topic == "nowhere":
             code = common_pb2.ErrorCode.ValueType(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION.value)
             raise BrokerError(common_pb2.Error(code=code, message="there is no topic nowhere"))

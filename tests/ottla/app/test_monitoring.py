@@ -151,11 +151,9 @@ class EndedProcess:
     )
 
     async def loaded(self) -> bool:
-        """See WorkerProcess."""
         return True
 
     async def ended(self) -> int:
-        """See WorkerProcess."""
         return 1
 
 

@@ -1,4 +1,4 @@
-"""Whoever looks after a service sees what waits for a retry, and may end the wait."""
+"""An operator can list the records that wait for a retry, and can end the wait."""
 
 from ottla import App, Retry
 from ottla.dead_letters.pending_retries import PendingRetries

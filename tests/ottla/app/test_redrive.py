@@ -55,7 +55,7 @@ def test(bank: Bank) -> Iterator[TestApp]:
         yield serving
 
 
-def test_what_died_after_somebody_looked_comes_back_with_its_key(bank: Bank, test: TestApp) -> None:
+def test_a_redrive_includes_later_dead_letters_of_the_same_key(bank: Bank, test: TestApp) -> None:
     rpc_method = Desk(test)
     found = rpc_method.run(rpc_method.dead_letters.find(key="ann"))
     test.send("orders", [("ann", "four")])
@@ -66,7 +66,7 @@ def test_what_died_after_somebody_looked_comes_back_with_its_key(bank: Bank, tes
     assert bank.paid == ["one", "two", "four"]
 
 
-def test_a_letter_is_changed_and_then_handled(bank: Bank, test: TestApp) -> None:
+def test_a_dead_letter_can_be_edited_and_redriven(bank: Bank, test: TestApp) -> None:
     rpc_method = Desk(test)
     one, two = rpc_method.run(rpc_method.dead_letters.find(key="ann"))
     assert one.reason.message == "closed"
@@ -80,7 +80,7 @@ def test_a_letter_is_changed_and_then_handled(bank: Bank, test: TestApp) -> None
     assert bank.paid == ["ONE", "two"]
 
 
-def test_a_key_goes_on_when_its_letters_are_discarded(bank: Bank, test: TestApp) -> None:
+def test_a_key_resumes_when_its_dead_letters_are_discarded(bank: Bank, test: TestApp) -> None:
     rpc_method = Desk(test)
     bank.open = True
     assert rpc_method.run(rpc_method.dead_letters.discard(rpc_method.run(rpc_method.dead_letters.find(key="ann")))) == 2
@@ -91,7 +91,7 @@ def test_a_key_goes_on_when_its_letters_are_discarded(bank: Bank, test: TestApp)
     assert len(rpc_method.run(rpc_method.dead_letters.find(status=DeadLetterStatus.DISCARDED))) == 2
 
 
-def test_a_letter_comes_back_once_though_two_send_it(bank: Bank, test: TestApp) -> None:
+def test_concurrent_redrives_deliver_a_dead_letter_once(bank: Bank, test: TestApp) -> None:
     first, second = Desk(test), Desk(test)
     found = first.run(first.dead_letters.find()), second.run(second.dead_letters.find())
     bank.open = True
@@ -101,7 +101,7 @@ def test_a_letter_comes_back_once_though_two_send_it(bank: Bank, test: TestApp) 
     assert sorted(bank.paid) == ["one", "three", "two"]
 
 
-def test_a_letter_that_is_not_there_is_named(test: TestApp) -> None:
+def test_a_missing_dead_letter_is_named(test: TestApp) -> None:
     rpc_method = Desk(test)
     with pytest.raises(DeadLetterNotFoundError, match="has no dead letter 99"):
         rpc_method.run(rpc_method.dead_letters.dead_letter(99))
@@ -141,7 +141,6 @@ class StrictCluster(MemoryCluster):
     """Topics are not created on first use."""
 
     async def start(self, topic: str, partition: int) -> int:
-        """See MemoryCluster."""
         if topic not in self.topics:
             raise BrokerError(
                 common_pb2.Error(code=common_pb2.ErrorCode.ValueType(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))

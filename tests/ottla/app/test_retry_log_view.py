@@ -28,7 +28,6 @@ class Claimed(MemoryCluster):
         self.topics[TOPIC][0].append(claim, 0)
 
     async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
-        """See Logs."""
         if self._sent in self._before:
             self.claim()
         self._sent += 1

@@ -55,7 +55,6 @@ class ShopHistory(Workers):
         self._tasks: list[asyncio.Task[None]] = []
 
     def listen(self, app: App, process: Process) -> None:
-        """See Workers."""
         expected = NewOrder if self.is_bad_release else Order
 
         @app.listen("orders", retry=self.retry, concurrency=self.rng.choice((1, 4)))
@@ -102,7 +101,7 @@ class ShopHistory(Workers):
                 continue
 
     async def _relay(self, shop: Process) -> None:
-        """See `ottla.database.relay`: it sends rows again if it did not learn that they are deleted."""
+        """Simulate `ottla.database.relay`, which sends rows again if it did not learn that they are deleted."""
         database = self.database
         while True:
             try:

@@ -59,7 +59,6 @@ class History(Workers):
         return Fate(failures, kind > 0.97, self.rng.randint(1, 3) if 0.5 < kind < 0.52 else 0)
 
     def listen(self, app: App, process: Process) -> None:
-        """See Workers."""
 
         @app.listen("orders", retry=self.retry, concurrency=self.rng.choice((1, 4)))
         async def handle(message: Message) -> None:

@@ -59,7 +59,7 @@ class Workers:
             stopping.result()
 
     async def redrive(self, *, killed: bool) -> None:
-        """Whoever sends dead letters again has mended what was wrong."""
+        """Mark the dead letters as fixed and redrive them."""
         process = Process(self.harness)
         dead_letters = OpenDeadLetters(process, "billing")
         found = await dead_letters.find()

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.extended
 
 
 @pytest.mark.integration
-def test_a_whole_cluster_one_without_a_node_and_one_that_is_waited_for(ottla: Ottla, cluster: LocalCluster) -> None:
+def test_check_covers_healthy_degraded_and_recovering_clusters(ottla: Ottla, cluster: LocalCluster) -> None:
     ottla("topics create checked --partitions 4")
     well = ottla("cluster check --wait 150s")
     assert (well.code, well.err) == (0, "")
@@ -33,11 +33,11 @@ def test_a_whole_cluster_one_without_a_node_and_one_that_is_waited_for(ottla: Ot
 
 
 @pytest.mark.integration
-def test_a_duration_is_one(ottla: Ottla) -> None:
+def test_a_duration_is_validated(ottla: Ottla) -> None:
     assert ottla("cluster check --wait soon").code == 2
 
 
-def test_every_shortcoming_is_named_the_gravest_first() -> None:
+def test_all_problems_are_listed_by_severity() -> None:
     brokers = [pb.Broker(node_id=1, clock_off_ms=-90_000), pb.Broker(node_id=2, fenced=True, disk_full=True)]
     partitions = [
         pb.Partition(partition=0, leader_id=1, replicas=[1, 2], isr=[1]),

@@ -100,7 +100,7 @@ def test_topics_of_a_cluster_that_grew_get_their_replicas(ottla: Ottla) -> None:
         "consume orders -n 0",
     ],
 )
-def test_wrong_usage_ends_with_2_and_words(line: str) -> None:
+def test_wrong_usage_exits_with_2_and_a_message(line: str) -> None:
     done = CliRunner().invoke(app, line.split())
     assert done.exit_code == 2
     assert "Invalid value" in done.stderr
@@ -133,7 +133,7 @@ def test_preferred_leaders_are_elected_at_once(ottla: Ottla) -> None:
         ottla("cluster configs --unset auto.leader.rebalance.enable")
 
 
-def test_an_unclean_election_is_asked_about_first(ottla: Ottla, cluster: LocalCluster) -> None:
+def test_an_unclean_election_needs_confirmation(ottla: Ottla, cluster: LocalCluster) -> None:
     """Node 4 holds everything and dies; node 3, which does not, may lead only when somebody says so."""
     ottla("topics create risky --replica-assignment 4:3 --config min.insync.replicas=1")
     cluster.stop(3)
@@ -194,7 +194,7 @@ def test_the_metadata_level_is_raised_and_never_lowered(ottla: Ottla) -> None:
         assert said in done.err
 
 
-def test_every_change_tells_its_facts_as_json(ottla: Ottla, cluster: LocalCluster) -> None:
+def test_every_change_can_print_json(ottla: Ottla, cluster: LocalCluster) -> None:
     created = ottla("topics create facts --partitions 1 --json").facts
     assert (created["topic"], created["created"], created["partitions"]) == ("facts", True, 1)
     altered = ottla("topics alter facts --partitions 2 --config retention.ms=5 --json").facts
@@ -233,7 +233,7 @@ def test_a_line_without_its_key_is_named_with_what_was_sent(ottla: Ottla) -> Non
     assert ottla("consume lines --from-beginning -e").out == "1\n2\n"
 
 
-def test_who_is_no_member_is_told_with_who_is(ottla: Ottla) -> None:
+def test_the_error_for_a_non_member_lists_the_members(ottla: Ottla) -> None:
     done = ottla("quorum remove 9")
     assert done.code == 1
     assert "node 9 is not a member of the metadata quorum, 1, 2, 3, 4 are" in done.err

@@ -33,7 +33,7 @@ def test_several_topics_are_deleted_at_once(ottla: Ottla) -> None:
     assert [each["deleted"] for each in done] == [True, True, False]
 
 
-def test_one_that_is_not_there_does_not_keep_the_others(ottla: Ottla) -> None:
+def test_a_missing_topic_does_not_prevent_other_deletions(ottla: Ottla) -> None:
     for name in ("first", "last"):
         ottla(f"topics create {name}")
     done = ottla("topics delete first middle last")
@@ -53,7 +53,7 @@ def test_one_that_is_not_there_does_not_keep_the_others(ottla: Ottla) -> None:
         ("dead-letters list comp", "completers"),
     ],
 )
-def test_the_shell_completes_names_of_the_cluster_that_the_line_speaks_of(
+def test_completion_uses_the_cluster_on_the_command_line(
     ottla: Ottla, cluster: LocalCluster, line: str, name: str
 ) -> None:
     if ottla("topics create completed --if-not-exists --json").facts["created"]:
@@ -71,7 +71,7 @@ def test_the_shell_completes_names_of_the_cluster_that_the_line_speaks_of(
     assert done.stdout.split() == [name]
 
 
-def test_old_records_go_and_the_topic_stays(ottla: Ottla) -> None:
+def test_old_records_are_deleted_and_the_topic_stays(ottla: Ottla) -> None:
     ottla("topics create trimmed --partitions 1")
     ottla("produce trimmed", stdin="a\nb\nc\n")
     assert ottla("topics trim trimmed --offset 1 --json").facts[0]["log_start_offset"] == 1
@@ -85,7 +85,7 @@ def test_old_records_go_and_the_topic_stays(ottla: Ottla) -> None:
     assert ottla("topics trim trimmed").code == 2
 
 
-def test_what_arrives_while_old_records_go_stays() -> None:
+def test_records_that_arrive_during_a_deletion_are_kept() -> None:
     """All is old: the records of the moment after that look are not."""
 
     class Admin:

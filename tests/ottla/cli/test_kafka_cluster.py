@@ -11,7 +11,7 @@ from tests.ottla.cli.conftest import Ottla
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
-def test_sizes_are_told_of_every_node(ottla: Ottla, kafka: str) -> None:
+def test_sizes_are_reported_for_every_node(ottla: Ottla, kafka: str) -> None:
     ottla("topics create sized --replica-assignment 1:2,2:3")
     ottla("produce sized --partition 0", stdin="one\ntwo\n")
     tool = f"kafka-log-dirs {kafka} --describe --topic-list sized"
@@ -52,7 +52,7 @@ def test_the_quorum_is_described(ottla: Ottla, kafka: str) -> None:
     assert planned.startswith("DRY RUN of removing  KRaft controller 4")
 
 
-def test_brokers_say_what_they_understand(ottla: Ottla, kafka: str, cluster: LocalCluster) -> None:
+def test_brokers_list_their_api_versions(ottla: Ottla, kafka: str, cluster: LocalCluster) -> None:
     lines = ottla(f"kafka-broker-api-versions {kafka}").out.splitlines()
     heads = [line for line in lines if not line.startswith("\t")]
     assert heads == [

@@ -36,7 +36,7 @@ def meant(*words: str, action: str = "--describe") -> Entities:
         ("--entity-type users --entity-type clients --entity-name u --entity-default", ["users", "clients"], ["u", ""]),
     ],
 )
-def test_who_is_meant(line: str, kinds: list[str], names: list[str]) -> None:
+def test_arguments_select_the_entities(line: str, kinds: list[str], names: list[str]) -> None:
     assert meant(*line.split()) == Entities(tuple(kinds), tuple(names))
 
 
@@ -68,7 +68,7 @@ def test_who_is_meant(line: str, kinds: list[str], names: list[str]) -> None:
         ("--alter --client c --add-config a=b=c", "Invalid entity config 'a=b=c'"),
     ],
 )
-def test_what_goes_against_the_rules_ends_with_kafkas_words(line: str, words: str) -> None:
+def test_invalid_arguments_get_kafkas_error_messages(line: str, words: str) -> None:
     done = CliRunner().invoke(app, ["kafka-configs", "--bootstrap-server", "x:1", *line.split()])
     assert done.exit_code == 1
     assert words in done.stderr
@@ -85,7 +85,7 @@ def test_what_goes_against_the_rules_ends_with_kafkas_words(line: str, words: st
         ("--user u --client-defaults", "Completed updating config for user u."),
     ],
 )
-def test_what_is_said_of_a_change(line: str, words: str) -> None:
+def test_a_change_prints_a_confirmation(line: str, words: str) -> None:
     assert meant(*line.split(), action="--alter").completed == words
 
 

@@ -74,7 +74,7 @@ def test_batches_are_shown_and_records_when_asked_for(path: Path) -> None:
     assert dumped(path, "--max-bytes", "171")[2:] == batches[2:4]
 
 
-def test_what_is_damaged_or_cut_off_is_named(path: Path) -> None:
+def test_damaged_or_truncated_data_is_reported(path: Path) -> None:
     data = bytearray(segment())
     data[72] ^= 1
     path.write_bytes(data[:-9])
@@ -102,7 +102,7 @@ def test_the_metadata_log_is_shown_in_words(tmp_path: Path) -> None:
     ]
 
 
-def test_an_index_is_held_to_its_log(path: Path) -> None:
+def test_an_index_is_checked_against_its_log(path: Path) -> None:
     index = OffsetIndex(0)
     index.append(1, 73)
     index.append(4, 171)
@@ -122,7 +122,7 @@ def test_other_files_are_refused_by_name(tmp_path: Path) -> None:
     assert "does not begin with an offset of 20 digits" in done.stderr
 
 
-def test_what_is_kept_of_groups_is_shown_in_words() -> None:
+def test_group_records_are_shown_decoded() -> None:
     position = OffsetCommitKey(group="g", topic="t", partition=0)
     value = OffsetCommitValue(offset=3, metadata="note", commit_timestamp=NOW_MS)
     assert key_and_value(encode_key(position), encode_value(value)) == (

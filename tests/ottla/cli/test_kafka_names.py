@@ -70,7 +70,7 @@ def test_records_in_and_out_and_their_offsets(ottla: Ottla, kafka: str) -> None:
     assert "lines has partitions 0 to 0; there is no partition 7" in absent.err
 
 
-def test_a_topic_is_made_by_asking_for_it_as_the_setting_says(ottla: Ottla, kafka: str) -> None:
+def test_topic_auto_creation_follows_the_setting(ottla: Ottla, kafka: str) -> None:
     sent = ottla(f"kafka-console-producer {kafka} --topic asked-for", stdin="1\n2\n")
     assert (sent.code, sent.err) == (0, "")
     read = f"kafka-console-consumer {kafka} --from-beginning --timeout-ms 5000"
@@ -92,7 +92,7 @@ def test_a_topic_is_made_by_asking_for_it_as_the_setting_says(ottla: Ottla, kafk
     assert "UNKNOWN_TOPIC_OR_PARTITION" in refused.err
 
 
-def test_who_says_so_reads_with_a_group_and_commits_nothing(ottla: Ottla, kafka: str) -> None:
+def test_a_group_commits_nothing_with_auto_commit_disabled(ottla: Ottla, kafka: str) -> None:
     ottla(f"kafka-topics {kafka} --create --topic peeked --partitions 1")
     ottla(f"kafka-console-producer {kafka} --topic peeked", stdin="1\n2\n")
     reading = (
@@ -122,7 +122,7 @@ def test_settings_come_from_files_too(ottla: Ottla, kafka: str, tmp_path: Path) 
     assert described.splitlines()[2].split()[:4] == ["filed", "filed", "0", "2"]
 
 
-def test_a_group_is_read_with_described_moved_and_deleted(ottla: Ottla, kafka: str, tmp_path: Path) -> None:
+def test_a_group_can_be_used_described_reset_and_deleted(ottla: Ottla, kafka: str, tmp_path: Path) -> None:
     ottla(f"kafka-topics {kafka} --create --topic grouped --partitions 1")
     ottla(f"kafka-console-producer {kafka} --topic grouped", stdin="1\n2\n3\n")
     read = ottla(f"kafka-console-consumer {kafka} --topic grouped --group old --from-beginning --max-messages 3")

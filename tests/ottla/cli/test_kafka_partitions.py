@@ -20,7 +20,7 @@ def _file(folder: Path, *partitions: dict[str, Any]) -> str:
     return str(path)
 
 
-def test_records_below_an_offset_go(ottla: Ottla, kafka: str, tmp_path: Path) -> None:
+def test_records_below_an_offset_are_deleted(ottla: Ottla, kafka: str, tmp_path: Path) -> None:
     ottla("topics create short --partitions 1")
     ottla("produce short", stdin="a\nb\nc\n")
     names = _file(

@@ -52,7 +52,7 @@ def test_a_wrong_address_is_named_in_one_line(bootstrap: str, words: str) -> Non
     assert done.stderr.count("\n") == 1
 
 
-def test_a_listener_of_something_else_is_told() -> None:
+def test_a_listener_of_another_protocol_is_reported() -> None:
     """Something that listens, takes a connection and says what no gRPC server says."""
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
@@ -116,7 +116,7 @@ def test_a_setting_that_no_node_takes_is_told_before_anything_is_made(tmp_path: 
     assert not folder.exists()
 
 
-def test_a_node_that_does_not_serve_is_named_with_its_last_words(tmp_path: Path) -> None:
+def test_a_failed_node_is_reported_with_its_last_log_lines(tmp_path: Path) -> None:
     """One of three has no majority."""
 
     async def run() -> None:
@@ -172,7 +172,7 @@ def test_a_node_that_does_not_serve_is_named_with_its_last_words(tmp_path: Path)
         ("health --address 127.0.0.1:1", 1, "127.0.0.1:1: connection refused; --address"),
     ],
 )
-def test_a_value_that_cannot_be_is_named_before_anything_is_asked(line: str, code: int, says: str) -> None:
+def test_an_invalid_value_is_reported_before_any_request(line: str, code: int, says: str) -> None:
     words = line.split()
     if words[0].startswith("kafka-"):
         words[1:1] = ["--bootstrap-server", "127.0.0.1:1"]
@@ -182,7 +182,7 @@ def test_a_value_that_cannot_be_is_named_before_anything_is_asked(line: str, cod
     assert "bug in Ottla" not in done.stderr
 
 
-def test_a_bug_is_called_one_and_shows_where_when_asked() -> None:
+def test_a_bug_is_reported_with_a_traceback_on_request() -> None:
     program = (
         "import sys; from ottla.cli import health, main, common; "
         "common.run = lambda _: 1 / 0; sys.argv = ['ottla', 'health']; main.main()"

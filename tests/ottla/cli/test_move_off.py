@@ -46,7 +46,7 @@ def test_dead_brokers_take_nothing() -> None:
     assert _moves(1, [PlacedPartition("a", 0, [1])], {1: "", 3: ""}) == {("a", 0): [3]}
 
 
-def test_no_other_broker_is_said_by_name() -> None:
+def test_a_missing_replacement_broker_is_reported() -> None:
     with pytest.raises(TooFewBrokersError, match=r"a-0 .*1,2,3,4.* node 1"):
         _moves(1, [PlacedPartition("a", 0, [1, 2, 3, 4])])
 
@@ -58,7 +58,7 @@ def test_others_that_were_unregistered_are_replaced_too() -> None:
     assert _moves(4, held, live, registered=live) == {("a", 0): [3, 1, 2]}
 
 
-def test_an_unregistered_broker_that_nobody_can_replace_only_goes() -> None:
+def test_an_unregistered_broker_without_a_replacement_is_just_removed() -> None:
     live = {1: "", 2: ""}
     assert _moves(3, [PlacedPartition("a", 0, [3, 1, 2])], live, registered=live) == {("a", 0): [1, 2]}
     with pytest.raises(TooFewBrokersError, match="node 3"):

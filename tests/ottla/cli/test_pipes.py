@@ -40,7 +40,7 @@ def _started(bootstrap: str, *words: str) -> "subprocess.Popen[str]":
 
 
 @pytest.mark.parametrize("line", ["topics list", "topics describe", "topics list --json"])
-def test_nobody_reads_on_and_that_is_no_failure(ottla: Ottla, cluster: LocalCluster, line: str) -> None:
+def test_a_closed_pipe_is_not_a_failure(ottla: Ottla, cluster: LocalCluster, line: str) -> None:
     """`| head -1`."""
     ottla("topics create piped --if-not-exists")
     with _started(cluster.bootstrap, *line.split()) as command:
@@ -60,7 +60,7 @@ def test_a_help_text_that_nobody_reads_to_its_end_is_no_failure(line: str) -> No
 @pytest.mark.parametrize(
     "line", ["consume", "consume --json", "kafka-console-consumer --bootstrap-server {kafka} --topic"]
 )
-def test_a_stream_ends_when_nobody_reads_on(ottla: Ottla, cluster: LocalCluster, line: str) -> None:
+def test_a_stream_ends_when_its_pipe_is_closed(ottla: Ottla, cluster: LocalCluster, line: str) -> None:
     """`| head -1`: it would go on forever."""
     ottla("topics create streamed --if-not-exists")
     lines = "".join(f"{number}\n" for number in range(1000))
@@ -75,7 +75,7 @@ def test_a_stream_ends_when_nobody_reads_on(ottla: Ottla, cluster: LocalCluster,
         assert command.wait(LIMIT_S) == 0, command.stderr and command.stderr.read()
 
 
-def test_a_live_source_hears_of_each_record_and_of_trouble(ottla: Ottla, cluster: LocalCluster) -> None:
+def test_streaming_produce_reports_each_record_and_stalls(ottla: Ottla, cluster: LocalCluster) -> None:
     ottla("topics create live --replica-assignment 4")
     with _started(cluster.bootstrap, "produce", "live", "--json") as command:
         assert command.stdin is not None
@@ -110,7 +110,7 @@ def test_a_script_can_ask_whether_replicas_are_missing(ottla: Ottla, cluster: Lo
         cluster.start(3)
 
 
-def test_who_interrupts_a_start_leaves_no_node_behind(
+def test_an_interrupted_start_leaves_no_node_running(
     tmp_path: Path, free: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = LocalCluster.init(tmp_path / "c", base_port=int(free))
@@ -135,7 +135,7 @@ def test_who_interrupts_a_start_leaves_no_node_behind(
     assert {processes.state(node) for node in cluster.nodes} == {ProcessState.STOPPED}
 
 
-def test_nothing_is_loaded_before_an_interruption_is_expected() -> None:
+def test_nothing_is_imported_before_ctrl_c_is_handled() -> None:
     """On a busy machine every other Ctrl-C of the first quarter of a second came while `typing` was loaded."""
     look = "import sys; known = set(sys.modules); import ottla.__main__; print(*set(sys.modules) - known)"
     done = subprocess.run([sys.executable, "-c", look], capture_output=True, text=True, check=True)

@@ -28,7 +28,7 @@ class Recommended(NamedTuple):
 
 UNREGISTER = "tests/ottla/cli/test_unregister.py"
 OPERATIONS = "tests/ottla/cli/test_operations.py::test_every_command_does_what_the_page_says"
-REFUSALS = f"{UNREGISTER}::test_each_refusal_names_the_command_that_leads_on"
+REFUSALS = f"{UNREGISTER}::test_each_refusal_names_the_next_command"
 
 STATES = "tests/ottla/cli/test_recommended_states.py"
 
@@ -38,7 +38,7 @@ COMMANDS = {
     "ottla cluster check --wait 30s": Recommended("ottla cluster check --wait 30s", OPERATIONS),
     "ottla cluster configs --set default.replication.factor={} --set min.insync.replicas=2": Recommended(
         "ottla cluster configs --set default.replication.factor=3 --set min.insync.replicas=2",
-        f"{STATES}::test_what_is_recommended_to_a_cluster_that_has_grown",
+        f"{STATES}::test_commands_recommended_for_a_grown_cluster_work",
     ),
     "ottla quorum describe": Recommended("ottla quorum describe", f"{STATES}::_looks_at_a_quorum_without_a_majority"),
     "ottla quorum recover": Recommended("ottla quorum recover", OPERATIONS),
@@ -64,18 +64,18 @@ COMMANDS = {
     ),
     "ottla topics reassign --replication-factor {} --wait": Recommended(
         "ottla topics reassign --replication-factor 3 --wait",
-        f"{STATES}::test_what_is_recommended_to_a_cluster_that_has_grown",
+        f"{STATES}::test_commands_recommended_for_a_grown_cluster_work",
     ),
     "ottla topics reassignments": Recommended("ottla topics reassignments"),
     # Of groups and what they could not handle.
     "ottla groups describe {}": Recommended("ottla groups describe billing"),
     "ottla groups delete-offsets {} {}": Recommended(
         "ottla groups delete-offsets billing --topic gone --topic lost",
-        f"{STATES}::test_what_the_diagnosis_of_a_group_recommends",
+        f"{STATES}::test_commands_recommended_by_a_group_diagnosis_work",
     ),
     "ottla groups reset-offsets {} {} --to-earliest --execute": Recommended(
         "ottla groups reset-offsets billing --topic orders --to-earliest --execute",
-        f"{STATES}::test_what_the_diagnosis_of_a_group_recommends",
+        f"{STATES}::test_commands_recommended_by_a_group_diagnosis_work",
     ),
     "ottla run --http": Recommended("ottla run --http 127.0.0.1:8081 billing:app"),
     "ottla retries list {}": Recommended("ottla retries list billing"),
@@ -156,18 +156,18 @@ def test_the_table_has_what_is_recommended() -> None:
 
 
 @pytest.mark.parametrize("mentioned", sorted(MENTIONED))
-def test_what_is_mentioned_exists(mentioned: str) -> None:
+def test_mentioned_commands_exist(mentioned: str) -> None:
     done = CliRunner().invoke(app, [*mentioned.split()[1:], "--help"])
     assert done.exit_code == 0
     assert all(word in done.stdout for word in mentioned.split() if word.startswith("--"))
 
 
 @pytest.mark.parametrize("example", [each.example for each in COMMANDS.values()])
-def test_what_is_recommended_is_a_whole_command(example: str) -> None:
+def test_recommended_commands_are_complete(example: str) -> None:
     parse(example.split()[1:])
 
 
-def test_a_command_without_what_it_needs_is_none() -> None:
+def test_a_command_without_required_arguments_is_incomplete() -> None:
     with pytest.raises(Exception, match="Missing"):
         parse(["groups", "delete-offsets"])
 

@@ -35,7 +35,7 @@ def _all(ran: Ran) -> str:
     return ran.out + ran.err
 
 
-def test_what_is_recommended_to_a_cluster_that_has_grown(ottla: Ottla) -> None:
+def test_commands_recommended_for_a_grown_cluster_work(ottla: Ottla) -> None:
     ottla("cluster configs --set default.replication.factor=1 --set min.insync.replicas=1")
     ottla("topics create single --partitions 2")
     commands = follow(ottla, _all(ottla("cluster describe")))
@@ -73,7 +73,7 @@ def test_a_topic_can_be_given_the_partitions_that_stray_logs_need(ottla: Ottla, 
     assert asyncio.run(prepared()) == ""
 
 
-def test_what_the_diagnosis_of_a_group_recommends(ottla: Ottla) -> None:
+def test_commands_recommended_by_a_group_diagnosis_work(ottla: Ottla) -> None:
     """Positions mostly go with their topic, and records are rarely lost: the facts are made up, the group is real."""
     partitions = []
     for topic, exists in (("gone", False), ("shorter", True)):

@@ -19,7 +19,7 @@ def _moves(
     return [found.get((each.topic, each.partition), []) for each in held]
 
 
-def test_what_grew_from_one_node_keeps_its_leaders_and_spreads_the_rest() -> None:
+def test_a_grown_cluster_keeps_its_leaders_and_spreads_new_replicas() -> None:
     held = [PlacedPartition("t", number, [1]) for number in range(6)]
     found = _moves(3, held)
     assert all(each[0] == 1 and len(set(each)) == 3 for each in found)
@@ -27,11 +27,11 @@ def test_what_grew_from_one_node_keeps_its_leaders_and_spreads_the_rest() -> Non
     assert {broker: others.count(broker) for broker in (2, 3, 4)} == {2: 4, 3: 4, 4: 4}
 
 
-def test_who_has_as_many_as_wanted_stays_even_with_a_dead_one() -> None:
+def test_a_partition_with_enough_replicas_stays_even_if_one_is_dead() -> None:
     assert _moves(3, [PlacedPartition("t", 0, [1, 2, 3])], {1: "", 2: "", 4: ""}) == [[]]
 
 
-def test_a_broker_that_was_struck_off_is_replaced() -> None:
+def test_an_unregistered_broker_is_replaced() -> None:
     racks = {1: "", 2: "", 4: ""}
     assert _moves(3, [PlacedPartition("t", 0, [3, 1, 2])], racks, (1, 2, 4)) == [[1, 2, 4]]
 
@@ -47,17 +47,17 @@ def test_the_preferred_leader_stays_and_the_fullest_broker_gives_up() -> None:
     assert _moves(2, held) == [[1, 3], []]
 
 
-def test_of_two_in_one_rack_one_goes() -> None:
+def test_one_of_two_replicas_in_a_rack_is_removed() -> None:
     racks = {1: "x", 2: "x", 3: "y"}
     held = [PlacedPartition("t", 0, [1, 2, 3]), PlacedPartition("u", 0, [3, 1])]
     assert _moves(2, held, racks) == [[1, 3], []]
 
 
-def test_the_dead_go_first_also_the_preferred_leader() -> None:
+def test_dead_replicas_are_removed_first_even_the_preferred_leader() -> None:
     assert _moves(2, [PlacedPartition("t", 0, [1, 2, 3])], {2: "", 3: ""}) == [[2, 3]]
 
 
-def test_too_few_live_brokers_are_said_by_number() -> None:
+def test_the_error_for_too_few_live_brokers_has_their_count() -> None:
     with pytest.raises(TooFewBrokersError, match="t-0 cannot have 3 replicas: 2 brokers are alive"):
         _moves(3, [PlacedPartition("t", 0, [1])], {1: "", 2: ""})
 

@@ -30,7 +30,7 @@ class Dying:
         return []
 
 
-def test_a_node_that_was_stopped_a_moment_ago_is_struck_off(
+def test_a_node_that_just_stopped_can_be_unregistered(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("ottla.client.admin.Admin", Dying)

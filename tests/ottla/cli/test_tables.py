@@ -7,7 +7,7 @@ import pytest
 from ottla.cli import common
 
 
-def test_what_stands_in_brackets_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
+def test_text_in_brackets_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
     common.print_table(["WHY"], [["[ssl] no certificate"]])
     assert "[ssl] no certificate" in capsys.readouterr().out
 

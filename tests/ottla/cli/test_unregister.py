@@ -11,7 +11,7 @@ from tests.ottla.cli.conftest import Ottla
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
-def test_each_refusal_names_the_command_that_leads_on(ottla: Ottla, cluster: LocalCluster) -> None:
+def test_each_refusal_names_the_next_command(ottla: Ottla, cluster: LocalCluster) -> None:
     ottla("topics create alone --replica-assignment 3")
     ottla("topics create kept --replica-assignment 3:1:2,1:2:4")
     alive = ottla("cluster unregister 3")

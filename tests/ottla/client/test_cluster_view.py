@@ -39,7 +39,7 @@ def test_the_next_node_is_asked_when_one_is_cut_off() -> None:
     assert asked(True, False, False) == (1, 2)
 
 
-def test_when_all_are_cut_off_what_they_know_is_better_than_nothing() -> None:
+def test_stale_metadata_is_used_when_all_nodes_are_cut_off() -> None:
     assert asked(True, True) == (0, 2)
 
 
@@ -50,7 +50,7 @@ def met(bootstrap: str | None) -> list[str]:
     return view._by_trust()
 
 
-def test_who_says_nothing_gets_the_first_local_cluster_that_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_default_is_the_first_local_cluster_that_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     """And stays there: what listens at the other addresses may be another cluster."""
     monkeypatch.delenv("OTTLA_BOOTSTRAP", raising=False)
     assert ClusterView(None)._by_trust() == DEFAULT_BOOTSTRAP.split(",")
@@ -60,9 +60,7 @@ def test_who_says_nothing_gets_the_first_local_cluster_that_answers(monkeypatch:
     assert met(None) == ["127.0.0.1:9090", "a:1", "b:2"]
 
 
-def test_who_writes_to_many_topics_asks_for_no_more_at_once_than_a_node_answers(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_metadata_requests_for_many_topics_stay_within_the_node_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """The refusal ended the producer, and with it all that it had to deliver."""
 
     async def metadata(request: pb.GetMetadataRequest, timeout: float) -> pb.GetMetadataResponse:

@@ -75,7 +75,7 @@ def test_a_newer_version_is_read_as_the_newest_that_is_known() -> None:
     assert ours.decode_subscription(later) == OurSubscription(topics=("a",), rack_id="r")
 
 
-def test_no_bytes_are_no_partitions() -> None:
+def test_empty_bytes_mean_no_partitions() -> None:
     assert ours.decode_assignment(b"") == ()
 
 

@@ -10,7 +10,7 @@ from ottla.errors import OttlaError
 NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
 
-def test_a_time_or_a_delay_says_when() -> None:
+def test_a_time_or_a_delay_sets_the_due_time() -> None:
     assert DeliveryTime.of(None, None) is None
     assert DeliveryTime.of(None, 1.5) == DeliveryTime.of(None, timedelta(seconds=1.5)) == DeliveryTime(delay_s=1.5)
     assert DeliveryTime.of(NOON, None) == DeliveryTime(at_ms=1_767_268_800_000)
@@ -18,7 +18,7 @@ def test_a_time_or_a_delay_says_when() -> None:
     assert DeliveryTime.of(elsewhere, None) == DeliveryTime.of(NOON, None)
 
 
-def test_a_part_of_a_millisecond_is_waited_for() -> None:
+def test_a_fraction_of_a_millisecond_is_rounded_up() -> None:
     assert DeliveryTime.of(NOON + timedelta(microseconds=1), None) == DeliveryTime(at_ms=1_767_268_800_001)
 
 
@@ -32,6 +32,6 @@ def test_a_part_of_a_millisecond_is_waited_for() -> None:
         (None, timedelta(days=367), "366 days"),
     ],
 )
-def test_what_cannot_be_meant_is_refused(deliver_at: datetime | None, delay: float | None, reason: str) -> None:
+def test_an_invalid_due_time_is_rejected(deliver_at: datetime | None, delay: float | None, reason: str) -> None:
     with pytest.raises(OttlaError, match=reason):
         DeliveryTime.of(deliver_at, delay)

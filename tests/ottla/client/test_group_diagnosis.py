@@ -206,7 +206,7 @@ def test_a_lag_that_shrinks_is_told_with_the_time_that_is_left() -> None:
     ]
 
 
-def test_what_is_seen_between_two_automatic_commits_is_not_taken_for_a_verdict() -> None:
+def test_a_sample_between_two_auto_commits_gives_no_verdict() -> None:
     before, after = _group(_partition(100, 200)), _later(_partition(100, 400), _partition(7, 7))
     assert diagnose(after, before) == [
         (
@@ -217,7 +217,7 @@ def test_what_is_seen_between_two_automatic_commits_is_not_taken_for_a_verdict()
     ]
 
 
-def test_a_longer_look_without_a_commit_tells_that_nobody_commits() -> None:
+def test_a_longer_sample_without_a_commit_reports_missing_commits() -> None:
     before = _group(_partition(100, 200))
     after = _group(_partition(100, 200), now_ms=NOW_MS + 10_000)
     assert diagnose(after, before) == [

@@ -29,13 +29,11 @@ class Coordinator:
         self.port = 0
 
     def find(self, request: pb.FindCoordinatorRequest, _: object) -> pb.FindCoordinatorResponse:
-        """See GroupService."""
         self.moved = False
         found = pb.FoundCoordinator(group_id=request.group_ids[0], host="127.0.0.1", port=self.port)
         return pb.FindCoordinatorResponse(coordinators=[found])
 
     def heartbeat(self, request: pb.ConsumerGroupHeartbeatRequest, _: object) -> pb.ConsumerGroupHeartbeatResponse:
-        """See GroupService."""
         if self.moved:
             code = common_pb2.ErrorCode.ValueType(ErrorCode.NOT_COORDINATOR.value)
             return pb.ConsumerGroupHeartbeatResponse(error=common_pb2.Error(code=code))

@@ -125,7 +125,7 @@ def test_a_commit_with_the_epoch_before_is_made_again_with_the_new_one() -> None
     asyncio.run(run())
 
 
-def test_what_was_released_meanwhile_is_not_committed_again() -> None:
+def test_a_released_partition_is_not_committed_again() -> None:
     """Its next reader may be further."""
 
     async def run() -> None:

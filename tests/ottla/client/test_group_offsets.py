@@ -40,7 +40,7 @@ def _offset(offset: int) -> dict[TopicPartition, OffsetAndMetadata]:
     return {WHERE: OffsetAndMetadata(offset)}
 
 
-def test_a_commit_that_was_begun_earlier_and_comes_later_moves_nothing_back() -> None:
+def test_a_delayed_older_commit_does_not_rewind_offsets() -> None:
     async def run() -> None:
         coordinator = Coordinator()
         coordinator.may_answer.set()
@@ -55,7 +55,7 @@ def test_a_commit_that_was_begun_earlier_and_comes_later_moves_nothing_back() ->
     asyncio.run(run())
 
 
-def test_one_commit_is_on_its_way_at_a_time() -> None:
+def test_one_commit_is_in_flight_at_a_time() -> None:
     async def run() -> None:
         coordinator = Coordinator()
         offsets = GroupOffsets(cast("CoordinatorLink", coordinator), "g")
@@ -95,7 +95,7 @@ class Program:
         self.spawned.append(work)
 
 
-def test_what_a_later_commit_made_void_is_committed_by_the_next() -> None:
+def test_offsets_of_a_superseded_commit_go_into_the_next_one() -> None:
     """The later one was of other partitions only."""
 
     async def run() -> None:

@@ -81,7 +81,7 @@ def test_futures_can_be_waited_for_in_every_way_that_python_has(harness: Harness
     assert unseen.exception() is None
 
 
-def test_who_begins_to_wait_for_many_records_does_not_stop_the_loop(harness: Harness) -> None:
+def test_waiting_for_many_records_does_not_block_the_loop(harness: Harness) -> None:
     """`concurrent.futures.wait` takes the locks of all, one after the other."""
     held = threading.Event()
     BACKGROUND.loop.call_soon_threadsafe(held.wait, LIMIT_S)
@@ -125,7 +125,7 @@ def test_a_callback_may_send_and_is_told_that_it_cannot_wait(harness: Harness) -
     assert isinstance(full, BufferFullError)
 
 
-def test_what_is_cancelled_before_it_is_taken_is_not_sent(harness: Harness) -> None:
+def test_a_record_cancelled_before_the_handover_is_not_sent(harness: Harness) -> None:
     held = threading.Event()
     BACKGROUND.loop.call_soon_threadsafe(held.wait, LIMIT_S)
     first, second = harness.send(), harness.send()
@@ -137,7 +137,7 @@ def test_what_is_cancelled_before_it_is_taken_is_not_sent(harness: Harness) -> N
         first.result(0)
 
 
-def test_who_sends_more_than_the_buffer_holds_is_held_back_until_there_is_room(harness: Harness) -> None:
+def test_send_blocks_while_the_buffer_is_full(harness: Harness) -> None:
     sent: list[Future[RecordMetadata]] = []
     sending = threading.Thread(target=lambda: sent.extend(harness.send(b"x" * 1000) for _ in range(40)))
     sending.start()
@@ -162,7 +162,7 @@ class _Noted(bytes):
         _Noted.gone += 1
 
 
-def test_who_keeps_the_futures_does_not_keep_the_records(harness: Harness) -> None:
+def test_futures_do_not_keep_their_records_alive(harness: Harness) -> None:
     """Else `buffer_memory` bounds nothing: programs collect their futures and look at them at the end."""
     kept = [harness.send(_Noted(b"x")) for _ in range(3)]
     harness.settle()
@@ -170,7 +170,7 @@ def test_who_keeps_the_futures_does_not_keep_the_records(harness: Harness) -> No
     assert [each.result(0).offset for each in kept] == [0, 1, 2]
 
 
-def test_who_waits_too_long_for_room_is_told(harness: Harness) -> None:
+def test_send_times_out_when_the_buffer_stays_full(harness: Harness) -> None:
     harness.producer.max_block_s = 0.01
     sent = []
     while harness.records._held_bytes + harness.producer.used_memory < BUFFER:
@@ -181,9 +181,7 @@ def test_who_waits_too_long_for_room_is_told(harness: Harness) -> None:
     harness.settle()
 
 
-def test_a_failure_that_nobody_can_hear_of_is_told_by_flush_and_close(
-    harness: Harness, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_flush_and_close_report_unobserved_failures(harness: Harness, caplog: pytest.LogCaptureFixture) -> None:
     refused = ClientError("no room on the disk")
     heard = harness.send()
     harness.settle(refused)
@@ -200,7 +198,7 @@ def test_a_failure_that_nobody_can_hear_of_is_told_by_flush_and_close(
     BACKGROUND.run(harness.records.stop())
 
 
-def test_what_is_handed_over_last_is_sent_before_the_end(harness: Harness) -> None:
+def test_the_last_record_is_sent_before_closing(harness: Harness) -> None:
     """The loop has had no time to look for it."""
     sent: list[Future[RecordMetadata]] = []
 
@@ -222,13 +220,13 @@ def test_what_is_handed_over_last_is_sent_before_the_end(harness: Harness) -> No
     BACKGROUND.run(end(saying))
 
 
-def test_who_sends_after_the_end_is_told(harness: Harness) -> None:
+def test_send_after_close_raises_an_error(harness: Harness) -> None:
     BACKGROUND.run(harness.records.stop())
     with pytest.raises(ClosedError):
         harness.send()
 
 
-def test_who_gives_up_closing_leaves_nobody_waiting(harness: Harness) -> None:
+def test_an_abandoned_close_leaves_no_future_pending(harness: Harness) -> None:
     sent = harness.send()
 
     async def close() -> None:
@@ -240,7 +238,7 @@ def test_who_gives_up_closing_leaves_nobody_waiting(harness: Harness) -> None:
     assert isinstance(sent.exception(LIMIT_S), ClosedError)
 
 
-def test_what_a_broken_producer_is_handed_fails(harness: Harness) -> None:
+def test_sends_to_a_broken_producer_fail(harness: Harness) -> None:
     """It was checked when it was sent, and the producer has died since."""
     held = threading.Event()
     BACKGROUND.loop.call_soon_threadsafe(held.wait, LIMIT_S)

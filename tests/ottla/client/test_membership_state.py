@@ -47,7 +47,7 @@ def _parts(*numbers: int, topic: str = "t") -> list[TopicPartition]:
     return [TopicPartition(topic, number) for number in numbers]
 
 
-def test_a_partition_is_named_until_the_program_has_let_go_of_it() -> None:
+def test_a_partition_is_reported_as_owned_until_it_is_released() -> None:
     member = _member()
     member.answered(member.request(), _answer(1, t=[0, 1]))
     assert not member.request().owned, "the program has not polled yet"
@@ -77,7 +77,7 @@ def test_a_partition_that_is_taken_and_given_back_between_two_polls_is_read_agai
     assert member.take() == _parts(0)
 
 
-def test_a_member_that_joins_hears_that_it_gets_nothing_and_only_once() -> None:
+def test_a_joining_member_is_notified_once_of_an_empty_assignment() -> None:
     member = _member()
     member.answered(member.request(), _answer(1))
     assert member.has_change
@@ -86,7 +86,7 @@ def test_a_member_that_joins_hears_that_it_gets_nothing_and_only_once() -> None:
     assert member.take() is None
 
 
-def test_topics_that_are_not_wanted_any_more_are_let_go_of_at_once() -> None:
+def test_unsubscribed_topics_are_released_at_once() -> None:
     member = _member("t", "u")
     member.answered(member.request(), _answer(1, t=[0], u=[0]))
     member.take()
@@ -105,7 +105,7 @@ def test_a_member_whose_pattern_matches_no_topic_yet_can_join() -> None:
     assert not member.request().topic_regex
 
 
-def test_an_answer_that_comes_after_the_end_says_nothing() -> None:
+def test_a_response_after_leaving_is_ignored() -> None:
     member = _member()
     request = member.request()
     farewell = member.leave()

@@ -44,7 +44,7 @@ def test_scenarios(scenario: Scenario, known: Known, number: int, after: int, no
     assert planned("g", scenario, {WHERE: known}, number=number) == [Move("g", WHERE, known.committed, after, note)]
 
 
-def test_what_has_no_position_cannot_be_shifted() -> None:
+def test_a_missing_offset_cannot_be_shifted() -> None:
     with pytest.raises(ClientError, match="orders-0 has no committed offset to shift"):
         planned("g", Scenario.SHIFT, {WHERE: NEW}, number=1)
 
@@ -70,7 +70,7 @@ def test_the_csv_is_kafkas() -> None:
 
 
 @pytest.mark.parametrize("line", ["orders", "orders,x,5", "orders,0,", "a,b,c,d,e"])
-def test_lines_that_are_none_are_named(line: str) -> None:
+def test_invalid_lines_are_reported(line: str) -> None:
     with pytest.raises(ClientError, match="line 2"):
         imported(f"orders,0,1\n{line}\n", ["g"])
 

@@ -48,7 +48,7 @@ def in_flight(queue: PartitionQueue, count: int) -> list[Batch]:
     return found
 
 
-def test_what_may_still_arrive_is_not_sent_again_after_a_batch_before_it_was_given_up() -> None:
+def test_an_in_flight_batch_is_not_resent_after_an_earlier_one_is_given_up() -> None:
     async def run() -> None:
         queue = PartitionQueue("t", 0, UnreportedFailures())
         queue.identity = (7, 0)
@@ -68,7 +68,7 @@ def test_what_may_still_arrive_is_not_sent_again_after_a_batch_before_it_was_giv
 
 
 @pytest.mark.parametrize(("identity", "following"), [(None, None), ((7, 0), (7, 1)), ((7, EPOCH_MAX), None)])
-def test_a_partition_goes_on_in_the_next_epoch_until_there_is_none(
+def test_a_partition_uses_the_next_epoch_until_epochs_run_out(
     identity: tuple[int, int] | None, following: tuple[int, int] | None
 ) -> None:
     queue = PartitionQueue("t", 0, UnreportedFailures())

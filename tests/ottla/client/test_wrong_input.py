@@ -25,7 +25,7 @@ BATCH_BYTES = 1 << 20
         ({"value": b"", "headers": [("a", "b")]}, "the value of the header a: 'b' is str"),
     ],
 )
-def test_what_is_not_bytes_is_named_before_it_is_taken(record: dict[str, Any], says: str) -> None:
+def test_non_bytes_input_is_rejected_before_it_is_buffered(record: dict[str, Any], says: str) -> None:
     async def sent() -> None:
         with pytest.raises(TypeError, match=says):
             await Producer(NOWHERE).send("orders", **record)
@@ -33,7 +33,7 @@ def test_what_is_not_bytes_is_named_before_it_is_taken(record: dict[str, Any], s
     asyncio.run(sent())
 
 
-def test_what_cannot_be_encoded_leaves_no_empty_batch() -> None:
+def test_an_encoding_error_leaves_no_empty_batch() -> None:
     """The next record would join it, and nobody wakes the sender for a batch that was there before."""
     wrong: Any = [("a", 5)]
 

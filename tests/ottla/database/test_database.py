@@ -12,7 +12,7 @@ from ottla.database import Database
 from ottla.database.errors import DatabaseError
 
 
-def test_many_make_the_tables_at_once(url: str) -> None:
+def test_tables_can_be_created_concurrently(url: str) -> None:
     many = [Database(url) for _ in range(8)]
 
     async def work() -> None:
@@ -51,12 +51,12 @@ def test_an_asynchronous_url_or_an_engine_do_as_well(url: str) -> None:
         ("mysql+pymysql://host/orders", "driver that is not installed|not in mysql"),
     ],
 )
-def test_what_cannot_be_used_is_named_with_the_way_out(url: str, reason: str) -> None:
+def test_an_unusable_database_is_reported_with_a_remedy(url: str, reason: str) -> None:
     with pytest.raises(DatabaseError, match=reason):
         Database(url)
 
 
-def test_a_password_is_not_told() -> None:
+def test_a_password_is_not_shown() -> None:
     assert "secret" not in str(Database("postgresql+psycopg://anna:secret@host/orders"))
 
 

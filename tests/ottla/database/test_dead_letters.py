@@ -63,7 +63,7 @@ def dead_letters(database: Database) -> DeadLetterTable:
     return DeadLetterTable(database)
 
 
-def test_a_letter_comes_back_as_it_was(dead_letters: DeadLetterTable, engine: Engine) -> None:
+def test_a_dead_letter_is_read_back_unchanged(dead_letters: DeadLetterTable, engine: Engine) -> None:
     strange = dead_letter(1, key=None, value=b"\xff\x00", headers=(), died_ms=NOON_MS + 1)
     run(dead_letters.take("billing", 0, [dead_letter(0), strange], 2))
     assert [each.dead_letter for each in run(dead_letters.find())] == [dead_letter(0), strange]
@@ -73,7 +73,7 @@ def test_a_letter_comes_back_as_it_was(dead_letters: DeadLetterTable, engine: En
         assert (row.value_text, row.key_text) == ('{"n": 1}', "anna")
 
 
-def test_what_no_column_holds_stops_nothing(dead_letters: DeadLetterTable) -> None:
+def test_values_that_fit_no_column_do_not_stop_the_copy(dead_letters: DeadLetterTable) -> None:
     far = 2**63 - 1
     worst = DeadLetterRecord(
         0,
@@ -121,7 +121,7 @@ def test_decisions_count_in_their_order_and_once(dead_letters: DeadLetterTable) 
     assert {each.status for each in run(dead_letters.find(group="shipping"))} == {DeadLetterStatus.WAITING}
 
 
-def test_each_filter_finds_its_letters(dead_letters: DeadLetterTable) -> None:
+def test_each_filter_finds_its_dead_letters(dead_letters: DeadLetterTable) -> None:
     others = [
         dead_letter(0),
         dead_letter(1, key=b"otto"),

@@ -30,7 +30,7 @@ def asynchronous(url: str) -> str:
     return url.replace("sqlite:", "sqlite+aiosqlite:")
 
 
-def test_a_message_comes_once_for_the_first_time(engine: Engine) -> None:
+def test_first_time_is_true_once_per_message(engine: Engine) -> None:
     inbox = Inbox("billing")
     with Session(engine) as session, session.begin():
         assert inbox.first_time(session, message(1))
@@ -42,7 +42,7 @@ def test_a_message_comes_once_for_the_first_time(engine: Engine) -> None:
         assert Inbox("shipping").first_time(connection, message(1))
 
 
-def test_a_scoped_session_is_one_too(engine: Engine) -> None:
+def test_a_scoped_session_is_accepted(engine: Engine) -> None:
     session = scoped_session(sessionmaker(engine))
     assert Inbox("billing").first_time(session, message(1))
     session.commit()
@@ -50,7 +50,7 @@ def test_a_scoped_session_is_one_too(engine: Engine) -> None:
     session.remove()
 
 
-def test_without_the_effect_it_is_the_first_time_again(engine: Engine) -> None:
+def test_a_rolled_back_message_counts_as_new(engine: Engine) -> None:
     inbox = Inbox("billing")
     with Session(engine) as session:
         assert inbox.first_time(session, message(1))
@@ -104,7 +104,7 @@ def test_workers_with_the_same_messages_have_one_effect_for_each(engine: Engine)
     assert _numbers(engine) == list(range(count))
 
 
-def test_old_rows_go_while_it_is_used(engine: Engine) -> None:
+def test_old_rows_are_deleted_during_use(engine: Engine) -> None:
     old = datetime.now(UTC) - timedelta(days=8)
     with engine.begin() as connection:
         numbers = range(PURGED_AT_ONCE + 1)

@@ -11,7 +11,7 @@ def take(engine: Engine, lease: Lease, now_s: float) -> bool:
         return lease.take(connection, now_s)
 
 
-def test_one_has_it_as_long_as_it_is_heard_of(engine: Engine) -> None:
+def test_the_holder_keeps_the_lease_while_it_renews(engine: Engine) -> None:
     first, second = Lease("work"), Lease("work")
     assert take(engine, first, 0)
     for beat in range(1, 10):
@@ -20,7 +20,7 @@ def test_one_has_it_as_long_as_it_is_heard_of(engine: Engine) -> None:
         assert take(engine, first, now_s)
 
 
-def test_another_takes_over_from_one_that_is_silent(engine: Engine) -> None:
+def test_the_lease_of_a_silent_holder_is_taken_over(engine: Engine) -> None:
     first, second, third = Lease("work"), Lease("work"), Lease("work")
     assert take(engine, first, 0)
     # Their clocks have nothing to do with each other.
@@ -32,7 +32,7 @@ def test_another_takes_over_from_one_that_is_silent(engine: Engine) -> None:
     assert not take(engine, third, 100 + LASTS_S)
 
 
-def test_who_gives_it_back_keeps_nobody_waiting(engine: Engine) -> None:
+def test_a_released_lease_is_available_at_once(engine: Engine) -> None:
     first, second = Lease("work"), Lease("work")
     assert take(engine, first, 0)
     for each in (second, first):

@@ -67,7 +67,7 @@ def in_order(count: int, keys: int = 5) -> dict[bytes | None, list[int]]:
     return {f"key-{key}".encode(): list(range(key, count, keys)) for key in range(keys)}
 
 
-def test_what_is_committed_leaves_and_nothing_else(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
+def test_only_committed_records_are_sent(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     with Session(engine) as session:
         outbox.add(session, topic, "rolled back")
@@ -131,7 +131,7 @@ def test_a_late_commit_is_not_passed_over(postgres: Postgres, ottla_cluster: Clu
     assert [each.value for each in ottla_cluster.read(topic)] == [b"second id", b"first id"]
 
 
-def test_a_refused_record_stays_and_the_others_leave(
+def test_a_rejected_record_stays_and_the_others_are_sent(
     engine: Engine, outbox: Outbox, ottla_cluster: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
     topic = ottla_cluster.topic(configs={"cleanup.policy": "compact", "max.message.bytes": "2000"})
@@ -174,7 +174,7 @@ def test_a_topic_that_is_missing_holds_up_no_other(
     asyncio.run(work())
 
 
-def test_an_end_in_peace_sends_nothing_twice(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
+def test_a_graceful_stop_sends_nothing_twice(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(partitions=2)
     add(engine, outbox, topic, range(3000))
 
@@ -190,7 +190,7 @@ def test_an_end_in_peace_sends_nothing_twice(engine: Engine, outbox: Outbox, ott
     assert len(records) == 3000
 
 
-def test_what_is_not_acknowledged_stays(
+def test_unacknowledged_records_stay_in_the_outbox(
     engine: Engine, outbox: Outbox, ottla_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     add(engine, outbox, ottla_cluster.topic(), range(10))
@@ -223,7 +223,7 @@ def process(url: str, cluster: Cluster) -> Iterator[subprocess.Popen[bytes]]:
 
 
 @pytest.mark.extended
-def test_another_goes_on_when_one_is_killed(
+def test_another_relay_takes_over_from_a_killed_one(
     url: str, engine: Engine, outbox: Outbox, ottla_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lease, "LASTS_S", 4.0)
@@ -270,7 +270,7 @@ def test_a_database_that_stops_is_waited_for(ottla_cluster: Cluster, caplog: pyt
         server.remove()
 
 
-def test_a_leader_that_dies_takes_nothing_along(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
+def test_a_leader_failure_loses_no_records(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(partitions=2)
     add(engine, outbox, topic, range(2000))
 

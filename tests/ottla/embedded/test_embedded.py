@@ -97,7 +97,7 @@ def test_a_cluster_that_has_ended_says_so() -> None:
         cluster.topic()
 
 
-def test_a_folder_that_cannot_be_is_named(tmp_path: Path) -> None:
+def test_an_invalid_folder_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with (
         pytest.raises(ottla.OttlaError, match=r"could not start: log\.dir .*/file/node1 cannot be"),
@@ -153,7 +153,7 @@ def test_a_short_retention_is_soon_seen() -> None:
         cluster.wait_until(lambda: not cluster.read(topic), timeout=LIMIT_S)
 
 
-def test_a_line_that_is_no_record_is_named(tmp_path: Path) -> None:
+def test_an_invalid_record_line_is_reported(tmp_path: Path) -> None:
     (tmp_path / "records.jsonl").write_text('{"valeu": 1}\n')
     with ottla.Embedded() as cluster, pytest.raises(ottla.ClientError, match=r"the line .*valeu.* is not a record"):
         cluster.seed(tmp_path / "records.jsonl", "orders")
@@ -186,7 +186,7 @@ def test_one_node_that_cannot_start_is_named_while_the_others_do(tmp_path: Path)
         ({"folder": 3}, "3 is not a directory; to set the number of nodes, write nodes=3"),
     ],
 )
-def test_what_no_cluster_can_be_is_said(wanted: dict[str, Any], said: str, processes: bool) -> None:
+def test_invalid_cluster_options_are_rejected(wanted: dict[str, Any], said: str, processes: bool) -> None:
     with pytest.raises(EmbeddedError, match=said), ottla.Embedded(**wanted, processes=processes):
         pass
 

@@ -29,7 +29,7 @@ def test_a_killed_controller_is_replaced(ottla_cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("fault", ["pause", "isolate"])
-def test_others_lead_what_a_silent_node_led(ottla_cluster: Cluster, fault: str) -> None:
+def test_a_silent_node_loses_its_leaderships(ottla_cluster: Cluster, fault: str) -> None:
     topic = ottla_cluster.topic()
     leader = ottla_cluster.leader_of(topic)
     with getattr(ottla_cluster, fault)(leader):
@@ -37,7 +37,7 @@ def test_others_lead_what_a_silent_node_led(ottla_cluster: Cluster, fault: str) 
     assert ottla_cluster.in_sync(topic)
 
 
-def test_a_cut_between_two_nodes_costs_one_its_place(ottla_cluster: Cluster) -> None:
+def test_a_cut_between_two_nodes_shrinks_the_isr(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     leader = ottla_cluster.leader_of(topic)
     others = [node for node in ottla_cluster.nodes if node != leader]
@@ -47,7 +47,7 @@ def test_a_cut_between_two_nodes_costs_one_its_place(ottla_cluster: Cluster) -> 
     assert ottla_cluster.in_sync(topic)
 
 
-def test_what_is_sent_to_a_slow_node_takes_longer(ottla_cluster: Cluster) -> None:
+def test_requests_to_a_slow_node_take_longer(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     ottla_cluster.send(topic, ["warm"])
     with ottla_cluster.slow(ottla_cluster.leader_of(topic), delay_ms=50):
@@ -65,7 +65,7 @@ def test_a_full_disk_moves_the_leaderships(ottla_cluster: Cluster) -> None:
 
 
 @pytest.mark.ottla(fresh=True)
-def test_what_was_acknowledged_outlives_a_power_cut(ottla_cluster: Cluster) -> None:
+def test_acknowledged_records_survive_a_power_cut(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(partitions=3)
     values = [f"{number}".encode() for number in range(300)]
     ottla_cluster.send(topic, values)
@@ -102,7 +102,7 @@ def test_a_fault_within_another_waits_for_nothing_that_the_other_prevents(
     ottla_cluster.wait_until(lambda: ottla_cluster.in_sync(topic), timeout=LIMIT_S)
 
 
-def test_leaderships_move_in_peace(ottla_cluster: Cluster) -> None:
+def test_leaderships_move_gracefully(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     leader = ottla_cluster.leader_of(topic)
     assert ottla_cluster.move_leader(topic) == ottla_cluster.leader_of(topic) != leader
@@ -116,7 +116,7 @@ def test_a_keys_leader_is_that_of_its_partition(ottla_cluster: Cluster) -> None:
     assert ottla_cluster.leader_of(topic, key="apple") == ottla_cluster.leader_of(topic, record.partition)
 
 
-def test_what_is_not_there_is_named(ottla_cluster: Cluster) -> None:
+def test_the_error_for_an_unknown_target_names_it(ottla_cluster: Cluster) -> None:
     with pytest.raises(UnknownPartitionError, match="there is no partition 0 of topic 'no-such'"):
         ottla_cluster.leader_of("no-such")
     with pytest.raises(ottla.OttlaError, match="there is no node 9; there are 1, 2, 3"):
@@ -161,7 +161,7 @@ def test_a_condition_that_is_always_true_is_refused(ottla_cluster: Cluster) -> N
         ottla_cluster.wait_until(True)  # type: ignore[arg-type]
 
 
-def test_records_that_too_few_would_keep_are_not_waited_for_forever(ottla_cluster: Cluster) -> None:
+def test_a_send_with_too_few_replicas_does_not_wait_forever(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     with (
         ottla_cluster.kill(1),
@@ -170,7 +170,7 @@ def test_records_that_too_few_would_keep_are_not_waited_for_forever(ottla_cluste
         ottla_cluster.send(topic, ["kept by two"], timeout=1)
 
 
-def test_a_wait_that_is_over_says_what_it_saw(ottla_cluster: Cluster) -> None:
+def test_a_timed_out_wait_reports_what_it_saw(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     with pytest.raises(TimedOutError, match=rf"not met within 0 s: .* leader_of\({topic}-0\) = \d"):
         ottla_cluster.wait_until(lambda: ottla_cluster.leader_of(topic) == 9, timeout=0)

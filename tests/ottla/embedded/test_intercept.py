@@ -63,7 +63,7 @@ def test_a_producer_that_is_refused_twice_delivers_once(ottla_cluster: Cluster) 
     assert values(ottla_cluster, topic) == [b"paid"]
 
 
-def test_an_error_for_good_reaches_the_program(ottla_cluster: Cluster) -> None:
+def test_a_permanent_error_reaches_the_program(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     with ottla_cluster.intercept("Produce", error="TOPIC_AUTHORIZATION_FAILED"):
         assert produced(ottla_cluster, topic) == [ErrorCode.TOPIC_AUTHORIZATION_FAILED]
@@ -71,7 +71,7 @@ def test_an_error_for_good_reaches_the_program(ottla_cluster: Cluster) -> None:
     assert produced(ottla_cluster, topic) == [0]
 
 
-def test_an_error_may_be_the_number_that_clients_have_for_it(ottla_cluster: Cluster) -> None:
+def test_an_error_can_be_given_by_its_numeric_code(ottla_cluster: Cluster) -> None:
     number = confluent_kafka.KafkaError.TOPIC_AUTHORIZATION_FAILED
     topic = ottla_cluster.topic()
     with ottla_cluster.intercept("Produce", error=number):
@@ -94,7 +94,7 @@ def test_a_record_whose_acknowledgement_is_lost_is_there_once(ottla_cluster: Clu
     assert values(ottla_cluster, topic) == [b"paid"]
 
 
-def test_who_wants_no_acknowledgement_is_not_told(ottla_cluster: Cluster) -> None:
+def test_a_producer_with_acks_0_sees_no_error(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     with ottla_cluster.intercept("Produce", error="INVALID_RECORD") as hits:
         assert produced(ottla_cluster, topic, acks=0) == [0]
@@ -185,7 +185,7 @@ def test_a_commit_whose_answer_is_lost_is_kept(ottla_cluster: Cluster) -> None:
     consumer.close()
 
 
-def test_metadata_tells_the_brokers_all_the_same(ottla_cluster: Cluster) -> None:
+def test_intercepted_metadata_still_lists_the_brokers(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     admin = AdminClient({"bootstrap.servers": ottla_cluster.kafka})
     with ottla_cluster.intercept("Metadata", error="TOPIC_AUTHORIZATION_FAILED"):
@@ -207,7 +207,7 @@ def test_a_node_that_comes_back_is_intercepted_too(ottla_cluster: Cluster) -> No
     assert produced(ottla_cluster, topic) == [0]
 
 
-def test_the_newest_of_several_counts(ottla_cluster: Cluster) -> None:
+def test_the_newest_interception_applies(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     with (
         ottla_cluster.intercept("Produce", error="INVALID_RECORD") as outer,
@@ -217,7 +217,7 @@ def test_the_newest_of_several_counts(ottla_cluster: Cluster) -> None:
     assert (outer.count, inner.count) == (1, 1)
 
 
-def test_the_lines_of_the_nodes_tell_of_it() -> None:
+def test_node_logs_mention_the_interception() -> None:
     embedded = ottla.Embedded()
     with embedded as cluster, cluster.intercept("offset_commit", drop=True, times=3):
         pass
@@ -244,7 +244,9 @@ def test_the_lines_of_the_nodes_tell_of_it() -> None:
         ("ApiVersions", {"drop": True}, "ApiVersions cannot be intercepted"),
     ],
 )
-def test_what_cannot_be_is_said(ottla_cluster: Cluster, api: str, told: dict[str, Any], sentence: str) -> None:
+def test_invalid_interceptions_are_rejected(
+    ottla_cluster: Cluster, api: str, told: dict[str, Any], sentence: str
+) -> None:
     with pytest.raises(ottla.OttlaError) as raised:
         ottla_cluster.intercept(api, **told)
     assert sentence in str(raised.value)

@@ -33,12 +33,12 @@ def test_a_resumed_node_does_not_hide_what_happened_while_it_was_paused() -> Non
     assert state == ClusterState(2, {WHERE: PartitionState(2, (2, 3), ALL)}, frozenset({1}))
 
 
-def test_the_controller_of_before_is_not_believed_when_all_have_applied_the_same() -> None:
+def test_a_stale_controller_is_ignored_at_equal_offsets() -> None:
     state = newest_state({1: answer(7, 1, 2, 1, 3, stale=True), 2: answer(7, 2, 2, 1, 3)})
     assert state.controller == 2
 
 
-def test_a_controller_that_does_not_answer_is_none() -> None:
+def test_an_unresponsive_controller_does_not_count() -> None:
     assert newest_state({2: answer(7, 1, 2, 3)}).controller == -1
     assert newest_state({}) == ClusterState(-1, {})
 

@@ -7,7 +7,7 @@ from ottla.lab.interception import Interception, Reply
 from ottla.lab.interceptor import Interceptions, Interceptor
 
 
-def test_a_node_answers_by_itself_but_for_the_time_of_an_interception() -> None:
+def test_a_node_answers_normally_outside_an_interception() -> None:
     node: Any = SimpleNamespace(produce=None, header=None, api_versions=None, broke=None)
     listener: Any = SimpleNamespace()
     interceptions = Interceptions()

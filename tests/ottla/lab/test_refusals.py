@@ -49,7 +49,7 @@ def test_every_version_carries_the_error(api: ApiKey) -> None:
         assert told == {CODE}, version
 
 
-def test_metadata_tells_it_of_each_topic() -> None:
+def test_metadata_carries_the_error_for_each_topic() -> None:
     for version in range(MetadataResponse.VERSIONS[0], MetadataResponse.VERSIONS[1] + 1):
         told = MetadataResponse(
             brokers=(MetadataResponseBroker(node_id=1, host="here", port=9092),),

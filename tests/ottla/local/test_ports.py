@@ -9,7 +9,7 @@ from ottla.local.ports import free_base_port
 ASK = "import random; from ottla.local.ports import free_base_port; print(free_base_port(3, random.Random(7)))"
 
 
-def test_ports_that_were_found_are_found_by_nobody_else() -> None:
+def test_allocated_ports_are_not_allocated_again() -> None:
     """Two clusters that started in the same second took each other's."""
     ours = free_base_port(3, random.Random(7))
     assert free_base_port(3, random.Random(7)) != ours

@@ -60,7 +60,7 @@ def test_a_schema_is_asked_for_once(server: RegistryServer) -> None:
     assert server.requests == ["GET /schemas/ids/1"]
 
 
-def test_who_gives_up_waiting_takes_the_answer_from_nobody(server: RegistryServer) -> None:
+def test_a_cancelled_lookup_does_not_affect_other_waiters(server: RegistryServer) -> None:
     async def work() -> None:
         schemas = SchemaRegistry(server.url)
         value = await schemas.avro(ORDER).encode("orders", Order("ada"))
@@ -97,7 +97,7 @@ def test_a_registry_that_is_away_is_named() -> None:
         asyncio.run(schemas.schema(1))
 
 
-def test_what_passes_is_tried_again(server: RegistryServer) -> None:
+def test_transient_errors_are_retried(server: RegistryServer) -> None:
     server.register("orders-value", {"schema": json.dumps(ORDER)})
     server.answers = [(503, b"starting"), (500, b'{"error_code": 50003, "message": "no leader"}')]
     schemas = SchemaRegistry(server.url)
@@ -117,7 +117,7 @@ def test_what_passes_is_tried_again(server: RegistryServer) -> None:
     ],
     ids=["credentials", "unknown", "html", "another-server", "no-schema", "endless"],
 )
-def test_what_a_registry_says_becomes_a_sentence(
+def test_registry_errors_become_readable_messages(
     server: RegistryServer, status: int, text: bytes, sentence: str
 ) -> None:
     server.answers = [(status, text)]
@@ -142,7 +142,7 @@ def test_credentials_in_the_address_are_sent_and_not_shown(server: RegistryServe
 
 
 @pytest.mark.parametrize("url", ["localhost:8081", "", "http://a:8081,http://b:8081", "http:///x"])
-def test_what_is_no_address_is_refused_at_once(url: str) -> None:
+def test_an_invalid_address_is_rejected_at_once(url: str) -> None:
     with pytest.raises(SchemaRegistryError, match="is not an address of a schema registry"):
         SchemaRegistry(url)
 
@@ -162,7 +162,7 @@ def test_without_the_right_to_register_a_registered_schema_is_found(server: Regi
     assert asyncio.run(encoder.encode("orders", Order("ada"))) == framed(1, b"\x06ada")
 
 
-def test_references_in_a_circle_end(server: RegistryServer) -> None:
+def test_circular_references_terminate(server: RegistryServer) -> None:
     """And so do those that nobody defines."""
     other = {"name": "Other", "subject": "other", "version": 1}
     schema = json.dumps({**ORDER, "fields": [{"name": "other", "type": "Other"}]})
@@ -187,7 +187,7 @@ AVRO = [AvroSchema(json.dumps(TREE)), AvroSchema(json.dumps(ORDER))]
 
 
 @given(st.sampled_from(AVRO), st.binary())
-def test_no_bytes_are_worse_than_unreadable(schema: AvroSchema, payload: bytes) -> None:
+def test_random_bytes_raise_only_payload_errors(schema: AvroSchema, payload: bytes) -> None:
     try:
         read = schema.read(payload, target(dict[str, Any]))
     except PayloadError:
@@ -198,6 +198,6 @@ def test_no_bytes_are_worse_than_unreadable(schema: AvroSchema, payload: bytes) 
 @pytest.mark.parametrize(
     "payload", [b"", b"\x02", b"\x01", b"\xff" * 10_000_000, b"\xfe\xff\xff\xff\x0f" + b"\x00" * 10_000_000]
 )
-def test_message_indexes_have_an_end(payload: bytes) -> None:
+def test_message_indexes_are_bounded(payload: bytes) -> None:
     with pytest.raises(PayloadError, match=r"the value (does not say which|names a message nested in)"):
         ProtobufSchema("").read(payload, target(messages.Money))

@@ -94,7 +94,7 @@ PAIRS = [
 
 
 @pytest.mark.parametrize(("annotation", "value"), PAIRS, ids=lambda each: str(each)[:30])
-def test_what_is_written_is_read(annotation: Any, value: Any) -> None:
+def test_decoding_restores_the_value(annotation: Any, value: Any) -> None:
     assert decode(annotation, encode(value)) == value
 
 
@@ -140,7 +140,7 @@ def test_a_tombstone_is_none_where_that_is_allowed(annotation: Any, expected: An
     ],
     ids=range(12),
 )
-def test_what_cannot_be_read_is_told_with_the_reason(annotation: Any, value: bytes | None, reason: str) -> None:
+def test_a_decoding_error_states_its_reason(annotation: Any, value: bytes | None, reason: str) -> None:
     with pytest.raises(PayloadError, match=reason) as told:
         decode(annotation, value)
     assert len(str(told.value)) < 3000
@@ -162,6 +162,6 @@ def test_an_annotation_that_nothing_fits_is_named_at_once(annotation: Any, named
         Decoder(annotation)
 
 
-def test_what_has_no_json_is_refused() -> None:
+def test_a_value_without_a_json_form_is_rejected() -> None:
     with pytest.raises(PayloadError, match=r"list cannot be written .* Stranger is not a struct"):
         encode([Stranger()])

@@ -87,7 +87,7 @@ def begun(engine: RetryEngine, now_ms: int) -> list[HandlerCall]:
     return list(iter(lambda: engine.begin_call(now_ms), None))
 
 
-def test_a_crash_repeats_nothing_that_a_commit_has_told() -> None:
+def test_a_crash_repeats_no_committed_record() -> None:
     engine = RetryEngine(RETRY, RetryLogState(), 0, "")
     records = [(offset, b"%d" % offset, 0) for offset in range(10)]
     engine.fetched(records)
@@ -138,7 +138,7 @@ def test_retries_leave_half_of_the_slots_to_others() -> None:
     assert len(begun(engine, 0)) == 8
 
 
-def test_a_record_that_may_have_ended_a_process_is_written_down_before() -> None:
+def test_an_attempt_of_a_crash_suspect_is_stored_before_it_runs() -> None:
     retry_state = RetryLogState()
     retry_state.read(0, b"a", CRASHED)
     engine = RetryEngine(RETRY, retry_state, 6, "", calls=ProcessCalls().join())
@@ -162,7 +162,7 @@ def test_nothing_of_a_key_is_stored_for_retry_while_one_of_its_records_runs() ->
     assert engine.take() == [StoreForRetry(11, UNTRIED)]
 
 
-def test_a_batch_waits_for_a_record_that_is_written_down_before() -> None:
+def test_a_batch_waits_for_a_record_whose_attempt_is_stored_first() -> None:
     retry_state = RetryLogState()
     retry_state.read(0, b"a", CRASHED)
     engine = RetryEngine(RETRY, retry_state, 7, "", HandlerLimits(together=True), calls=ProcessCalls().join())
@@ -183,7 +183,7 @@ def next_owner(engine: RetryEngine, retry_state: RetryLogState, records: list[tu
     return found
 
 
-def test_of_all_that_an_ending_consumer_had_only_the_one_to_blame_is_given_up() -> None:
+def test_only_the_record_that_ends_its_consumer_is_given_up() -> None:
     """A stream breaks with a thousand records, each time that one of them comes."""
     records = [(offset, b"%d" % offset, 0) for offset in range(10)]
     retry_state = RetryLogState()

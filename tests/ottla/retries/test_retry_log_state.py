@@ -25,7 +25,7 @@ def test_attempts_and_times_survive_their_worker() -> None:
     assert waiting.place == RecordLocation(1)
 
 
-def test_who_has_lost_the_partition_has_no_say() -> None:
+def test_writes_of_a_previous_owner_are_ignored() -> None:
     retry_state = read(
         RetryLogRecord(RetryRecordType.CLAIM),
         RetryLogRecord(RetryRecordType.IN_RETRY_LOG, 0, 7),
@@ -36,7 +36,7 @@ def test_who_has_lost_the_partition_has_no_say() -> None:
     assert [each.offset for each in retry_state.waiting()] == [7]
 
 
-def test_a_letter_comes_back_once_though_it_is_sent_twice() -> None:
+def test_a_dead_letter_redriven_twice_returns_once() -> None:
     again = Redrive([RedrivenRecord(7, 3, 3)]).value()
     retry_state = read(
         RetryLogRecord(RetryRecordType.CLAIM),
@@ -47,7 +47,7 @@ def test_a_letter_comes_back_once_though_it_is_sent_twice() -> None:
     assert not list(retry_state.waiting())
 
 
-def test_who_leaves_in_good_order_has_not_died() -> None:
+def test_a_graceful_leave_does_not_count_as_a_crash() -> None:
     vain = [RetryLogRecord(RetryRecordType.CLAIM, offset=5)] * 4
     assert read(*vain).claims_in_vain == 3
     assert (
@@ -59,7 +59,7 @@ def test_who_leaves_in_good_order_has_not_died() -> None:
     assert read(*vain, RetryLogRecord(RetryRecordType.CLAIM, offset=6)).claims_in_vain == 0
 
 
-def test_what_was_stored_for_retry_of_a_deleted_topic_is_an_orphan_until_it_is_a_dead_letter() -> None:
+def test_a_retry_of_a_deleted_topic_is_an_orphan_until_it_is_a_dead_letter() -> None:
     in_retry_log = [
         RetryLogRecord(RetryRecordType.CLAIM, source="old"),
         RetryLogRecord(RetryRecordType.IN_RETRY_LOG, 0, 7),

@@ -136,7 +136,7 @@ def test_a_failing_test_shows_how_its_groups_are(pytester: pytest.Pytester, runn
     result.stdout.fnmatch_lines(["*Ottla: groups*", "test_lost-group-*: *"])
 
 
-def test_nobody_there_is_told_in_a_sentence(pytester: pytest.Pytester) -> None:
+def test_an_unreachable_cluster_gets_a_one_sentence_error(pytester: pytest.Pytester) -> None:
     pytester.makepyfile("def test_it(ottla_cluster): pass")
     result = pytester.runpytest_subprocess("--ottla-bootstrap", "127.0.0.1:1")
     result.assert_outcomes(errors=1)

@@ -144,7 +144,7 @@ def test_a_failing_test_shows_what_its_cluster_saw(pytester: pytest.Pytester) ->
 
 
 @pytest.mark.extended
-def test_what_is_refused_is_shown_at_the_line_of_the_test(pytester: pytest.Pytester) -> None:
+def test_a_refusal_is_shown_at_the_line_of_the_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
         def test_it(ottla_cluster):
@@ -167,7 +167,7 @@ def test_what_is_refused_is_shown_at_the_line_of_the_test(pytester: pytest.Pytes
         ("nodes=0", "*nodes=0 is invalid*"),
     ],
 )
-def test_what_cannot_be_is_told_in_a_sentence(pytester: pytest.Pytester, mark: str, said: str) -> None:
+def test_an_invalid_marker_gets_a_one_sentence_error(pytester: pytest.Pytester, mark: str, said: str) -> None:
     pytester.makepyfile(
         f"""
         import pytest
@@ -183,7 +183,7 @@ def test_what_cannot_be_is_told_in_a_sentence(pytester: pytest.Pytester, mark: s
     assert "Traceback" not in result.stdout.str()
 
 
-def test_who_uses_no_fixture_loads_nothing_of_a_broker(pytester: pytest.Pytester) -> None:
+def test_a_test_without_fixtures_imports_no_broker_code(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
         import sys
@@ -218,7 +218,7 @@ def test_the_command_line_wins_over_the_file(pytester: pytest.Pytester) -> None:
         ("ottla_settings = num.partitions:3", "ottla_settings: 'num.partitions:3' is not key=value"),
     ],
 )
-def test_a_slip_in_the_file_is_told_in_a_sentence(pytester: pytest.Pytester, line: str, said: str) -> None:
+def test_a_config_file_mistake_gets_a_one_sentence_error(pytester: pytest.Pytester, line: str, said: str) -> None:
     pytester.makeini(f"{INI}{line}\n")
     pytester.makepyfile("def test_it(ottla_cluster): pass")
     result = pytester.runpytest_subprocess()

@@ -56,7 +56,7 @@ def test_records_of_topics_that_the_recovered_node_did_not_know_are_kept(seed: i
 
 
 @pytest.mark.parametrize("recovered", [False, True])
-def test_what_was_deleted_or_moved_while_a_node_was_away_is_deleted(recovered: bool) -> None:
+def test_logs_deleted_or_moved_while_a_node_was_down_are_removed(recovered: bool) -> None:
     """Also when the cluster was recovered since, by a node that knows of it."""
 
     async def work(lab: LostMetadata) -> None:

@@ -76,7 +76,7 @@ async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, se
 
 
 @pytest.mark.parametrize("first", range(5000, 5000 + histories(20), CHUNK))
-def test_what_was_acknowledged_comes_once_and_in_time_under_random_faults(first: int) -> None:
+def test_acknowledged_records_arrive_once_and_on_time_under_random_faults(first: int) -> None:
     for seed in range(first, first + CHUNK):
         try:
             assert simulate(scenario(seed)) > 0
@@ -179,7 +179,7 @@ def when_said(death: Death, patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.extended
 @pytest.mark.parametrize("power_loss", [False, True])
 @pytest.mark.parametrize("act", [when_kept, when_due, when_appended, when_answered, when_said])
-def test_a_death_between_any_two_acts_neither_loses_nor_doubles(
+def test_a_crash_at_any_step_neither_loses_nor_duplicates(
     act: Callable[[Death, pytest.MonkeyPatch], None], power_loss: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def run(seed: int) -> None:
@@ -237,7 +237,7 @@ async def kept_for(cluster: SimCluster, due_ms: int) -> list[Promise]:
     return promises
 
 
-def test_a_key_goes_where_it_belongs_when_it_is_due() -> None:
+def test_a_key_is_partitioned_when_it_is_due() -> None:
     async def run() -> None:
         cluster = await begin(1)
         promises = await kept_for(cluster, cluster.wall_ms() + 5000)
@@ -252,7 +252,7 @@ def test_a_key_goes_where_it_belongs_when_it_is_due() -> None:
     simulate(run())
 
 
-def test_what_was_sent_to_one_partition_is_not_sent_to_another(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_record_sent_to_one_partition_is_not_sent_to_another(monkeypatch: pytest.MonkeyPatch) -> None:
     """The coordinator dies when the records are in their topic, which grows before the next one sends them again."""
 
     async def run() -> None:
@@ -303,7 +303,7 @@ def test_a_cluster_that_is_down_for_long_doubles_nothing(monkeypatch: pytest.Mon
         simulate(run(seed))
 
 
-def test_clocks_that_are_set_bring_what_is_due_by_then() -> None:
+def test_a_clock_change_delivers_the_records_due_by_then() -> None:
     """They were an hour behind, and nobody waits for the hour to pass."""
 
     async def run() -> None:
@@ -320,7 +320,7 @@ def test_clocks_that_are_set_bring_what_is_due_by_then() -> None:
     simulate(run())
 
 
-def test_what_waits_for_a_deleted_topic_is_dropped() -> None:
+def test_delayed_records_of_a_deleted_topic_are_dropped() -> None:
     """A topic that is made under the same name is another one."""
 
     async def run() -> None:
@@ -338,7 +338,7 @@ def test_what_waits_for_a_deleted_topic_is_dropped() -> None:
     simulate(run())
 
 
-def test_a_node_that_keeps_as_many_as_it_may_takes_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_at_its_limit_rejects_delayed_records(monkeypatch: pytest.MonkeyPatch) -> None:
     """The client is told at once: there will be no room for a while."""
     monkeypatch.setattr(delay_leader, "WAITING_MAX", 6)
 

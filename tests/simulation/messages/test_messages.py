@@ -97,7 +97,7 @@ def test_messages_survive_random_faults(first: int) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", [1058, 2483, 3149])
-def test_what_was_found_once_stays_away(seed: int) -> None:
+def test_earlier_failures_do_not_recur(seed: int) -> None:
     """1058: a position overtook a later one, and the group went back.
 
     2483: a member never heard what it had got, as its coordinator had died with the answer.
@@ -142,7 +142,7 @@ def test_when_the_asked_node_dies_its_worker_goes_on_in_a_third_of_a_second() ->
     assert sorted(took)[4] < 0.35, took
 
 
-def test_a_node_that_dies_does_not_wait_for_those_who_have_its_records() -> None:
+def test_a_killed_node_does_not_wait_for_outstanding_acks() -> None:
     async def run() -> None:
         cluster = await small_cluster(1)
         journal = Journal()
@@ -162,7 +162,7 @@ def test_a_node_that_dies_does_not_wait_for_those_who_have_its_records() -> None
     simulate(run())
 
 
-def test_who_only_looks_on_is_shown_records_though_the_group_has_no_coordinator_yet() -> None:
+def test_a_half_closed_stream_gets_records_while_its_group_has_no_coordinator() -> None:
     """It waits for longer than the pause after which an onlooker has seen all."""
 
     async def run() -> list[tuple[str, int]]:

@@ -72,7 +72,7 @@ class Script:
 
 
 @pytest.mark.parametrize("seed", range(histories(5)))
-def test_nothing_that_was_acknowledged_comes_again_and_each_node_stops(seed: int) -> None:
+def test_each_node_stops_and_no_acknowledged_record_is_redelivered(seed: int) -> None:
     async def run() -> None:
         cluster = await small_cluster(seed)
         journal, stop, enough = Journal(), asyncio.Event(), asyncio.Event()
@@ -100,7 +100,7 @@ def test_nothing_that_was_acknowledged_comes_again_and_each_node_stops(seed: int
     simulate(run())
 
 
-def test_who_waits_at_a_node_that_stops_is_sent_to_another_one_at_once() -> None:
+def test_a_stopping_node_redirects_waiting_pulls_at_once() -> None:
     """An empty answer would mean that no record is left."""
 
     async def run() -> None:
@@ -122,7 +122,7 @@ def test_who_waits_at_a_node_that_stops_is_sent_to_another_one_at_once() -> None
     simulate(run())
 
 
-def test_what_is_not_acknowledged_in_time_comes_again() -> None:
+def test_a_record_is_redelivered_after_its_ack_deadline() -> None:
     async def run() -> None:
         cluster = await small_cluster(1)
         await Publisher(cluster, Journal(), "a").publish("a", 1)

@@ -158,7 +158,7 @@ class Simulation:
         self.after(after_ms, woken)
 
     def fenced(self, consumer: Consumer) -> None:
-        """Whoever looks after processes starts it again unless there is another one in its place."""
+        """The supervisor restarts the consumer unless another one has replaced it."""
         self.seen["fenced"] += 1
         self.after(1_000, lambda: self.start(consumer))
 

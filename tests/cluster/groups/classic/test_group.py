@@ -65,7 +65,7 @@ def test_a_second_member_makes_the_first_join_again() -> None:
     assert other.leader == first
 
 
-def test_nobody_hears_of_an_assignment_before_it_is_kept() -> None:
+def test_an_assignment_is_sent_only_after_it_is_persisted() -> None:
     lab = Lab()
     first = lab.answers[lab.join(client="a")].member_id
     lab.keeps = False
@@ -77,7 +77,7 @@ def test_nobody_hears_of_an_assignment_before_it_is_kept() -> None:
     assert lab.state == ClassicGroupState.STABLE.value
 
 
-def test_an_assignment_that_is_not_kept_is_told_to_nobody() -> None:
+def test_an_assignment_that_fails_to_persist_is_not_sent() -> None:
     lab = Lab()
     first = lab.answers[lab.join(client="a")].member_id
     lab.keeps = False
@@ -87,7 +87,7 @@ def test_an_assignment_that_is_not_kept_is_told_to_nobody() -> None:
     assert lab.state == ClassicGroupState.COMPLETING_REBALANCE.value
 
 
-def test_an_assignment_of_an_older_generation_changes_nothing_when_it_is_kept() -> None:
+def test_persisting_an_assignment_of_an_older_generation_changes_nothing() -> None:
     lab = Lab()
     first = lab.answers[lab.join(client="a")].member_id
     lab.keeps = False
@@ -102,7 +102,7 @@ def test_an_assignment_of_an_older_generation_changes_nothing_when_it_is_kept() 
     assert lab.answers[lab.sync(other, 2)].assignment == b""
 
 
-def test_who_is_silent_for_a_session_is_out_and_the_others_go_on() -> None:
+def test_a_silent_member_is_removed_after_its_session_timeout() -> None:
     lab = Lab()
     generation, (first, second) = lab.settled("a", "b")
     lab.sleep(SESSION_MS - 1)
@@ -114,7 +114,7 @@ def test_who_is_silent_for_a_session_is_out_and_the_others_go_on() -> None:
     assert [each.member_id for each in joined.members] == [first]
 
 
-def test_who_does_not_join_in_time_is_left_out() -> None:
+def test_a_member_that_joins_too_late_is_removed() -> None:
     lab = Lab(max_session_timeout_ms=10**7)
     first = lab.answers[lab.join(client="a", session_ms=10 * REBALANCE_MS)].member_id
     lab.sync(first, 1, {first: b""})
@@ -127,7 +127,7 @@ def test_who_does_not_join_in_time_is_left_out() -> None:
     assert first not in lab.group.members
 
 
-def test_who_does_not_sync_in_time_is_out() -> None:
+def test_a_member_that_syncs_too_late_is_removed() -> None:
     lab = Lab(max_session_timeout_ms=10**7)
     member = lab.answers[lab.join(client="a", session_ms=10 * REBALANCE_MS)].member_id
     lab.sleep(REBALANCE_MS + 1)
@@ -135,7 +135,7 @@ def test_who_does_not_sync_in_time_is_out() -> None:
     assert refused(lab, lab.heartbeat(member, 1)) == ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_who_lives_and_never_asks_for_its_share_is_out_after_a_rebalance_timeout() -> None:
+def test_a_live_member_that_never_syncs_is_removed_after_the_rebalance_timeout() -> None:
     """The others have theirs already; nobody would ever read what was meant for it."""
     lab = Lab(delay_ms=100)
     tickets = [lab.join(client=each) for each in ("a", "b", "c")]
@@ -151,7 +151,7 @@ def test_who_lives_and_never_asks_for_its_share_is_out_after_a_rebalance_timeout
     assert set(lab.group.members) == {leader, late}
 
 
-def test_a_static_member_that_came_back_before_it_asked_for_its_share_may_still_ask() -> None:
+def test_a_static_member_that_restarts_before_its_sync_can_still_sync() -> None:
     lab = Lab(delay_ms=100)
     tickets = [lab.join(client="a"), lab.join(instance="i")]
     lab.sleep(101)
@@ -165,7 +165,7 @@ def test_a_static_member_that_came_back_before_it_asked_for_its_share_may_still_
         assert lab.answers[lab.heartbeat(after, 1, "i")].error_code == 0
 
 
-def test_an_empty_group_waits_a_moment_for_company() -> None:
+def test_an_empty_group_delays_its_first_rebalance() -> None:
     lab = Lab(delay_ms=3000)
     first = lab.join(client="a")
     lab.sleep(2000)
@@ -176,7 +176,7 @@ def test_an_empty_group_waits_a_moment_for_company() -> None:
     assert lab.answers[first].generation_id == lab.answers[second].generation_id == 1
 
 
-def test_leaving_is_told_to_the_others_at_their_next_heartbeat() -> None:
+def test_members_learn_of_a_leave_at_their_next_heartbeat() -> None:
     lab = Lab()
     generation, (first, second) = lab.settled("a", "b")
     left: LeaveGroupResponse = lab.answers[lab.leave(second)]
@@ -194,14 +194,14 @@ def test_the_last_one_to_leave_leaves_an_empty_group_in_the_log() -> None:
     assert value.members == ()  # type: ignore[union-attr]
 
 
-def test_a_stranger_cannot_leave_and_is_told_so() -> None:
+def test_a_leave_by_an_unknown_member_is_rejected() -> None:
     lab = Lab()
     lab.settled("a")
     left: LeaveGroupResponse = lab.answers[lab.leave("nobody")]
     assert left.members[0].error_code == ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_the_protocol_that_most_members_like_best_is_taken() -> None:
+def test_the_protocol_that_most_members_prefer_is_chosen() -> None:
     lab = Lab(delay_ms=100)
     both = (("range", b"r"), ("sticky", b"s"))
     tickets = [
@@ -217,7 +217,7 @@ def test_the_protocol_that_most_members_like_best_is_taken() -> None:
     ("protocol_type", "protocols"),
     [("connect", (("range", b""),)), ("consumer", (("other", b""),)), ("consumer", ()), ("", ())],
 )
-def test_who_speaks_nothing_that_the_group_speaks_is_refused(
+def test_a_member_without_a_common_protocol_is_rejected(
     protocol_type: str, protocols: tuple[tuple[str, bytes], ...]
 ) -> None:
     lab = Lab()
@@ -244,7 +244,7 @@ def subscription(*topics: str, generation: int = -1) -> bytes:
     return write(ConsumerProtocolSubscription(topics=topics, generation_id=generation), 2)
 
 
-def test_a_new_process_that_has_nothing_yet_is_no_reason_to_rebalance_and_another_topic_is() -> None:
+def test_a_restarted_member_rebalances_only_for_changed_topics_or_protocols() -> None:
     lab = Lab()
     before = (("range", subscription("t", generation=7)), ("sticky", subscription("t")))
     old = lab.answers[lab.join(instance="one", protocols=before)].member_id
@@ -275,13 +275,13 @@ def test_a_session_timeout_out_of_bounds_is_refused(session_ms: int) -> None:
     assert refused(lab, lab.join(session_ms=session_ms)) == ErrorCode.INVALID_SESSION_TIMEOUT
 
 
-def test_a_full_group_takes_nobody_more() -> None:
+def test_a_full_group_rejects_new_members() -> None:
     lab = Lab(max_size=1)
     lab.settled("a")
     assert refused(lab, lab.join(client="b")) == ErrorCode.GROUP_MAX_SIZE_REACHED
 
 
-def test_a_member_that_did_not_hear_its_answer_gets_it_again() -> None:
+def test_a_lost_response_is_sent_again() -> None:
     lab = Lab()
     generation, (first, second) = lab.settled("a", "b")
     again: JoinGroupResponse = lab.answers[lab.join(second)]

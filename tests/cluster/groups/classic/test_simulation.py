@@ -24,7 +24,7 @@ def simulate(seed: int, *, breaks: bool = False) -> Counter[str]:
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
-def test_commits_and_ownership_survive_whatever_happens(first: int) -> None:
+def test_commits_and_ownership_survive_random_faults(first: int) -> None:
     seen: Counter[str] = Counter()
     for seed in range(first, first + CHUNK):
         seen += simulate(seed)
@@ -33,7 +33,7 @@ def test_commits_and_ownership_survive_whatever_happens(first: int) -> None:
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS // 2, CHUNK))
-def test_they_survive_connections_that_break(first: int) -> None:
+def test_commits_and_ownership_survive_broken_connections(first: int) -> None:
     seen: Counter[str] = Counter()
     for seed in range(first, first + CHUNK):
         seen += simulate(seed, breaks=True)

@@ -47,7 +47,7 @@ def check_complete(
 
 @pytest.mark.parametrize("name", sorted(ASSIGNORS))
 @given(wanted=subscriptions, partitions=partition_counts)
-def test_everything_is_given_to_somebody_who_asked(
+def test_every_partition_is_assigned_to_a_subscriber(
     name: str, wanted: dict[str, frozenset[UUID]], partitions: dict[UUID, int]
 ) -> None:
     check_complete(ASSIGNORS[name](members(wanted), partitions), wanted, partitions)
@@ -114,7 +114,7 @@ def test_an_assignment_stands_when_nothing_has_changed(
     assert uniform(members(wanted, first), partitions) == first
 
 
-def test_uniform_finds_a_way_through_others() -> None:
+def test_uniform_balances_through_a_chain_of_moves() -> None:
     """From m1 to m3 only by m2, who has one between: no single move makes it better."""
     had = {
         "m1": frozenset(AssignedPartition(A, each) for each in range(3)),
@@ -126,19 +126,19 @@ def test_uniform_finds_a_way_through_others() -> None:
     assert sorted(len(each) for each in result.values()) == [2, 2, 2]
 
 
-def test_what_does_not_exist_any_more_is_not_kept() -> None:
+def test_deleted_partitions_are_unassigned() -> None:
     had = {"m1": frozenset({AssignedPartition(A, 0), AssignedPartition(A, 5)})}
     result = uniform(members({"m1": frozenset({A})}, had), {A: 2})
     assert result == {"m1": frozenset({AssignedPartition(A, 0), AssignedPartition(A, 1)})}
 
 
-def test_two_members_that_had_the_same_do_not_both_keep_it() -> None:
+def test_a_partition_with_two_previous_owners_gets_one() -> None:
     both = frozenset({AssignedPartition(A, 0)})
     result = uniform(members({"m1": frozenset({A}), "m2": frozenset({A})}, {"m1": both, "m2": both}), {A: 2})
     check_complete(result, {"m1": frozenset({A}), "m2": frozenset({A})}, {A: 2})
 
 
-def test_range_cuts_topics_alike() -> None:
+def test_range_splits_all_topics_the_same_way() -> None:
     result = ranges(members(dict.fromkeys(("m1", "m2", "m3"), frozenset({A, B}))), {A: 7, B: 7})
     assert numbers(result, A) == {"m1": [0, 1, 2], "m2": [3, 4], "m3": [5, 6]}
     assert numbers(result, B) == numbers(result, A)
@@ -158,6 +158,6 @@ def test_range_takes_static_members_first_in_the_order_of_their_names() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(ASSIGNORS))
-def test_nobody_and_nothing(name: str) -> None:
+def test_assignors_accept_no_members_and_no_topics(name: str) -> None:
     assert ASSIGNORS[name]({}, {A: 3}) == {}
     assert ASSIGNORS[name](members({"m1": frozenset()}), {}) == {"m1": NOTHING}

@@ -38,7 +38,7 @@ def test_a_new_coordinator_notices_what_has_changed_meanwhile() -> None:
     assert assigned(harness.beat("m1", 1, all_of(t=1))) == all_of(t=2)
 
 
-def test_a_new_coordinator_waits_for_who_has_to_let_go() -> None:
+def test_a_new_coordinator_waits_for_pending_revocations() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.join("m2")
@@ -52,7 +52,7 @@ def test_a_new_coordinator_waits_for_who_has_to_let_go() -> None:
     assert set(harness.group.current.members) == {"m2"}
 
 
-def test_nothing_is_told_that_a_failover_could_take_back() -> None:
+def test_no_response_exposes_uncommitted_state() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.hold = True
@@ -66,7 +66,7 @@ def test_nothing_is_told_that_a_failover_could_take_back() -> None:
     assert set(harness.group.committed.members) == {"m1", "m2"}
 
 
-def test_an_append_that_fails_leaves_what_was_before() -> None:
+def test_a_failed_append_restores_the_previous_state() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     before = harness.group.current.copy()
@@ -84,7 +84,7 @@ def test_an_append_that_fails_leaves_what_was_before() -> None:
     assert harness.beat("m1", 1, all_of(t=2)).member_epoch == 1
 
 
-def test_a_new_group_that_is_not_kept_was_never_there() -> None:
+def test_a_new_group_is_discarded_if_its_write_fails() -> None:
     harness = Harness()
     harness.hold = True
     harness.send(first_heartbeat("m1"))
@@ -92,7 +92,7 @@ def test_a_new_group_that_is_not_kept_was_never_there() -> None:
     assert not harness.coordinator.exists(G)
 
 
-def test_a_silent_member_whose_end_was_not_kept_is_taken_out_later() -> None:
+def test_a_failed_removal_of_a_silent_member_is_retried() -> None:
     harness = Harness()
     harness.join("m1")
     harness.hold = True
@@ -122,7 +122,7 @@ def test_the_end_of_a_group_leaves_nothing_in_the_log() -> None:
     assert not harness.coordinator.exists(G)
 
 
-def test_a_state_of_a_release_to_come_keeps_nobody_from_going_on() -> None:
+def test_a_state_from_a_later_release_does_not_block_the_group() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.join("m2")
@@ -152,7 +152,7 @@ def test_settings_that_change_are_in_force_from_the_next_heartbeat_on() -> None:
     assert harness.phase == "Empty"
 
 
-def test_who_was_not_told_to_let_go_is_not_taken_out_for_it() -> None:
+def test_a_member_is_not_removed_for_a_revocation_it_was_never_sent() -> None:
     """Both the join of another and what it would have meant for this one were not kept."""
     harness = Harness({"t": 2})
     harness.join("m1")
@@ -168,7 +168,7 @@ def test_who_was_not_told_to_let_go_is_not_taken_out_for_it() -> None:
         assert harness.beat("m1", 1, all_of(t=2)).member_epoch == 1
 
 
-def test_who_does_not_let_go_is_taken_out_though_the_first_attempt_was_not_kept() -> None:
+def test_a_failed_removal_after_a_revocation_timeout_is_retried() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.join("m2")

@@ -35,7 +35,7 @@ def test_the_first_member_gets_everything_at_once() -> None:
     assert harness.phase == "Stable"
 
 
-def test_a_heartbeat_that_changes_nothing_keeps_nothing_and_tells_nothing() -> None:
+def test_an_unchanged_heartbeat_writes_nothing_and_gets_no_assignment() -> None:
     harness = Harness()
     harness.join("m1")
     before = len(harness.log)
@@ -44,7 +44,7 @@ def test_a_heartbeat_that_changes_nothing_keeps_nothing_and_tells_nothing() -> N
     assert len(harness.log) == before
 
 
-def test_a_partition_waits_until_its_owner_has_let_it_go() -> None:
+def test_a_partition_moves_only_after_its_owner_releases_it() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     assert assigned(harness.join("m2")) == NOTHING
@@ -64,7 +64,7 @@ def test_a_partition_waits_until_its_owner_has_let_it_go() -> None:
     assert harness.phase == "Stable"
 
 
-def test_who_was_not_told_to_let_go_has_not_let_go() -> None:
+def test_a_release_counts_only_after_the_revocation_was_sent() -> None:
     """m1 may still be working on the answer that gave it everything: that it names nothing yet is no release."""
     harness = Harness({"t": 2})
     harness.join("m1")
@@ -81,7 +81,7 @@ def test_who_was_not_told_to_let_go_has_not_let_go() -> None:
     assert assigned(harness.beat("m2", 2, NOTHING)) == all_of(t=2) - kept
 
 
-def test_who_leaves_gives_everything_back() -> None:
+def test_a_leaving_member_releases_all_partitions() -> None:
     harness = Harness({"t": 4})
     harness.join("m1")
     harness.join("m2")
@@ -98,7 +98,7 @@ def test_who_leaves_gives_everything_back() -> None:
         harness.beat("m1", -1)
 
 
-def test_a_lost_answer_is_given_again_and_not_overtaken() -> None:
+def test_a_lost_response_is_resent_before_a_newer_assignment() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.join("m2")
@@ -115,14 +115,14 @@ def test_a_lost_answer_is_given_again_and_not_overtaken() -> None:
 
 
 @pytest.mark.parametrize("epoch", [2, 7])
-def test_an_epoch_to_come_is_fenced(epoch: int) -> None:
+def test_a_future_epoch_is_fenced(epoch: int) -> None:
     harness = Harness()
     harness.join("m1")
     with pytest.raises(FencedMemberEpochError):
         harness.beat("m1", epoch, NOTHING)
 
 
-def test_joining_again_is_no_promise_to_have_let_go() -> None:
+def test_rejoining_does_not_release_partitions() -> None:
     """An old first heartbeat may come late: what the member was told to let go stays its own."""
     harness = Harness({"t": 2})
     harness.join("m1")
@@ -137,7 +137,7 @@ def test_joining_again_is_no_promise_to_have_let_go() -> None:
     assert assigned(harness.beat("m2", 2, NOTHING)) == all_of(t=2) - kept
 
 
-def test_strangers_are_refused() -> None:
+def test_unknown_members_are_rejected() -> None:
     harness = Harness()
     with pytest.raises(UnknownMemberIdError):
         harness.beat("m1", 3, NOTHING)
@@ -148,7 +148,7 @@ def test_strangers_are_refused() -> None:
             harness.beat("m2", epoch, NOTHING)
 
 
-def test_who_is_silent_for_a_session_is_out() -> None:
+def test_a_silent_member_is_removed_after_its_session_timeout() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.join("m2")
@@ -163,7 +163,7 @@ def test_who_is_silent_for_a_session_is_out() -> None:
         harness.beat("m2", 2, NOTHING)
 
 
-def test_who_does_not_let_go_in_time_is_out() -> None:
+def test_a_member_that_revokes_too_late_is_removed() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.join("m2")
@@ -194,7 +194,7 @@ def test_partitions_are_revoked_one_by_one() -> None:
     assert set(harness.group.current.members) == {"m2"}
 
 
-def test_who_lets_go_in_time_may_stay() -> None:
+def test_a_member_that_revokes_in_time_stays() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.join("m2")
@@ -227,7 +227,7 @@ def test_a_static_member_that_left_for_a_while_gets_back_what_it_had() -> None:
         harness.beat("m1", epoch, had, instance_id="one")
 
 
-def test_a_static_member_that_comes_back_to_less_lets_nothing_go_in_vain() -> None:
+def test_a_static_member_returning_to_fewer_partitions_skips_revocation() -> None:
     """Its new process has nothing yet, so the rest is free at once, and its first answer has a true epoch."""
     harness = Harness({"t": 4})
     harness.join("m1", instance_id="one")
@@ -241,7 +241,7 @@ def test_a_static_member_that_comes_back_to_less_lets_nothing_go_in_vain() -> No
     assert assigned(harness.beat("m2", 2, NOTHING)) == all_of(t=4) - kept
 
 
-def test_a_group_may_have_times_of_its_own() -> None:
+def test_a_group_can_have_its_own_timeouts() -> None:
     """`kafka-configs --entity-type groups`: they hold from the next heartbeat on."""
     harness = Harness(settings=GroupSettings(own_times={G: ConsumerTimes(50_000, 7_000)}))
     assert harness.join("m1").heartbeat_interval_ms == 7_000
@@ -294,7 +294,7 @@ def test_new_partitions_and_topics_are_given_out() -> None:
     assert harness.has("m1") == all_of(t=2)
 
 
-def test_a_topic_recreated_is_another_topic() -> None:
+def test_a_recreated_topic_is_a_different_topic() -> None:
     harness = Harness({"t": 1})
     harness.join("m1")
     harness.set_topics({"t": 2}, t=1)
@@ -336,14 +336,14 @@ def test_regular_expressions_that_nobody_uses_any_more_are_not_remembered_foreve
 
 
 @pytest.mark.parametrize("regex", ["a(", "*", "(?<!x)y", "a" * 20_000])
-def test_what_is_no_regular_expression_is_refused(regex: str) -> None:
+def test_an_invalid_regular_expression_is_rejected(regex: str) -> None:
     harness = Harness()
     with pytest.raises(InvalidRegularExpressionError):
         harness.join("m1", subscribed_topic_regex=regex)
     assert G not in harness.coordinator.groups.consumer.groups
 
 
-def test_the_assignor_that_most_ask_for() -> None:
+def test_the_most_requested_assignor_is_chosen() -> None:
     harness = Harness({"t": 4})
     harness.join("m1", server_assignor="range")
     harness.join("m2", server_assignor="range")
@@ -368,7 +368,7 @@ def test_the_assignor_that_most_ask_for() -> None:
         {"subscribed_topic_names": None},
     ],
 )
-def test_requests_that_make_no_sense_are_refused(wrong: dict[str, object]) -> None:
+def test_invalid_requests_are_rejected(wrong: dict[str, object]) -> None:
     harness = Harness()
     fields: dict[str, object] = {
         "member": "m1",
@@ -389,7 +389,7 @@ def test_before_version_1_the_coordinator_makes_the_id() -> None:
     assert harness.beat(answer.member_id, 1, all_of(t=3)).member_epoch == 1
 
 
-def test_a_full_group_takes_nobody() -> None:
+def test_a_full_group_rejects_new_members() -> None:
     harness = Harness(settings=GroupSettings(consumer_max_size=1))
     harness.join("m1", instance_id="one")
     with pytest.raises(GroupMaxSizeReachedError):
@@ -427,7 +427,7 @@ def test_offsets_are_committed_and_read_at_the_members_epoch_only() -> None:
         commit("m1", 1)
 
 
-def test_what_was_read_before_letting_go_may_be_committed_with_either_epoch() -> None:
+def test_offsets_read_before_a_revocation_commit_with_either_epoch() -> None:
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.join("m2")
@@ -439,7 +439,7 @@ def test_what_was_read_before_letting_go_may_be_committed_with_either_epoch() ->
         harness.coordinator.groups.check_fetch(G, "m1", 1)
 
 
-def test_what_changes_nothing_for_a_nodes_member_is_neither_told_nor_kept() -> None:
+def test_an_unaffected_hosted_member_needs_no_new_epoch_or_write() -> None:
     harness, members = Harness({"t": 2}), [HostNode(1, 7).member_id(each) for each in "abcd"]
     for each in members:
         harness.join(each)

@@ -27,7 +27,7 @@ def test_a_silent_member_is_out_after_its_own_session_also_when_the_coordinator_
     assert list(harness.group.current.members) == ["m2"]
 
 
-def test_a_member_whose_connection_breaks_is_waited_for_by_its_own_interval() -> None:
+def test_a_disconnected_member_gets_a_grace_period_based_on_its_interval() -> None:
     harness = Harness({"t": 2})
     harness.join("m1", caller=SDK)
     harness.reload()

@@ -37,13 +37,13 @@ def test_no_partition_has_two_readers_and_all_are_read_in_the_end(chunk: int) ->
 
 
 @pytest.mark.parametrize("chunk", range(histories(2)))
-def test_connections_that_break_change_nothing_of_that(chunk: int) -> None:
+def test_ownership_stays_exclusive_when_connections_break(chunk: int) -> None:
     for seed in range(chunk * SEEDS_A_CHUNK, (chunk + 1) * SEEDS_A_CHUNK):
         simulate(seed, breaks=True)
 
 
 @pytest.mark.parametrize("chunk", range(histories(2)))
-def test_members_that_nodes_have_for_their_clients_read_all(chunk: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hosted_members_read_all_partitions(chunk: int, monkeypatch: pytest.MonkeyPatch) -> None:
     # Nobody wakes them here, and nobody tells that their node is gone.
     for each in ("INTERVAL_MS", "STATIC_INTERVAL_MS"):
         monkeypatch.setattr(hosted, each, INTERVAL_MS)

@@ -64,7 +64,7 @@ class BridgeSimulation(Simulation):
                 self._count(classic)
                 classic.step(self.world, self.now_ms, self._lost())
             elif not classic.running and self._is_vacant(classic):
-                # Whoever looks after processes starts it again.
+                # The supervisor restarts it.
                 classic.start(self.now_ms + TICK_MS)
 
     def _count(self, classic: ClassicClient) -> None:

@@ -30,7 +30,7 @@ def harness_of(partitions: int = 4, **settings: Any) -> BridgeHarness:
     return BridgeHarness({"t": partitions}, replace(NO_DELAY, **settings))
 
 
-def test_a_classic_group_becomes_a_new_one_and_everybody_keeps_what_it_has() -> None:
+def test_an_upgrade_of_a_classic_group_keeps_all_assignments() -> None:
     harness = harness_of()
     generation, (one, two) = harness.settled_classic(FIRST, SECOND)
     joined = harness.join("new")
@@ -45,7 +45,7 @@ def test_a_classic_group_becomes_a_new_one_and_everybody_keeps_what_it_has() -> 
     assert harness.group.current == before
 
 
-def test_a_cooperative_member_lets_go_before_the_other_gets_it() -> None:
+def test_a_cooperative_member_revokes_before_a_partition_moves() -> None:
     harness = harness_of(3)
     generation, (old,) = harness.settled_classic(all_of(t=3), protocols=("cooperative-sticky",))
     new = harness.join("new")
@@ -68,7 +68,7 @@ def test_a_cooperative_member_lets_go_before_the_other_gets_it() -> None:
     assert harness.phase == "Stable"
 
 
-def test_an_eager_member_has_let_go_when_it_joins() -> None:
+def test_an_eager_member_releases_its_partitions_by_joining() -> None:
     harness = harness_of(2)
     generation, (old,) = harness.settled_classic(all_of(t=2))
     epoch = harness.join("new").member_epoch
@@ -100,7 +100,7 @@ def test_a_classic_member_joins_members_of_the_new_protocol_whatever_the_policy(
     assert harness.classic_heartbeat(joined.member_id, 2) == "NONE"
 
 
-def test_who_waits_when_the_protocol_changes_has_to_join_again() -> None:
+def test_a_waiting_member_must_rejoin_when_the_protocol_changes() -> None:
     harness = harness_of()
     one = harness.ask_join()
     two = harness.ask_join()
@@ -114,7 +114,7 @@ def test_who_waits_when_the_protocol_changes_has_to_join_again() -> None:
     assert harness.classic_heartbeat(member, 1) == "REBALANCE_IN_PROGRESS"
 
 
-def test_what_a_member_brought_from_an_older_generation_is_still_its_own() -> None:
+def test_a_member_keeps_partitions_from_an_older_generation() -> None:
     """It was told to join twice before it heard what it has now: it reads on what it names."""
     harness = harness_of(4)
     options: dict[str, Any] = {"protocols": ("cooperative-sticky",)}
@@ -130,7 +130,7 @@ def test_what_a_member_brought_from_an_older_generation_is_still_its_own() -> No
     assert harness.has(one) == T4
 
 
-def test_an_upgrade_that_is_not_kept_has_not_been() -> None:
+def test_an_upgrade_is_reverted_if_its_write_fails() -> None:
     harness = harness_of()
     generation, (one, _) = harness.settled_classic(FIRST, SECOND)
     group = harness.classic
@@ -143,7 +143,7 @@ def test_an_upgrade_that_is_not_kept_has_not_been() -> None:
     assert harness.classic_heartbeat(one, generation) == "NONE"
 
 
-def test_what_cannot_be_upgraded() -> None:
+def test_an_incompatible_group_is_not_upgraded() -> None:
     harness = harness_of(consumer_max_size=1)
     harness.settled_classic(FIRST, SECOND)
     with pytest.raises(GroupIdNotFoundError, match=r"group\.consumer\.max\.size=1"):
@@ -161,7 +161,7 @@ def test_what_cannot_be_upgraded() -> None:
         harness.join("new")
 
 
-def test_a_group_that_reads_what_the_coordinator_has_not_heard_of_is_upgraded_later() -> None:
+def test_a_group_that_reads_an_unknown_topic_is_upgraded_later() -> None:
     harness = harness_of()
     generation, (old,) = harness.settled_classic(T4)
     harness.set_topics(u=1)
@@ -198,7 +198,7 @@ def test_the_group_is_a_classic_one_again_when_the_last_new_member_leaves() -> N
     assert harness.classic_sync(old, generation + 1, assignments={old: all_of(t=2)}) == all_of(t=2)
 
 
-def test_a_new_coordinator_of_a_group_that_went_back_asks_all_to_join() -> None:
+def test_a_new_coordinator_of_a_downgraded_group_asks_all_to_rejoin() -> None:
     harness = harness_of(2)
     old, generation = mixed(harness)
     harness.beat("new", -1)
@@ -208,7 +208,7 @@ def test_a_new_coordinator_of_a_group_that_went_back_asks_all_to_join() -> None:
     assert harness.coordinator.next_deadline_ms(G) is not None
 
 
-def test_a_group_goes_back_when_the_last_new_member_is_silent_or_taken_out() -> None:
+def test_a_group_is_downgraded_when_its_last_new_member_expires_or_is_removed() -> None:
     harness = harness_of(2)
     old, generation = mixed(harness)
     for _ in range(9):
@@ -223,7 +223,7 @@ def test_a_group_goes_back_when_the_last_new_member_is_silent_or_taken_out() -> 
     assert set(harness.classic.members) == {old}
 
 
-def test_a_group_stays_new_when_the_policy_says_so() -> None:
+def test_the_policy_can_forbid_a_downgrade() -> None:
     for policy in (MigrationPolicy.DISABLED, MigrationPolicy.UPGRADE):
         harness = harness_of(2)
         old, generation = mixed(harness)
@@ -239,7 +239,7 @@ def test_a_group_stays_new_when_the_policy_says_so() -> None:
         assert harness.classic_sync(old, again.generation_id) == all_of(t=3)
 
 
-def test_a_group_without_any_member_left_is_no_classic_one() -> None:
+def test_an_empty_group_is_not_downgraded() -> None:
     harness = harness_of(2)
     old, _ = mixed(harness)
     harness.classic_leave(old)
@@ -247,7 +247,7 @@ def test_a_group_without_any_member_left_is_no_classic_one() -> None:
     assert harness.phase == "Empty"
 
 
-def test_a_downgrade_that_is_not_kept_has_not_been() -> None:
+def test_a_downgrade_is_reverted_if_its_write_fails() -> None:
     harness = harness_of(2)
     old, generation = mixed(harness)
     harness.hold = True
@@ -265,7 +265,7 @@ def test_a_downgrade_that_is_not_kept_has_not_been() -> None:
     assert harness.classic_heartbeat(old, generation) == "NONE"
 
 
-def test_who_is_told_to_join_must_do_so_in_time_and_sync_in_time() -> None:
+def test_a_classic_member_must_rejoin_and_sync_in_time() -> None:
     harness = harness_of(2, consumer_session_timeout_ms=10 * REBALANCE_MS)
     old, generation = mixed(harness)
     epoch = harness.join("more").member_epoch
@@ -295,7 +295,7 @@ def test_a_silent_classic_member_has_its_own_session() -> None:
     assert set(harness.group.current.members) == {"new"}
 
 
-def test_who_was_taken_out_and_reads_on_has_to_let_go_before_it_gets_anything() -> None:
+def test_a_removed_member_must_release_its_partitions_before_it_gets_any() -> None:
     harness = harness_of(2)
     mixed(harness)
     options: dict[str, Any] = {"protocols": ("cooperative-sticky", "range")}
@@ -323,7 +323,7 @@ def test_a_member_that_is_silent_since_the_upgrade_is_taken_out() -> None:
     assert set(harness.group.current.members) == {"new"}
 
 
-def test_what_is_refused() -> None:
+def test_invalid_classic_requests_are_rejected() -> None:
     harness = harness_of(2)
     old, generation = mixed(harness)
     assert harness.classic_heartbeat(old, generation - 1) == "ILLEGAL_GENERATION"

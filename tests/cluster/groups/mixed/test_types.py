@@ -82,7 +82,7 @@ def test_a_classic_group_with_members_stays_one_when_the_policy_says_so() -> Non
         assert harness.coordinator.groups.consumer.groups == {}
 
 
-def test_a_change_of_protocol_that_is_not_kept_has_not_been() -> None:
+def test_a_protocol_change_is_reverted_if_its_write_fails() -> None:
     harness = classic_without_members()
     group = harness.coordinator.groups.classic[G]
     harness.hold = True
@@ -93,7 +93,7 @@ def test_a_change_of_protocol_that_is_not_kept_has_not_been() -> None:
     assert harness.coordinator.groups.consumer.groups == {}
 
 
-def test_a_member_of_the_new_protocol_is_none_of_the_classic_one() -> None:
+def test_a_new_protocol_member_is_unknown_to_the_classic_protocol() -> None:
     harness = Harness()
     harness.join("m1")
     request = HeartbeatRequest(group_id=G, member_id="m1", generation_id=1)
@@ -115,7 +115,7 @@ def test_a_new_group_without_members_becomes_a_classic_one() -> None:
     assert harness.coordinator.offsets.of(G)[WHERE].offset == 7
 
 
-def test_a_classic_join_waits_until_the_end_of_the_new_group_is_kept() -> None:
+def test_a_classic_join_waits_until_the_group_deletion_is_persisted() -> None:
     harness = Harness(settings=NO_DELAY)
     harness.join("m1")
     harness.beat("m1", -1)
@@ -131,7 +131,7 @@ def test_a_classic_join_waits_until_the_end_of_the_new_group_is_kept() -> None:
     assert isinstance(harness.answers[again], JoinGroupResponse)
 
 
-def test_a_classic_join_that_comes_second_joins_the_first() -> None:
+def test_an_overtaken_classic_join_enters_the_new_protocol_group() -> None:
     harness = Harness(settings=NO_DELAY)
     harness.join("m1")
     harness.beat("m1", -1)
@@ -146,7 +146,7 @@ def test_a_classic_join_that_comes_second_joins_the_first() -> None:
     assert set(harness.group.committed.members) == {"m2", joined.member_id}
 
 
-def test_what_administrators_see() -> None:
+def test_admins_can_list_and_describe_groups() -> None:
     harness = Harness()
     harness.join("m1", server_assignor="range")
     view = consumer_described(harness.coordinator, G, "uniform")
@@ -160,7 +160,7 @@ def test_what_administrators_see() -> None:
     assert consumer_described(Harness().coordinator, G, "uniform") is None
 
 
-def test_what_is_not_committed_is_not_seen() -> None:
+def test_uncommitted_state_is_not_visible() -> None:
     harness = Harness()
     harness.join("m1")
     harness.hold = True
@@ -200,7 +200,7 @@ def test_only_a_group_without_members_is_deleted_and_its_offsets_with_it() -> No
     assert not harness.coordinator.exists(G)
 
 
-def test_a_deletion_that_is_not_kept_has_not_been() -> None:
+def test_a_deletion_is_reverted_if_its_write_fails() -> None:
     harness = Harness()
     harness.join("m1")
     harness.beat("m1", -1)

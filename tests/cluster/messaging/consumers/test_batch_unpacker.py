@@ -38,7 +38,7 @@ async def unpacked(data: bytes, offset: int) -> list[list[int]]:
 @given(
     st.lists(st.integers(1, 12), max_size=12), st.integers(0, 40), st.sampled_from((Compression.NONE, Compression.GZIP))
 )
-def test_all_from_an_offset_on_come_in_their_order(sizes: list[int], offset: int, compression: Compression) -> None:
+def test_records_from_an_offset_are_returned_in_order(sizes: list[int], offset: int, compression: Compression) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(batch_unpacker, "AT_ONCE", AT_ONCE)
         patch.setattr(batch_unpacker, "BATCHES_AT_ONCE", BATCHES_AT_ONCE)
@@ -52,7 +52,7 @@ def test_small_batches_come_together() -> None:
     assert len(found) == 3
 
 
-def test_a_batch_that_cannot_be_read_keeps_no_others_back() -> None:
+def test_an_unreadable_batch_does_not_block_others() -> None:
     first, second, third = (bytearray(batches([3])) for _ in range(3))
     second[-1] ^= 1
     found = asyncio.run(unpacked(bytes(first + second + third), 0))

@@ -15,7 +15,7 @@ async def passing(join_limiter: JoinLimiter, seconds: float, done: list[float]) 
     done.append(asyncio.get_running_loop().time())
 
 
-def test_a_few_pass_at_a_time() -> None:
+def test_concurrent_joins_are_limited() -> None:
     async def run() -> list[float]:
         join_limiter, done = JoinLimiter(), list[float]()
         began_s = asyncio.get_running_loop().time()
@@ -26,7 +26,7 @@ def test_a_few_pass_at_a_time() -> None:
     assert took == pytest.approx([0.1] * AT_ONCE + [0.2] * AT_ONCE + [0.3] * AT_ONCE, abs=0.01)
 
 
-def test_who_gets_no_answer_keeps_others_back_for_a_moment_only() -> None:
+def test_a_hanging_join_delays_others_only_briefly() -> None:
     async def run() -> tuple[float, float]:
         join_limiter, done, loop = JoinLimiter(), list[float](), asyncio.get_running_loop()
         hanging = [loop.create_task(passing(join_limiter, 3600, [])) for _ in range(AT_ONCE)]
@@ -47,7 +47,7 @@ def test_who_gets_no_answer_keeps_others_back_for_a_moment_only() -> None:
     assert both_s == pytest.approx(0.2, abs=0.01)
 
 
-def test_who_has_no_time_is_told_so() -> None:
+def test_a_queued_join_can_time_out() -> None:
     async def run() -> None:
         join_limiter, loop = JoinLimiter(), asyncio.get_running_loop()
         busy = [loop.create_task(passing(join_limiter, 0.3, [])) for _ in range(AT_ONCE)]

@@ -19,7 +19,7 @@ def answer(epoch: int, *partitions: int) -> ConsumerGroupHeartbeatResponse:
     return ConsumerGroupHeartbeatResponse(member_epoch=epoch, assignment=Assignment(topic_partitions=topics))
 
 
-def test_every_heartbeat_says_everything_so_that_a_lost_answer_is_given_again() -> None:
+def test_every_heartbeat_is_full_so_that_a_lost_response_is_resent() -> None:
     """A coordinator leaves out of its answer what it has told before, unless it is asked for everything."""
     member = MemberProtocol("m", WANTED)
     member.answered(member.request(), answer(3, 0))
@@ -30,7 +30,7 @@ def test_every_heartbeat_says_everything_so_that_a_lost_answer_is_given_again() 
     assert [(each.topic_id, each.partitions) for each in asked.topic_partitions] == [(TOPIC, (0,))]
 
 
-def test_a_partition_is_let_go_before_others_hear_of_it() -> None:
+def test_a_partition_is_released_before_the_release_is_reported() -> None:
     member = MemberProtocol("m", WANTED)
     assert member.answered(member.request(), answer(1, 0, 1)).begin == {
         MemberPartition(TOPIC, 0),

@@ -30,7 +30,6 @@ class Leaders:
         self._start, self._end = start, end
 
     async def ask(self, question: GetOffsetRange | ReadBatches) -> LeaderAnswer:
-        """See LeaderCalls."""
         if isinstance(question, GetOffsetRange):
             return LeaderAnswer(start=self._start, end=self._end)
         self.asked.append(question.offset)
@@ -46,14 +45,14 @@ def tail(leaders: Leaders, start: int) -> NodeLogReader:
     return NodeLogReader(node, "t", 0, start)
 
 
-def test_records_that_were_deleted_are_passed_over() -> None:
+def test_deleted_records_are_skipped() -> None:
     leaders = Leaders(5, 9)
     with pytest.raises(InterruptedError):
         simulate(tail(leaders, 2).read())
     assert leaders.asked == [2, 5]
 
 
-def test_nobody_reads_again_from_a_log_that_was_cut() -> None:
+def test_reading_a_truncated_log_raises_an_error() -> None:
     """Its offsets have other records now, while those before may still be out."""
     with pytest.raises(LogTruncatedError, match="ends at 3, and 7 was next"):
         simulate(tail(Leaders(0, 3), 7).read())
@@ -88,14 +87,12 @@ class Node:
         self.fetch = SimpleNamespace(partition=lambda *_: self.replica, read=self.read)
 
     def read(self, _caller: object, request: FetchPosition, *_: object, **_kwargs: object) -> Fetched:
-        """See FetchHandler."""
         self.replica.reads += 1
         if request.offset < self.replica.high_watermark:
             raise InterruptedError
         return Fetched("t", 0, None, self.replica.high_watermark, next_offset=request.offset)
 
     async def ask(self, _question: ReadBatches) -> LeaderAnswer:
-        """See LeaderCalls."""
         raise LookupError
 
 
@@ -118,7 +115,7 @@ def ends_after_s(change: Callable[[Node], None], error: type[Exception]) -> floa
     return simulate(run())
 
 
-def test_a_tail_sleeps_until_its_replica_has_news() -> None:
+def test_a_tail_sleeps_until_its_replica_changes() -> None:
     assert ends_after_s(lambda node: node.replica.append(told=True), InterruptedError) == 0
 
 
@@ -126,6 +123,6 @@ def test_a_tail_asks_the_leader_soon_when_its_replica_falls_behind() -> None:
     assert 0 < ends_after_s(lambda node: node.isr.clear(), LookupError) <= WAIT_S + 0.1
 
 
-def test_news_that_nobody_tells_are_seen_soon() -> None:
+def test_an_append_without_a_notification_is_seen_soon() -> None:
     silently = ends_after_s(lambda node: node.replica.append(told=False), InterruptedError)
     assert 0 < silently <= WAIT_S + 0.1

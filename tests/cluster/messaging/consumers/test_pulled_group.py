@@ -18,7 +18,6 @@ class Leaver:
         self.commits = self
 
     def leave(self, max_wait_s: float) -> None:
-        """See Consumer."""
         assert not self.is_leaving, "it leaves already"
         assert max_wait_s == 0
         self.is_leaving = True
@@ -30,11 +29,10 @@ class Leaver:
         self.news.set()
 
     def take_outcomes(self) -> tuple[list[str], list[str]]:
-        """See Consumer."""
         return [], []
 
 
-def test_who_is_idle_leaves_once_and_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_idle_group_leaves_once_without_blocking(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pulled_group, "IDLE_S", 0.0)
 
     async def run() -> None:

@@ -26,7 +26,6 @@ class Admin:
         self.image = SimpleNamespace(offset=7)
 
     async def catch_up(self) -> bool:
-        """See AdminHandler."""
         await self.may.wait()
         return True
 
@@ -39,7 +38,6 @@ class Groups:
         self.may = asyncio.Event()
 
     async def heartbeat(self, *_: object, seen: int) -> ConsumerGroupHeartbeatResponse:
-        """See GroupCalls."""
         self.seen.append(seen)
         await self.may.wait()
         return ConsumerGroupHeartbeatResponse(member_epoch=1, heartbeat_interval_ms=3_600_000)
@@ -52,7 +50,6 @@ class Owner:
         self.times = 0
 
     def certain(self) -> None:
-        """See Owner."""
         self.times += 1
 
 
@@ -76,7 +73,7 @@ def on_node(test: Callable[[Any, ServiceEpoch], Any]) -> None:
     simulate(run())
 
 
-def test_a_tenure_begins_when_the_node_knows_what_has_happened() -> None:
+def test_a_service_epoch_begins_after_the_node_catches_up() -> None:
     async def test(admin: Any, service_epoch: ServiceEpoch) -> None:
         service_epoch.service_changed(True)
         await asyncio.sleep(PAUSE_S)
@@ -91,7 +88,7 @@ def test_a_tenure_begins_when_the_node_knows_what_has_happened() -> None:
     on_node(test)
 
 
-def test_what_was_known_in_the_last_lease_counts_no_more_in_the_next() -> None:
+def test_a_lease_change_during_catch_up_begins_only_one_epoch() -> None:
     """The node asks the controller, loses its lease and gets another one before it has the answer."""
 
     async def test(admin: Any, service_epoch: ServiceEpoch) -> None:

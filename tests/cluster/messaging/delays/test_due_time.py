@@ -19,19 +19,19 @@ def at(ms: int, nanos: int = 0) -> Timestamp:
     return Timestamp(seconds=ms // 1000, nanos=ms % 1000 * 1_000_000 + nanos)
 
 
-def test_a_time_or_a_delay_says_when() -> None:
+def test_a_time_or_a_delay_sets_the_due_time() -> None:
     assert due() is None
     assert due(delay_ms=1) == (NOW_MS + 1, 1)
     assert due(deliver_at=at(NOW_MS + 7)) == (NOW_MS + 7, None)
 
 
-def test_nobody_sees_a_record_before_its_time() -> None:
+def test_a_record_is_never_due_early() -> None:
     """Not by a part of a millisecond either."""
     assert due(deliver_at=at(NOW_MS + 7, nanos=1)) == (NOW_MS + 8, None)
 
 
 @pytest.mark.parametrize("past_ms", [NOW_MS, NOW_MS - 1, 0, -(10**14)])
-def test_a_time_that_is_over_is_now(past_ms: int) -> None:
+def test_a_past_time_is_due_at_once(past_ms: int) -> None:
     assert due(deliver_at=at(past_ms)) is None
 
 
@@ -46,6 +46,6 @@ def test_a_time_that_is_over_is_now(past_ms: int) -> None:
         ({"deliver_at": Timestamp(seconds=1, nanos=10**9)}, "nanos"),
     ],
 )
-def test_what_cannot_be_meant_is_refused(when: dict[str, object], reason: str) -> None:
+def test_an_invalid_due_time_is_rejected(when: dict[str, object], reason: str) -> None:
     with pytest.raises(InvalidRequestError, match=reason):
         due(**when)

@@ -21,7 +21,7 @@ def kept(keys: list[bytes | None]) -> DelayValue:
     return DelayValue(100, UUID(int=1), 1, batch)
 
 
-def test_each_key_goes_where_it_belongs_now_and_everything_else_stays() -> None:
+def test_keys_move_to_their_current_partition_and_the_rest_stays() -> None:
     parts = regrouped(DelayKey(DelayTarget("t", 0), REQUEST), kept(KEYS), 3)
     found = []
     for name, part in parts:
@@ -35,7 +35,7 @@ def test_each_key_goes_where_it_belongs_now_and_everything_else_stays() -> None:
     assert sorted(found) == [(b"%d" % each, 7 + each, (("h", None),)) for each in range(6)]
 
 
-def test_what_may_stay_is_not_touched() -> None:
+def test_a_batch_that_need_not_move_is_unchanged() -> None:
     name, old = DelayKey(DelayTarget("t", 0), REQUEST), kept([None])
     ((same, batch),) = regrouped(name, old, 3)
     assert same is name

@@ -67,7 +67,7 @@ def due(machine: DelayStateMachine, wall_ms: int) -> list[int]:
     return [DelayKey.parse(each.name).request for each in machine.due(wall_ms, MOST)]
 
 
-def test_what_is_due_comes_by_time_and_then_as_it_came() -> None:
+def test_due_batches_are_ordered_by_time_then_arrival() -> None:
     log = Log()
     for request, due_ms in ((5, 300), (4, 200), (3, 300), (2, 300), (1, 400)):
         log.take(request, due_ms)
@@ -78,14 +78,14 @@ def test_what_is_due_comes_by_time_and_then_as_it_came() -> None:
     assert due(log.again(), 400) == [4, 5, 3, 2, 1]
 
 
-def test_a_request_that_comes_again_is_kept_once() -> None:
+def test_a_repeated_request_is_stored_once() -> None:
     log = Log()
     assert log.take(1, 200).records
     assert log.take(1, 900) == CoordinatorStep[DelayRecord](answers=[CoordinatorReply(PendingReply(1), None)])
     assert due(log.machine, 1000) == [1]
 
 
-def test_one_that_came_again_while_it_was_being_kept_is_due_once() -> None:
+def test_a_request_repeated_during_its_write_is_due_once() -> None:
     log = Log()
     first, second = (
         StoreDelay(DelayKey(WHERE, 1), DelayValue(due_ms, TOPIC_ID, 1, b""), None).decide(
@@ -104,7 +104,7 @@ def test_a_delay_counts_from_when_the_coordinator_takes_it() -> None:
     assert log.machine.first_due_ms == NOW.wall_ms + 70
 
 
-def test_the_alarm_goes_when_something_is_due_earlier_than_was_known() -> None:
+def test_the_alarm_fires_for_an_earlier_due_time() -> None:
     log = Log()
     heard = []
     for request, due_ms in enumerate((300, 400, 300, 200)):
@@ -114,7 +114,7 @@ def test_the_alarm_goes_when_something_is_due_earlier_than_was_known() -> None:
     assert heard == [True, False, False, True]
 
 
-def test_what_was_delivered_is_forgotten_also_by_the_next_coordinator() -> None:
+def test_a_delivered_batch_stays_removed_after_a_failover() -> None:
     log = Log()
     log.take(1, 200)
     log.take(2, 200)
@@ -124,7 +124,7 @@ def test_what_was_delivered_is_forgotten_also_by_the_next_coordinator() -> None:
     assert due(log.again(), 200) == [2]
 
 
-def test_a_log_that_takes_nothing_is_told_again_what_was_delivered() -> None:
+def test_a_failed_write_of_a_delivery_is_retried() -> None:
     log = Log()
     log.take(1, 200)
     name = str(DelayKey(WHERE, 1))
@@ -140,7 +140,7 @@ def test_a_log_that_takes_nothing_is_told_again_what_was_delivered() -> None:
     assert log.machine.next_deadline_ms(str(WHERE)) is None
 
 
-def test_what_an_earlier_coordinator_may_have_begun_goes_where_it_was_going() -> None:
+def test_a_batch_that_may_be_in_delivery_keeps_its_partition_after_a_failover() -> None:
     """Its clock may have been ahead. What it cannot have begun is free to go where its key belongs by then."""
     log = Log()
     log.take(1, NOW.wall_ms - 1)
@@ -154,7 +154,7 @@ def test_what_an_earlier_coordinator_may_have_begun_goes_where_it_was_going() ->
     assert third.known_until_ms == 0
 
 
-def test_a_batch_becomes_several_as_a_whole() -> None:
+def test_a_batch_is_split_atomically() -> None:
     log = Log()
     log.take(1, 200)
     old, other = DelayKey(WHERE, 1), DelayKey(DelayTarget("t", 1), 1)
@@ -166,7 +166,7 @@ def test_a_batch_becomes_several_as_a_whole() -> None:
     assert due(log.machine, 200) == [1, 1]
 
 
-def test_what_is_read_lies_where_the_log_has_it() -> None:
+def test_due_batches_carry_their_log_offsets() -> None:
     log = Log()
     log.take(1, 200)
     log.take(2, 200)

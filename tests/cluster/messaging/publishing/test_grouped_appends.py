@@ -31,7 +31,7 @@ def test_requests_that_come_during_a_commit_share_the_next_one() -> None:
     assert len(set(simulate(run()))) == 2
 
 
-def test_a_commit_that_does_not_come_holds_up_nobody_for_long() -> None:
+def test_a_stalled_commit_delays_others_only_briefly() -> None:
     """A partition that misses a replica, or a caller that has left while it waited."""
 
     async def run() -> None:

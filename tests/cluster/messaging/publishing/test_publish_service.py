@@ -41,7 +41,7 @@ def sent(*names: str) -> PublishBatches:
     return PublishBatches(ANYBODY, "t", 0, 100, batches)
 
 
-def test_nothing_is_appended_behind_what_has_to_come_again() -> None:
+def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
     """The leadership came back between two requests: the second would lie before the first forever."""
     partition, refusals = leading(), [NotLeaderOrFollowerError("not yet")]
 
@@ -58,7 +58,7 @@ def test_nothing_is_appended_behind_what_has_to_come_again() -> None:
     assert values_of(partition.log) == []
 
 
-def test_another_request_with_a_used_id_is_refused_and_what_lies_there_stays() -> None:
+def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
     async def run() -> None:
         partition = leading()
         leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()))
@@ -94,7 +94,7 @@ def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
     simulate(run())
 
 
-def test_what_is_not_committed_in_time_has_no_offset_and_may_come_again() -> None:
+def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
     partition = leading()
     leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()))
     found = simulate(leader.handle_rpc(sent("one", "two")))

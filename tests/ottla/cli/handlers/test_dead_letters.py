@@ -68,7 +68,7 @@ def numbers(ottla: Ottla, line: str) -> list[int]:
     return [each["number"] for each in ottla(f"dead-letters list {line} --json").facts]
 
 
-def test_letters_are_listed_by_what_they_have(ottla: Ottla, billing: Billing) -> None:
+def test_dead_letters_can_be_listed_and_filtered(ottla: Ottla, billing: Billing) -> None:
     group = billing.group
     assert numbers(ottla, group) == [0, 1, 2]
     assert numbers(ottla, f"{group} --key ann") == [0, 1]
@@ -82,7 +82,7 @@ def test_letters_are_listed_by_what_they_have(ottla: Ottla, billing: Billing) ->
     assert (unknown.code, "no ottla.App has run with group nobody" in unknown.err) == (1, True)
 
 
-def test_a_letter_is_shown_with_its_record_and_its_trace(ottla: Ottla, billing: Billing) -> None:
+def test_a_dead_letter_is_shown_with_its_record_and_trace(ottla: Ottla, billing: Billing) -> None:
     said = ottla(f"dead-letters show {billing.group} 1").out
     assert f"{billing.topic}-0@1, key ann" in said
     assert 'raise LookupError(f"no amount [{order.amount}]")' in said
@@ -91,7 +91,9 @@ def test_a_letter_is_shown_with_its_record_and_its_trace(ottla: Ottla, billing: 
     assert (facts["key"], facts["value"]) == ("ben", {"base64": "/wA="})
 
 
-def test_a_letter_is_mended_and_handled_again(ottla: Ottla, billing: Billing, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_dead_letter_can_be_edited_and_redriven(
+    ottla: Ottla, billing: Billing, monkeypatch: pytest.MonkeyPatch
+) -> None:
     group = billing.group
     monkeypatch.setenv("EDITOR", "sed -i s/-1/7/")
     assert "was changed" in ottla(f"dead-letters edit {group} 1").out
@@ -107,7 +109,7 @@ def test_a_letter_is_mended_and_handled_again(ottla: Ottla, billing: Billing, mo
     assert numbers(ottla, group) == [2]
 
 
-def test_a_letter_that_nobody_wants_is_discarded(ottla: Ottla, billing: Billing) -> None:
+def test_a_dead_letter_can_be_discarded(ottla: Ottla, billing: Billing) -> None:
     group = billing.group
     assert ottla(f"dead-letters discard {group} 2").out.startswith("1 dead letter ")
     assert numbers(ottla, group) == [0, 1]
@@ -115,7 +117,7 @@ def test_a_letter_that_nobody_wants_is_discarded(ottla: Ottla, billing: Billing)
     assert states == ["waiting", "waiting", "discarded"]
 
 
-def test_letters_are_sent_again_until_the_program_is_stopped(ottla_cluster: Cluster, billing: Billing) -> None:
+def test_dead_letters_are_redriven_until_the_program_stops(ottla_cluster: Cluster, billing: Billing) -> None:
     redriving = subprocess.Popen(
         [sys.executable, "-m", "ottla", "dead-letters", "redrive", billing.group, "--every", "1s"],
         env={**os.environ, "OTTLA_BOOTSTRAP": ottla_cluster.grpc},
@@ -139,12 +141,12 @@ def test_letters_are_sent_again_until_the_program_is_stopped(ottla_cluster: Clus
         "edit billing 1 --value 3 --value-file pyproject.toml",
     ],
 )
-def test_wrong_usage_ends_with_2_and_words(ottla: Ottla, line: str) -> None:
+def test_wrong_usage_exits_with_2_and_a_message(ottla: Ottla, line: str) -> None:
     done = ottla(f"dead-letters {line}")
     assert (done.code, "Invalid value" in done.err) == (2, True)
 
 
-def test_values_are_shown_for_eyes() -> None:
+def test_values_are_shown_in_readable_form() -> None:
     assert shown(b'{"a":[1]}') == json.dumps({"a": [1]}, indent=2)
     assert shown("grün\n".encode()) == "grün\n"
     assert shown(b"\x00Az") == f"00000000  00 41 7a{' ' * 39}  .Az"

@@ -55,7 +55,7 @@ def test_an_app_is_found(folder: Path, target: str, group: str) -> None:
         ("", "is invalid; write orders:app"),
     ],
 )
-def test_what_is_no_app_is_told_in_a_sentence(folder: Path, target: str, said: str) -> None:
+def test_an_invalid_app_gets_a_one_sentence_error(folder: Path, target: str, said: str) -> None:
     with pytest.raises(NoAppError) as caught:
         load(target)
     assert said in str(caught.value)
