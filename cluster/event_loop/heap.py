@@ -1,20 +1,25 @@
 """Returns freed memory to the operating system.
 
 By default glibc keeps freed blocks: after a burst of long records a node stays as large as it was during the burst,
-since small objects lie between the free blocks. Returning them all at once (`malloc_trim`) stops every thread for a
-tenth of a second. Instead, long blocks get their own pages, which are returned when the block is freed. That costs no
-measurable time.
+since small objects lie between the free blocks. So long blocks get their own pages, which are returned when the block
+is freed. gRPC holds long messages in short blocks; their pages are returned periodically. That must happen often,
+because returning a gigabyte at once stops every thread for a tenth of a second.
 """
 
+import asyncio
 import ctypes
+import time
 
 TRIM_THRESHOLD, TOP_PAD, MMAP_THRESHOLD = -1, -2, -3
 """Parameters of glibc's `mallopt`."""
 OWN_PAGES_BYTES = 64 << 10
 """Blocks of at least this size get their own pages."""
 KEPT_BYTES = 32 << 20
-"""Free memory that stays at the end of the heap: a busy node soon needs it again."""
+"""Free memory that stays at the end of the heap until the next trim: a busy node soon needs it again."""
 PAD_BYTES = 1 << 20
+TRIM_EVERY_S = 1.0
+TRIM_SHARE = 0.005
+"""Trims take at most this share of a core: a large, fragmented heap is trimmed less often."""
 
 
 def return_long_blocks() -> bool:
@@ -24,3 +29,13 @@ def return_long_blocks() -> bool:
         return False
     wanted = ((MMAP_THRESHOLD, OWN_PAGES_BYTES), (TRIM_THRESHOLD, KEPT_BYTES), (TOP_PAD, PAD_BYTES))
     return all(mallopt(parameter, value) == 1 for parameter, value in wanted)
+
+
+async def return_free_pages() -> None:
+    """Return the free pages of the heap periodically until cancelled, if the C library supports it."""
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    while trim is not None:
+        began_s = time.thread_time()
+        trim(ctypes.c_size_t(PAD_BYTES))
+        await asyncio.sleep(max(TRIM_EVERY_S, (time.thread_time() - began_s) / TRIM_SHARE))
+    await asyncio.Future()

@@ -39,7 +39,7 @@ def run_node(config: Path | None, assignments: Sequence[str]) -> NoReturn:
     ConfigurationError, or OSError when the settings cannot be read.
     """
     from ottla.cluster.event_loop.garbage import collect_often, keep_pauses_short
-    from ottla.cluster.event_loop.heap import return_long_blocks
+    from ottla.cluster.event_loop.heap import return_free_pages, return_long_blocks
     from ottla.cluster.logging.setup import configure
     from ottla.cluster.settings.node_config import load
     from ottla.concurrency import run_until_first_ends
@@ -68,7 +68,7 @@ def run_node(config: Path | None, assignments: Sequence[str]) -> NoReturn:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, stop)
         try:
-            await run_until_first_ends(node.run(), collect_often())
+            await run_until_first_ends(node.run(), collect_often(), return_free_pages())
         except Exception as error:  # noqa: BLE001 - any error is reported to the user
             report(error, settings.log_format)
             _exit(1)

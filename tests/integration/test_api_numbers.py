@@ -44,6 +44,9 @@ USUAL = {
     "generation_id": -1,
     "protocol_type": "consumer",
     "kind": "user",
+    # A record with both bytes and text is refused before its numbers are looked at.
+    "key_text": b"",
+    "value_text": b"",
 }
 OF_ITS_KIND = {
     FieldDescriptor.TYPE_STRING: TOPIC,

@@ -1,11 +1,11 @@
-"""Long blocks of memory go back to the operating system when they are freed."""
+"""Freed memory goes back to the operating system."""
 
 import subprocess
 import sys
 
 import pytest
 
-PROGRAM = """
+LONG_BLOCKS = """
 import ctypes
 from ottla.cluster.event_loop.heap import OWN_PAGES_BYTES, return_long_blocks
 
@@ -27,11 +27,35 @@ assert own_pages() >= before + 100 * OWN_PAGES_BYTES
 del blocks
 assert own_pages() == before
 """
+SHORT_BLOCKS = """
+import asyncio, resource
+from ottla.cluster.event_loop.heap import return_free_pages, return_long_blocks
+
+if not return_long_blocks():
+    raise SystemExit("skip")
+def resident_mb():
+    return int(open("/proc/self/statm").read().split()[1]) * resource.getpagesize() >> 20
+async def main():
+    kept = [b"x" * (16_000 + number) for number in range(4000)][99::100]
+    before = resident_mb()
+    trimming = asyncio.create_task(return_free_pages())
+    await asyncio.sleep(0)
+    assert resident_mb() < before - 50
+asyncio.run(main())
+"""
 
 
 def test_large_allocations_get_their_own_pages() -> None:
-    """In a process of its own: the setting holds for all that a process does."""
-    command = (sys.executable, "-c", PROGRAM)
+    run_in_own_process(LONG_BLOCKS)
+
+
+def test_free_pages_between_used_blocks_are_returned() -> None:
+    run_in_own_process(SHORT_BLOCKS)
+
+
+def run_in_own_process(program: str) -> None:
+    """The settings of malloc apply to a whole process."""
+    command = (sys.executable, "-c", program)
     done = subprocess.run(command, check=False, capture_output=True, text=True)
     if done.stderr.strip() == "skip":
         pytest.skip("another C library than glibc 2.33 or newer")
