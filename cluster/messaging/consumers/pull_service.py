@@ -5,6 +5,7 @@ seconds, then the new one continues after the acknowledged records.
 """
 
 import asyncio
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -166,7 +167,8 @@ class PullService:
         backoff = Backoff(max_wait_s, ATTEMPT_S)
         async for attempt in backoff:
             with attempt:
-                asked = msgspec.structs.replace(wanted, wait_ms=int(1000 * attempt.timeout_s))
+                # Rounded up: a wait of 0 ms would repeat the request without a pause until the deadline.
+                asked = msgspec.structs.replace(wanted, wait_ms=math.ceil(1000 * attempt.timeout_s))
                 node_id = await self._location.find(asked)
                 reply = await self._nodes.ask(node_id, asked, attempt.timeout_s + ANSWER_S)
                 if reply.records:
