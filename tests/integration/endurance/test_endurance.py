@@ -15,7 +15,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from statistics import median
+from statistics import quantiles
 from uuid import uuid4
 
 import confluent_kafka
@@ -165,14 +165,14 @@ class Memory:
         return found
 
     def usual(self, seconds: float) -> dict[int, float]:
-        """The medians over that time: a large request may take a lot for a moment."""
+        """The sizes between large requests, which may be in progress for half of the time: the first deciles."""
         ends_s = time.monotonic() + seconds
         found = defaultdict(list)
         while time.monotonic() < ends_s:
             for node, size in self.now().items():
                 found[node].append(size)
             time.sleep(0.5)
-        return {node: median(sizes) for node, sizes in found.items()}
+        return {node: quantiles(sizes, n=10)[0] for node, sizes in found.items()}
 
 
 def restarted(cluster: LocalCluster, node_id: int) -> float:
