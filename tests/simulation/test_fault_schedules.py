@@ -38,6 +38,7 @@ from tests.callers import ANYBODY
 from tests.simulation.one_partition import batch, new_isr, produce, retain, start
 from tests.simulation.scenario import run_scenario
 from tests.simulation.workload import create_topic
+from tests.soak import histories
 
 SEEDS = range(3)
 # More than the quorum keeps behind a snapshot for those who lag (RaftConfig.trailing_entries).
@@ -142,7 +143,7 @@ SCHEDULES = {
 }
 
 
-@pytest.mark.parametrize("name", SCHEDULES)
+@pytest.mark.parametrize("name", list(SCHEDULES)[: histories(len(SCHEDULES))])
 def test_schedule(name: str) -> None:
     for seed in SEEDS:
         outcome = simulate(run_scenario(seed, SCHEDULES[name], seconds=5.0))

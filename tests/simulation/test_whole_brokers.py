@@ -45,11 +45,12 @@ def test_five_nodes_keep_acknowledged_records(seed: int) -> None:
     run(seed, nodes=5)
 
 
-@pytest.mark.parametrize("seed", [3, 17])
+@pytest.mark.parametrize("seed", [3, 17][: histories(2)])
 def test_equal_seeds_make_equal_runs(seed: int) -> None:
     assert run(seed) == run(seed)
 
 
+@pytest.mark.extended
 def test_a_run_does_not_depend_on_hash_seeds() -> None:
     """Else a failing seed of one process could not be repeated in the next."""
     script = (
@@ -90,7 +91,8 @@ FAULTS = st.lists(
 )
 
 
-@settings(max_examples=12, deadline=None, derandomize=True)
+@pytest.mark.sampled
+@settings(max_examples=histories(12), deadline=None, derandomize=True)
 @given(faults=FAULTS, seed=st.integers(0, 3))
 def test_no_schedule_of_faults_breaks_a_promise(faults: list[ScheduledFault], seed: int) -> None:
     """Schedules are data: hypothesis shrinks one that does harm."""

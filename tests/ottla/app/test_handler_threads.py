@@ -90,7 +90,8 @@ def test_no_call_hangs_when_the_process_cannot_start_more_threads(
 
     async def call() -> list[object]:
         async with asyncio.timeout(10):
-            return await asyncio.gather(*(run_in_handler_thread(str, n) for n in range(2)), return_exceptions=True)
+            calls = (run_in_handler_thread(str, n) for n in range(2))
+            return list(await asyncio.gather(*calls, return_exceptions=True))
 
     monkeypatch.setattr(threading.Thread, "start", limited_start)
     results = list(map(str, asyncio.run(call())))

@@ -32,6 +32,7 @@ def test_a_folder_keeps_its_records_from_run_to_run(tmp_path: Path) -> None:
 def test_two_tests_of_one_name_have_topics_of_their_own() -> None:
     with ottla.Embedded() as cluster:
         assert cluster.named("test_it").topic() != cluster.named("test_it").topic()
+        assert cluster.named("test_it").group() != cluster.named("test_it").group()
 
 
 def test_new_names_are_new_in_a_folder_that_has_topics(tmp_path: Path) -> None:

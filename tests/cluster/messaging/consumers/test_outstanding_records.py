@@ -15,8 +15,8 @@ def test_a_consumer_that_ends_abruptly_releases_its_open_partitions() -> None:
         records = OutstandingRecords("c", InFlightLimit(1, 1), memory, Mock(), asyncio.Event())
         dispatcher: Any = Mock(source=("g", "t", 0))
         await records.open_partition(dispatcher, Mock()).drain(0)
-        assert records.of_partition(("t", 0)) is not None
+        assert memory.partitions == 1
         records.close()
-        assert (records.of_partition(("t", 0)), memory.partitions) == (None, 0)
+        assert (records._latest, memory.partitions) == ({}, 0)
 
     simulate(run())
