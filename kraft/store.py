@@ -75,6 +75,12 @@ class RaftStore:
         config = LogConfig(segment_bytes=segment_bytes, retention_ms=-1, max_message_bytes=1 << 30)
         if any(name.endswith(".log") for name in disk.list(folder)):
             log = await disk.work(lambda: PartitionLog.open(disk, folder, config, clean=False, now_ms=wall_ms))
+        elif hard_state.term:
+            # The log is durable before the first term is. A voter without it could elect a leader that lacks entries.
+            raise LogDamagedError(
+                f"{folder} has a vote but no log: its files were removed by another program; start this node with an "
+                "empty data directory, and it copies the log from the others"
+            )
         else:
             start = snapshot.meta.index + 1 if snapshot else FIRST_INDEX
             log = PartitionLog.create(disk, folder, config, start, now_ms=wall_ms)

@@ -93,6 +93,7 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
     if not names:
         raise LogDamagedError(f"{folder} has no segment: its files were removed by another program")
     live, void = resolve(names)
+    _check_first_segment(folder, live[0], names, saved)
     files.make_void(*void)
     newer = [name for name in names if saved is not None and name.sequence > saved.sequence]
     reset = max((name for name in newer if name.resets), key=lambda n: n.sequence, default=None)
@@ -127,6 +128,22 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
     if run.dropped:
         state.roll(now_ms)
     return RecoveredLog(state, saved, run.notes)
+
+
+def _check_first_segment(
+    folder: str, first: SegmentName, names: Sequence[SegmentName], saved: LogCheckpoint | None
+) -> None:
+    """Refuse a log whose oldest segments are missing. As a leader, it would make its followers delete theirs, too.
+
+    A log begins with a reset, and retention writes the new start to the checkpoint before it removes a file.
+    """
+    starts = [0 if saved is None else saved.log_start_offset, *(name.base_offset for name in names if name.resets)]
+    if first.base_offset > max(starts):
+        missing = f"a segment or {log_checkpoint.FILE_NAME}" if saved is None else "a segment"
+        raise LogDamagedError(
+            f"{folder} should begin at offset {max(starts)}, but its first segment begins at {first.base_offset}: "
+            f"{missing} was removed by another program; the other replicas have these records"
+        )
 
 
 def _open_segments(run: _Recovery, live: list[SegmentName], *, clean: bool) -> list[Segment]:

@@ -317,6 +317,17 @@ def test_the_error_for_a_damaged_snapshot_names_it_and_nothing_is_deleted(positi
     simulate(scenario())
 
 
+def test_a_voter_whose_log_was_deleted_does_not_start_with_an_empty_one() -> None:
+    async def scenario() -> None:
+        disk = SimDisk(random.Random(1))
+        await (await RaftStore.open(disk)).persist(_persist(*entries_of(1), state=HardState(term=1)))
+        await disk.remove(next(name for name in disk.files() if name.endswith(".log")))
+        with pytest.raises(LogDamagedError, match="has a vote but no log"):
+            await RaftStore.open(disk)
+
+    simulate(scenario())
+
+
 def test_missing_entries_between_snapshot_and_log_raise_an_error() -> None:
     async def scenario() -> None:
         disk = SimDisk(random.Random(1))

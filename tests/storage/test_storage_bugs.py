@@ -188,6 +188,17 @@ def test_s2_a_log_with_a_missing_segment_is_rejected() -> None:
         reopen(disk)
 
 
+@pytest.mark.parametrize("has_checkpoint", [False, True])
+def test_s2_a_log_without_its_first_segment_is_rejected(has_checkpoint: bool) -> None:
+    disk = SimDisk(random.Random(0))
+    log = run(with_log(disk, 12))
+    if has_checkpoint:
+        run(log.checkpoint())
+    run(disk.remove(state_of(log).segments[0].path))
+    with pytest.raises(LogDamagedError, match="orders-0 should begin at offset 0"):
+        reopen(disk)
+
+
 def test_s2_a_log_that_lacks_synced_records_is_rejected() -> None:
     """CTRL, FAST'18: it is neither truncated nor treated as empty."""
     disk = SimDisk(random.Random(0))
