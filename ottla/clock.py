@@ -2,6 +2,7 @@
 
 import asyncio
 import importlib.util
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
@@ -14,6 +15,9 @@ else:
     real_time = importlib.util.module_from_spec(_spec)
     _spec.loader.exec_module(real_time)
 """The standard module `time`, in which tests cannot stop the clock."""
+
+IS_SIMULATED: ContextVar[bool] = ContextVar("ottla_is_simulated", default=False)
+"""Whether this task runs in virtual time. Decisions must then ignore `real_time`, so that a seed can be replayed."""
 
 
 class RealTimeLoop(asyncio.SelectorEventLoop):

@@ -1,10 +1,11 @@
 """Processes requests with thousands of items in pieces, so that other requests run in between."""
 
+import math
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from typing import Any, TypeVar
 
-from ottla.clock import real_time
+from ottla.clock import IS_SIMULATED, real_time
 from ottla.storage.work_steps import yield_to_loop
 
 HELD_S = 0.005
@@ -24,7 +25,7 @@ class YieldBudget:
 
     def __init__(self, share: float = 1.0) -> None:
         """share: fraction of the usual budget. Use less for work that no client waits for."""
-        self._share = share
+        self._share = math.inf if IS_SIMULATED.get() else share
         self._since_s = real_time.perf_counter()
 
     async def pause(self) -> None:

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from ottla.callbacks import Callbacks
-from ottla.clock import Clock, real_time
+from ottla.clock import IS_SIMULATED, Clock, real_time
 from ottla.cluster.clocks.recorded_times import ClockLag, RecordedTimes
 from ottla.cluster.coordination.errors import NotCoordinatorError
 from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
@@ -136,7 +136,7 @@ class Coordinators:
                 for host, member_id in to_wake(group.committed):
                     news.setdefault(host.node_id, []).append(member_id)
                 self._attending.group_changed(coordinator, group_id)
-        self._telling_s = real_time.perf_counter() - began_s
+        self._telling_s = 0.0 if IS_SIMULATED.get() else real_time.perf_counter() - began_s
         if news:
             self.on_news.run(news)
 

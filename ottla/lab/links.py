@@ -64,7 +64,7 @@ class Links:
         """Return the nodes that can exchange messages with all the others given."""
         return frozenset(node for node in reachable if all(self.are_open(node, other) for other in reachable - {node}))
 
-    async def pass_through(self, source: int, target: int) -> None:
+    async def pass_through(self, source: int, target: int, size: int = 0) -> None:  # noqa: ARG002 - for subclasses
         """Delay a frame as the link demands. Raises PeerGoneError when the link stays cut for `MAX_WAIT_S`."""
         delay_s = self._delays_s.get((source, target), 0.0)
         if delay_s > 0:
@@ -97,9 +97,9 @@ class LinkedNetwork:
         """Call a peer. The request and the reply pass the links within `timeout_s`."""
         try:
             async with asyncio.timeout(timeout_s):
-                await self._links.pass_through(self._node_id, peer.node_id)
+                await self._links.pass_through(self._node_id, peer.node_id, len(request))
                 reply = await self._network.call(peer, method, request, timeout_s, traffic)
-                await self._links.pass_through(peer.node_id, self._node_id)
+                await self._links.pass_through(peer.node_id, self._node_id, len(reply))
                 return reply
         except TimeoutError:
             raise PeerGoneError(f"node {peer.node_id} did not answer in {timeout_s:g} s") from None
@@ -135,10 +135,10 @@ class _LinkedStream:
         return self._stream.peer_id
 
     async def send(self, frame: bytes) -> None:
-        await self._links.pass_through(self._node_id, self.peer_id)
+        await self._links.pass_through(self._node_id, self.peer_id, len(frame))
         await self._stream.send(frame)
 
     async def receive(self) -> bytes:
         frame = await self._stream.receive()
-        await self._links.pass_through(self.peer_id, self._node_id)
+        await self._links.pass_through(self.peer_id, self._node_id, len(frame))
         return frame

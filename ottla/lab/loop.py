@@ -5,9 +5,14 @@ It has no selector and no threads. Code that waits for real I/O is a mistake in 
 
 import asyncio
 import selectors
+from collections import deque
 from collections.abc import Coroutine
+from contextvars import copy_context
 from heapq import heappush
 from typing import Any, TypeVar
+
+from ottla.clock import IS_SIMULATED
+from ottla.lab.pausable_loop import PausableCallbacks
 
 T = TypeVar("T")
 
@@ -64,6 +69,7 @@ class SimLoop(asyncio.BaseEventLoop):
         self._clock_resolution = 1e-9
         self._tasks_made = self._timers_set = 0
         self._scheduled: list[_Timer]
+        self._ready: deque[asyncio.Handle]
         self.errors: list[dict[str, Any]] = []
         self.set_exception_handler(lambda _, context: self.errors.append(context))
 
@@ -74,6 +80,21 @@ class SimLoop(asyncio.BaseEventLoop):
     def hold_up(self, seconds: float) -> None:
         """Advance the clock without running anything, as when the machine gives its cores to other processes."""
         self._selector.now_s += seconds
+
+    def pause(self, node: int) -> None:
+        """Hold back all callbacks of a node from now on."""
+        if not isinstance(self._ready, PausableCallbacks):
+            # A plain deque is faster, so this one is used only during pauses.
+            due, self._ready = self._ready, PausableCallbacks()
+            self._ready.extend(due)
+        self._ready.held.setdefault(node, [])
+
+    def resume(self, node: int) -> None:
+        """Run the callbacks of a node that were held back, and continue as usual."""
+        if isinstance(self._ready, PausableCallbacks):
+            self._ready.extend(self._ready.held.pop(node, ()))
+            if not self._ready.held:
+                self._ready = deque(self._ready)
 
     def call_at(  # type: ignore[override]  # typeshed wants to know the arguments
         self, when: float, callback: Any, *args: Any, context: Any = None
@@ -101,10 +122,16 @@ class SimLoop(asyncio.BaseEventLoop):
         raise AssertionError("the simulation cannot run a function in a thread")
 
 
+def simulated_wall_ms() -> int:
+    """Return the wall clock time of a simulation, which advances with the virtual time."""
+    return 1_700_000_000_000 + int(asyncio.get_running_loop().time() * 1000)
+
+
 def simulate(work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to its end on a new SimLoop. Also fails when a task left an unhandled exception."""
-    loop = SimLoop()
+    loop, context = SimLoop(), copy_context()
+    context.run(IS_SIMULATED.set, True)
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
-        result = runner.run(work)
+        result = runner.run(work, context=context)
     assert not loop.errors, f"unhandled: {loop.errors[0]}"
     return result

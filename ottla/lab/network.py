@@ -9,6 +9,7 @@ import hashlib
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from contextvars import copy_context
 
 from ottla.cluster.peers.network import (
     AcceptedStream,
@@ -54,7 +55,7 @@ class SimNetwork:
     async def travel(self, source: int, target: int, size: int) -> None:
         """Wait as long as a frame takes to arrive. Raises PeerGoneError when the connection breaks."""
         await asyncio.sleep(self._rng.uniform(*self.delay_s))
-        await self.links.pass_through(source, target)
+        await self.links.pass_through(source, target, size)
         if self._rng.random() < self.break_chance:
             raise PeerGoneError(f"the connection from {source} to {target} broke")
         self.frames += 1
@@ -134,6 +135,7 @@ class SimPeerNetwork:
         self.cluster_id = cluster_id
         self._service: PeerService | None = None
         self._tasks: dict[asyncio.Task[None], None] = {}
+        self._context = copy_context()
         self.dead = False
 
     async def serve(self, service: PeerService) -> None:
@@ -198,8 +200,9 @@ class SimPeerNetwork:
             task.cancel()
 
     def spawn(self, work: "asyncio.Future[None] | object") -> asyncio.Task[None] | None:
-        """Start work that this node does for a peer."""
-        task: asyncio.Task[None] = asyncio.get_running_loop().create_task(work)  # type: ignore[arg-type]
+        """Start work that this node does for a peer. It runs in this node's context, so that it pauses with it."""
+        loop = asyncio.get_running_loop()
+        task: asyncio.Task[None] = loop.create_task(work, context=self._context.copy())  # type: ignore[arg-type]
         self._keep(task)
         return task
 

@@ -18,7 +18,7 @@ NODE: ContextVar[int] = ContextVar("ottla_node")
 """The id of the node that a task belongs to."""
 
 
-class _Ready(deque[Any]):
+class PausableCallbacks(deque[Any]):
     """The callbacks that run next. Those of paused nodes are held back."""
 
     def __init__(self) -> None:
@@ -41,7 +41,7 @@ class PausableLoop(RealTimeLoop):
 
     def __init__(self) -> None:
         super().__init__()
-        self._ready = _Ready()
+        self._ready = PausableCallbacks()
         self._deaf: dict[int, list[selectors.SelectorKey]] = {}
 
     def pause(self, node: int) -> None:

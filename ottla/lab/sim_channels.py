@@ -96,6 +96,19 @@ class SimChannel:
 
         return call
 
+    def unary_stream(
+        self, path: str, request_serializer: Write, response_deserializer: Read, **_: Any
+    ) -> Callable[[object], "SimStream"]:
+        """Return a callable for a method with one request and a stream of responses."""
+
+        def call(request: object) -> SimStream:
+            method = Method(path, request_serializer, response_deserializer)
+            stream = SimStream(self._channels, self._node, method, None)
+            stream.write_now(request)
+            return stream
+
+        return call
+
     def stream_stream(
         self, path: str, request_serializer: Write, response_deserializer: Read, **_: Any
     ) -> Callable[[], "SimStream"]:
@@ -123,6 +136,10 @@ class SimStream:
 
     async def write(self, request: object) -> None:
         """Send one request. Raises AioRpcError, or asyncio.InvalidStateError, when the call has ended."""
+        self.write_now(request)
+
+    def write_now(self, request: object) -> None:
+        """Do the same as `write`, which never has to wait."""
         if self._end is not None:
             if self._end.code is grpc.StatusCode.OK:
                 raise asyncio.InvalidStateError("the call has ended")
@@ -140,6 +157,15 @@ class SimStream:
         if found is CANCELLED:
             raise asyncio.CancelledError
         raise found.error()
+
+    def __aiter__(self) -> "SimStream":
+        return self
+
+    async def __anext__(self) -> object:
+        response = await self.read()
+        if response is grpc.aio.EOF:
+            raise StopAsyncIteration
+        return response
 
     def cancel(self) -> None:
         """Drop all further responses. The broker learns of it after everything that was sent before."""

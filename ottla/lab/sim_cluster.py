@@ -3,8 +3,9 @@
 import asyncio
 import random
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, cast
 
+from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.node.broker import Broker, BrokerEnvironment
 from ottla.cluster.node.lifecycle import Lifecycle
@@ -14,10 +15,13 @@ from ottla.cluster.settings.node_config import NodeConfig
 from ottla.lab.disk import SimDisk
 from ottla.lab.interception import Interception
 from ottla.lab.known_state import state_of
+from ottla.lab.loop import SimLoop, simulated_wall_ms
 from ottla.lab.mortal_disk import MortalDisk
 from ottla.lab.network import SimNetwork, SimPeerNetwork
 from ottla.lab.nodes import ClusterState, FaultUnavailableError
+from ottla.lab.pausable_loop import NODE
 from ottla.lab.sim_services import SimCall, SimServices
+from ottla.storage.disk import Disk
 
 LEAVE_S = 15.0
 DEATH_S = 1.0
@@ -44,6 +48,7 @@ class SimNode:
         self._services: SimServices | None = None
         self._task: asyncio.Task[None] | None = None
         self.lives = 0
+        self.is_paused = False
         self.clock_off_ms = 0
         """The error of the machine's wall clock. It may change at any time."""
 
@@ -71,6 +76,7 @@ class SimNode:
         return self._world.wall_ms() + self.clock_off_ms
 
     async def _live(self) -> None:
+        NODE.set(self.node_id)
         world, config = self._world, self._world.config(self)
         life = self._life = MortalDisk(self.disk)
         address = self.address
@@ -81,14 +87,15 @@ class SimNode:
         rng = world.stream(f"node {self.node_id} life {self.lives}")
         host, port = address.split(":")
         told = {"PEER": Endpoint("PEER", host, int(port))}
-        environment = BrokerEnvironment(life, network, rng, self, NodeCounters())
+        disk, clock = world.hardware(self, life)
+        environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters())
         self.broker = await Broker.open(config, environment, told)
         self.life = Lifecycle(self.broker)
         await self.life.run()
 
     def serve(self, call: SimCall) -> asyncio.Task[None] | None:
         """Answer a client's call until it ends or the process dies. Returns None when the node is not listening."""
-        if self.broker is None or self._network is None or self._life is None:
+        if self.broker is None or self._network is None or self._life is None or not self.alive:
             return None
         if self._services is None:
             self._services = SimServices(self.broker, self._life)
@@ -121,6 +128,7 @@ class SimNode:
 
     async def _die(self, lose: Callable[[], None]) -> None:
         self.check_outcome()
+        self._world.resume(self.node_id)
         if self._life is not None:
             self._life.kill()
         if self._network is not None:
@@ -178,12 +186,16 @@ class SimCluster:
 
     def wall_ms(self) -> int:
         """Return the wall clock time, which advances with the virtual time."""
-        return 1_700_000_000_000 + int(asyncio.get_running_loop().time() * 1000)
+        return simulated_wall_ms()
 
     def config(self, node: SimNode) -> NodeConfig:
         """Return a node's settings, with the current addresses of the voters."""
         voters = ",".join(f"{each}@{self.address(each)}" for each in node.voters)
         return NodeConfig(node_id=node.node_id, controller_quorum_voters=voters, static=self.static, **self._settings)
+
+    def hardware(self, node: SimNode, disk: Disk) -> tuple[Disk, SystemClock]:
+        """Return the disk and the clock for a starting node. A subclass may wrap them."""
+        return disk, node
 
     def node(self, node_id: int) -> SimNode:
         """Return the node with this id."""
@@ -225,7 +237,7 @@ class SimCluster:
     @property
     def _heard(self) -> frozenset[int]:
         """Return the live nodes that can reach another node, even if their disks are full."""
-        return self.network.links.heard(node.node_id for node in self.nodes if node.alive)
+        return self.network.links.heard(node.node_id for node in self.nodes if node.alive and not node.is_paused)
 
     @property
     def reachable(self) -> frozenset[int]:
@@ -264,12 +276,13 @@ class SimCluster:
         )
 
     def pause(self, node: int) -> None:
-        raise FaultUnavailableError(
-            f"node {node} cannot be paused: simulated nodes do not support it; use `ottla.Embedded`"
-        )
+        self.node(node).is_paused = True
+        cast("SimLoop", asyncio.get_running_loop()).pause(node)
 
     def resume(self, node: int) -> None:
-        """Do nothing: simulated nodes are never paused."""
+        if self.node(node).is_paused:
+            self.node(node).is_paused = False
+            cast("SimLoop", asyncio.get_running_loop()).resume(node)
 
     def cut(self, source: int, target: int) -> None:
         self.network.links.cut(source, target)

@@ -51,6 +51,8 @@ class SimCall:
         try:
             if handler.request_streaming:
                 await handler.stream_stream(None, self)
+            elif handler.response_streaming:
+                await handler.unary_stream(await self.read(), self)
             else:
                 await self.write(await handler.unary_unary(await self.read(), self))
             end = CallEnd(grpc.StatusCode.OK)

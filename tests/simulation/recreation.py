@@ -14,11 +14,11 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import ControllerRequest, CreateTopics, DeleteTopics, NewTopic
+from ottla.lab.invariants import ReplicaInvariants
 from ottla.lab.schedules import TOPIC, ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from tests.callers import ANYBODY
-from tests.simulation.invariants import Watcher
 from tests.simulation.scenario import HEAL_S, peace, settled, well, whole_log
 from tests.simulation.workload import call, leader_of
 
@@ -39,7 +39,7 @@ async def run_recreation(seed: int, faults: Sequence[ScheduledFault] | None = No
     stop = asyncio.Event()
     schedule = random_faults(cluster, seconds) if faults is None else faults
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(Watcher(cluster).run(stop))
+        tasks.create_task(ReplicaInvariants(cluster).run(stop))
         churning = tasks.create_task(_churn(cluster, cluster.stream("admin"), stop))
         for number in range(3):
             tasks.create_task(_produce(cluster, lives, number, stop))

@@ -9,10 +9,10 @@ from typing import Any
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.lab.invariants import ReplicaInvariants
 from ottla.lab.schedules import NORMAL_S, TOPIC, ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.stream import decode_batches
-from tests.simulation.invariants import Watcher
 from tests.simulation.subscriber import Subscriber
 from tests.simulation.workload import History, create_topic, produce, read
 
@@ -45,7 +45,7 @@ async def run_scenario(
     stop = asyncio.Event()
     schedule = random_faults(cluster, seconds) if faults is None else faults
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(Watcher(cluster).run(stop))
+        tasks.create_task(ReplicaInvariants(cluster).run(stop))
         for partition in range(partitions):
             tasks.create_task(read(cluster, history, partition, stop))
             tasks.create_task(Subscriber(cluster, history, partition).run(stop))

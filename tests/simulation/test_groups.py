@@ -7,11 +7,11 @@ import pytest
 
 from ottla.cluster.node.broker import Broker
 from ottla.errors import ErrorCode, OttlaError
+from ottla.lab.invariants import ReplicaInvariants
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.simulation.groups import Groups, commit, create_offsets_topic, keep_committing, positions, serving
-from tests.simulation.invariants import Watcher
 from tests.simulation.scenario import peace
 from tests.simulation.workload import create_topic
 from tests.soak import histories
@@ -30,7 +30,7 @@ async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, se
     await create_offsets_topic(cluster)
     stop = asyncio.Event()
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(Watcher(cluster).run(stop))
+        tasks.create_task(ReplicaInvariants(cluster).run(stop))
         members = Groups(cluster, tasks, 3, PARTITIONS)
         members.start()
         loners = [

@@ -5,10 +5,10 @@ from collections.abc import Sequence
 
 import pytest
 
+from ottla.lab.invariants import ReplicaInvariants
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.simulation.invariants import Watcher
 from tests.simulation.nearby import NearbyReader
 from tests.simulation.scenario import check_end, peace
 from tests.simulation.workload import History, create_topic, produce
@@ -33,7 +33,7 @@ async def scenario(
         for node in cluster.nodes
     ]
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(Watcher(cluster).run(stop))
+        tasks.create_task(ReplicaInvariants(cluster).run(stop))
         for reader in readers:
             tasks.create_task(reader.run(stop))
         for partition in range(PARTITIONS):

@@ -9,11 +9,11 @@ from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
+from ottla.lab.invariants import ReplicaInvariants
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
-from tests.simulation.invariants import Watcher
 from tests.simulation.scenario import check_end, peace
 from tests.simulation.workload import History, create_topic, produce
 from tests.soak import histories
@@ -61,7 +61,7 @@ async def _come_back(seed: int, *, leader_goes: bool, behind_a_snapshot: bool) -
     cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(Watcher(cluster).run(stop))
+        tasks.create_task(ReplicaInvariants(cluster).run(stop))
         for number in (1, 2):
             tasks.create_task(produce(cluster, history, 0, f"p{number}", stop))
         await until(lambda: leader_id(cluster) is not None, 10, "a leader of the partition")

@@ -13,13 +13,13 @@ from ottla.cluster.messaging.delays.partition_delivery import PartitionDelivery
 from ottla.cluster.messaging.publishing.publish_service import PublishLeader, PublishService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import CreatePartitions, DeleteTopics
+from ottla.lab.invariants import ReplicaInvariants
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC, ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.key_partition import partition_for_key
 from ottla.storage.producers.request_ids import KEPT_MS
 from tests.callers import ANYBODY
-from tests.simulation.invariants import Watcher
 from tests.simulation.messages.delays import (
     Promise,
     at,
@@ -59,7 +59,7 @@ async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, se
     promises: list[Promise] = []
     async with asyncio.TaskGroup() as tasks:
         watching = asyncio.Event()
-        tasks.create_task(Watcher(cluster).run(watching))
+        tasks.create_task(ReplicaInvariants(cluster).run(watching))
         clients = [tasks.create_task(keep_sending(cluster, name, promises, stop)) for name in "abcd"]
         schedule = random_faults(cluster, seconds) if faults is None else faults
         await inject_faults(cluster, schedule, seconds)

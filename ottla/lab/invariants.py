@@ -1,14 +1,12 @@
-"""What must hold at every moment, not only at the end: looked at while the load runs.
+"""Invariants of replication, which are checked while a simulation runs. The numbers refer to docs/bugs.md.
 
-The ghost log holds every batch that was ever below the high watermark of any replica, leader or follower, dead or
-alive: such a batch is committed, so whoever else has that offset below its high watermark has the same bytes
-(log matching below the high watermark; bugs I1, I3, I6).
-
-Every replica that can be elected cleanly (the ISR and the ELR) has all committed records on its disk. An ISR
-that is too large is wrong for a few milliseconds only, so this is looked at much more often than the bytes.
+A batch that was ever below the high watermark of a replica is committed. So every replica that has this offset below
+its high watermark has the same batch (I1, I3, I6). Every replica that the controller may elect, in the ISR or the ELR,
+has all committed batches on its disk. A wrong ISR lasts only milliseconds, so it is checked more often than the logs.
 """
 
 import asyncio
+from collections.abc import Collection
 
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -16,39 +14,43 @@ from ottla.cluster.replication.partition_state import LeaderState
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.lab.sim_cluster import SimCluster
 from ottla.records.batch import iter_headers
+from ottla.storage.errors import LogDamagedError
 
-GLANCE_EVERY_S = 0.004
-GLANCES_A_LOOK = 5
+ROLES_EVERY_S = 0.004
+ROUNDS_A_LOG_CHECK = 5
 
 
-class Watcher:
-    """Compares all replicas with the ghost log, leaders with each other, high watermarks with what is on the disks."""
+class ReplicaInvariants:
+    """Compares the replicas with the committed batches, with each other, and with their disks."""
 
-    def __init__(self, cluster: SimCluster) -> None:
+    def __init__(self, cluster: SimCluster, damaged: Collection[int] = ()) -> None:
+        """damaged: nodes that are not checked, because a fault has destroyed their data. The caller may change it."""
         self._cluster = cluster
+        self._damaged = damaged
+        self._ever_damaged: set[int] = set()
         # (partition, base offset) -> (leader epoch, CRC)
-        self._ghost: dict[tuple[TopicIdPartition, int], tuple[int, int]] = {}
-        self._looked: dict[Partition, int] = {}
+        self._batches: dict[tuple[TopicIdPartition, int], tuple[int, int]] = {}
+        self._checked_to: dict[Partition, int] = {}
         # (partition, leader epoch) -> node
         self._leaders: dict[tuple[TopicIdPartition, int], int] = {}
-        # (the furthest that any replica ever called committed, the leader epoch of the record before it)
+        # (the highest high watermark of any replica so far, the leader epoch of the record before it)
         self._committed: dict[TopicIdPartition, tuple[int, int]] = {}
         self._image = EMPTY_IMAGE
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Look now and then until told to stop."""
-        glances = 0
+        """Check the invariants periodically until `stop` is set. Raises AssertionError."""
+        rounds = 0
         while not stop.is_set():
-            self.glance()
-            if glances % GLANCES_A_LOOK == 0:
-                self.look()
-            glances += 1
-            await asyncio.sleep(GLANCE_EVERY_S)
+            self.check_roles()
+            if rounds % ROUNDS_A_LOG_CHECK == 0:
+                self.check_logs()
+            rounds += 1
+            await asyncio.sleep(ROLES_EVERY_S)
 
-    def glance(self) -> None:
-        """Nobody who may be elected lacks what is committed (I2, I3, KIP-903; StrongIsr). Raises AssertionError."""
+    def check_roles(self) -> None:
+        """Check that every replica that may be elected has all committed records (KIP-903). Raises AssertionError."""
         replicas: dict[tuple[TopicIdPartition, int], Partition] = {}
-        for broker in self._cluster.brokers():
+        for broker in self._brokers():
             self._check_served(broker)
             if broker.image.offset > self._image.offset:
                 self._image = broker.image
@@ -62,6 +64,10 @@ class Watcher:
                 candidate = replicas.get((identity, node_id))
                 if candidate is not None:
                     self._check_candidate(node_id, candidate)
+
+    def _brokers(self) -> list[Broker]:
+        self._ever_damaged.update(self._damaged)
+        return [each for each in self._cluster.brokers() if each.node_id not in self._damaged]
 
     def _note_committed(self, partition: Partition) -> None:
         offset = partition.high_watermark
@@ -80,9 +86,9 @@ class Watcher:
             f"{where}: the record before {offset} is of epoch {found}, the committed one was of {epoch} (I1)"
         )
 
-    def look(self) -> None:
-        """Raises AssertionError."""
-        for broker in self._cluster.brokers():
+    def check_logs(self) -> None:
+        """Check the batches that were committed since the last call. Raises AssertionError."""
+        for broker in self._brokers():
             for partition in broker.replicas.partitions.values():
                 if partition.offline is None and partition.log.offline is None:
                     self._check_replica(broker, partition)
@@ -105,20 +111,28 @@ class Watcher:
         assert log.log_start_offset <= committed <= log.log_end_offset, (
             f"{where}: high watermark {committed} is outside its log {log!r} (I6)"
         )
-        offset = max(log.log_start_offset, min(self._looked.get(partition, 0), committed))
-        while offset < committed:
-            batches = log.read(offset, 1 << 20, end_offset=committed)
+        offset = max(log.log_start_offset, min(self._checked_to.get(partition, 0), committed))
+        # Each replica compacts on its own, which rewrites batches.
+        while offset < committed and not log.config.compacts:
+            try:
+                batches = log.read(offset, 1 << 20, end_offset=committed)
+            except LogDamagedError:
+                if broker.node_id not in self._ever_damaged:
+                    raise
+                # The node refuses to serve what a fault has destroyed, as it should.
+                offset = committed
+                break
             if not len(batches):
                 break
             for _, header in iter_headers(batches):
                 found = (header.partition_leader_epoch, header.crc)
                 key = (partition.identity, header.base_offset)
-                known = self._ghost.setdefault(key, found)
+                known = self._batches.setdefault(key, found)
                 assert known == found, (
                     f"{where}: at {header.base_offset} is (epoch, CRC) {found}, committed was {known}"
                 )
                 offset = header.last_offset + 1
-        self._looked[partition] = offset
+        self._checked_to[partition] = offset
 
     def _check_leader(self, broker: Broker, partition: Partition) -> None:
         state = partition.role
@@ -132,11 +146,12 @@ class Watcher:
         self._check_durable(partition, state)
 
     def _check_durable(self, partition: Partition, state: LeaderState) -> None:
-        """Promise 1: what is committed was fsynced on `min.insync.replicas` nodes (S5). Told only when all are up."""
+        """Check that committed records are fsynced on `min.insync.replicas` nodes (S5), if all nodes are up."""
         holders = [
             found.log.synced_offset
-            for broker in self._cluster.brokers()
-            if (found := broker.replicas.partitions.get(partition.identity)) is not None
+            for broker in self._brokers()
+            if broker.node_id in state.replicas
+            and (found := broker.replicas.partitions.get(partition.identity)) is not None
         ]
         if len(holders) == len(state.replicas):
             safe = sorted(holders, reverse=True)[state.effective_min_isr - 1]
