@@ -10,6 +10,7 @@ COUNT ?= 1000000
 TIMES ?= 10
 SECONDS ?= 600
 SEED ?=
+SEEDS ?= 50
 PURE := tests/wire tests/records tests/paper tests/kraft tests/cluster/coordination tests/cluster/groups
 # pytest-xdist's workers: one more than there are usable cores, since tests also wait.
 JOBS ?= $(shell expr $$(nproc) + 1)
@@ -19,7 +20,7 @@ MORE ?=
 PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
 TEST = $(PYTEST) -n $(JOBS) --dist worksteal
 
-.PHONY: help setup demo day test test-all test-compat test-suites test-slow soak fuzz mutants lock lowest check proto wire docs bench bench-against compare clean
+.PHONY: help setup demo day chaos simulate test test-all test-compat test-suites test-slow soak fuzz mutants lock lowest check proto wire docs bench bench-against compare clean
 help:            ## what the verbs do
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /  make \1\t/' | expand -t 20
 
@@ -39,6 +40,12 @@ demo: setup      ## three nodes, a file streamed through, the leader killed; FIL
 
 day: setup       ## examples/shop for ten minutes, while everything fails; needs PostgreSQL; SECONDS=..., SEED=...
 	@$(BIN)/python -m tests.integration.day --seconds $(SECONDS) $(if $(SEED),--seed $(SEED))
+
+chaos: setup     ## real nodes under faults for five minutes; writes chaos-report/report.html; SEED=...
+	@$(BIN)/ottla chaos run mixed $(if $(SEED),--seed $(SEED))
+
+simulate: setup  ## simulated nodes under random faults; SEEDS=... for how many, SEED=... for the first
+	@$(BIN)/ottla simulate --seeds $(SEEDS) $(if $(SEED),--seed $(SEED))
 
 test: setup      ## a sample of all tests: 5 minutes on two cores, less on more
 	OTTLA_SOAK=0.1 $(TEST) -m "not slow and not extended" --ignore=tests/tidy $(MORE) tests

@@ -1,5 +1,6 @@
 """The host of a node: its disk, clock and network. Tests and embedded clusters provide other implementations."""
 
+import asyncio
 import resource
 from pathlib import Path
 from typing import Protocol
@@ -35,6 +36,14 @@ class Platform(Protocol):
 
     def answering(self, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
         """Return the responder for a Kafka listener: the node itself, or a wrapper around it."""
+        ...
+
+
+class SupervisedPlatform(Platform, Protocol):
+    """A platform that another process controls."""
+
+    async def supervise(self, serving: asyncio.Event) -> None:
+        """Run beside the node until cancelled. serving: set when the node has joined its cluster."""
         ...
 
 

@@ -8,10 +8,13 @@ import sys
 import traceback
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from ottla.errors import OttlaError
 from ottla.node_log import get_logger
+
+if TYPE_CHECKING:
+    from ottla.cluster.node.platform import SupervisedPlatform
 
 log = get_logger("node")
 
@@ -32,11 +35,11 @@ def load_modules() -> None:
         gc.enable()
 
 
-def run_node(config: Path | None, assignments: Sequence[str]) -> NoReturn:
+def run_node(config: Path | None, assignments: Sequence[str], platform: "SupervisedPlatform | None" = None) -> NoReturn:
     """Run a node until it is stopped, then end this process.
 
-    config: a TOML file. assignments: KEY=VALUE, which override the file and the environment. Raises
-    ConfigurationError, or OSError when the settings cannot be read.
+    config: a TOML file. assignments: KEY=VALUE, which override the file and the environment. platform: replaces this
+    host in chaos tests. Raises ConfigurationError, or OSError when the settings cannot be read.
     """
     from ottla.cluster.event_loop.garbage import collect_often, keep_pauses_short
     from ottla.cluster.event_loop.heap import return_free_pages, return_long_blocks
@@ -54,7 +57,7 @@ def run_node(config: Path | None, assignments: Sequence[str]) -> NoReturn:
     from ottla.cluster.node.node import Node
 
     async def main() -> None:
-        node = Node(settings)
+        node = Node(settings, platform)
         loop = asyncio.get_running_loop()
 
         def stop() -> None:
@@ -68,7 +71,8 @@ def run_node(config: Path | None, assignments: Sequence[str]) -> NoReturn:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, stop)
         try:
-            await run_until_first_ends(node.run(), collect_often(), return_free_pages())
+            supervision = [] if platform is None else [platform.supervise(node.serving)]
+            await run_until_first_ends(node.run(), collect_often(), return_free_pages(), *supervision)
         except Exception as error:  # noqa: BLE001 - any error is reported to the user
             report(error, settings.log_format)
             _exit(1)

@@ -34,6 +34,7 @@ from ottla.cli import (
     trim,
     unregister,
 )
+from ottla.cli.chaos import commands as chaos
 from ottla.cli.handlers import dead_letters, retries
 from ottla.cli.handlers.new import new
 from ottla.cli.handlers.run import run
@@ -108,6 +109,8 @@ cluster.quorum_app.command()(recover.recover)
 app.add_typer(cluster.quorum_app, name="quorum")
 app.add_typer(stray_logs.app, name="stray-logs")
 app.add_typer(bench.app, name="bench")
+app.add_typer(chaos.app, name="chaos")
+app.command(epilog=chaos.EPILOG)(chaos.simulate)
 
 
 def main() -> None:

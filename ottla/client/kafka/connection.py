@@ -3,7 +3,7 @@
 import asyncio
 import struct
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from typing import TypeVar
 
 from ottla.wire.codec import decode, encode
@@ -29,7 +29,11 @@ class BrokerConnection:
     @property
     def is_closed(self) -> bool:
         """Return whether the broker has closed the connection."""
-        return self._reader.at_eof()
+        return self._reader.at_eof() or self._writer.is_closing()
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._writer.close()
 
     async def ask(self, request: Request, response: type[R], version: int) -> R:
         """Send a request and return the response. Raises WireError, IncompleteReadError, ConnectionError."""
@@ -48,12 +52,14 @@ class BrokerConnection:
         return decode(response, version, flexible, memoryview(frame)[body_at:])
 
 
-@asynccontextmanager
-async def connected(address: str) -> AsyncIterator[BrokerConnection]:
+async def connect(address: str) -> BrokerConnection:
     """Open a connection to host:port. Raises OSError."""
     host, _, port = address.rpartition(":")
-    reader, writer = await asyncio.open_connection(host.strip("[]"), int(port))
-    try:
-        yield BrokerConnection(reader, writer)
-    finally:
-        writer.close()
+    return BrokerConnection(*await asyncio.open_connection(host.strip("[]"), int(port)))
+
+
+@asynccontextmanager
+async def connected(address: str) -> AsyncIterator[BrokerConnection]:
+    """Keep a connection to host:port open for a block. Raises OSError."""
+    with closing(await connect(address)) as connection:
+        yield connection

@@ -1,0 +1,1 @@
+"""Pure functions that find anomalies in a history."""

@@ -1,0 +1,40 @@
+"""The anomalies that the checkers report. Those of the log have the names of Jepsen's Kafka test."""
+
+import msgspec
+
+from ottla.chaos.history import HistoryEvent
+
+CHECKS = {
+    "lost-write": "Every record that was acknowledged or read is still in the log at the end.",
+    "duplicate": "No record of an idempotent producer has two offsets.",
+    "inconsistent-offsets": "No offset has two values.",
+    "G1a": "No consumer reads a record whose send certainly failed.",
+    "unexpected-read": "No consumer reads a value that was never sent to that partition.",
+    "nonmonotonic-send": "The offsets of an idempotent producer follow the order of its sends.",
+    "poll-skip": "No consumer skips a record between two polls.",
+    "int-poll-skip": "No consumer skips a record within a poll.",
+    "nonmonotonic-poll": "No consumer goes back between two polls, except after a rebalance.",
+    "int-nonmonotonic-poll": "No consumer goes back within a poll.",
+    "unseen": "Every consumer and every group receives every acknowledged record.",
+    "lost-commit": "The next owner of a partition does not start before the committed offset.",
+    "overlapping-owners": "No two members of a group own a partition at the same time.",
+    "nonlinearizable": "Concurrent commits and fetches of an offset behave like one register.",
+    "crash": "No node ends without a reason.",
+    "invariant": "The internal state of the simulated brokers is consistent.",
+    "no-recovery": "All replicas get in sync again after the faults.",
+    "slow-recovery": "Every client works again within recovery_seconds after a fault.",
+    "downtime": "No producer waits longer than downtime_seconds for a partition.",
+    "availability": "Every client reaches the required availability on every partition.",
+}
+"""What holds if an anomaly is not found."""
+TIMING = frozenset({"slow-recovery", "downtime", "availability"})
+"""Anomalies that an overloaded host can cause."""
+
+
+class Anomaly(msgspec.Struct, frozen=True):
+    """A violated guarantee. name: a key of CHECKS. proof: the operations that show it."""
+
+    name: str
+    time: float
+    text: str
+    proof: tuple[HistoryEvent, ...] = ()

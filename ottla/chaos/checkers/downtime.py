@@ -1,0 +1,129 @@
+"""Measures downtime for each client and partition, because a total would hide one partition that receives nothing."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
+from typing import NamedTuple
+
+import msgspec
+
+from ottla.chaos.checkers.anomaly import Anomaly
+from ottla.chaos.checkers.consumers import first_deliveries
+from ottla.chaos.history import ClientsReady, FaultInjected, FinalRead, History, PollOp, SendOp
+
+GAP_MIN_S = 0.02
+"""Shorter waits are not kept."""
+DOWNTIME_MIN_S = 0.25
+"""Shorter gaps count as latency, and do not reduce the availability."""
+AFTERMATH_S = 10.0
+"""A gap that begins so soon after a fault is attributed to it."""
+
+
+class Gap(msgspec.Struct, frozen=True):
+    """A time in which a client waited for a partition and nothing succeeded. fault: the likely cause."""
+
+    client: str
+    partition: int
+    start: float
+    end: float
+    fault: FaultInjected | None
+
+    @property
+    def seconds(self) -> float:
+        """The length of the gap."""
+        return self.end - self.start
+
+    def __str__(self) -> str:
+        cause = f"after {self.fault}" if self.fault else f"at {self.start:.1f} s, without a fault"
+        return f"{self.seconds:.2f} s for {self.client} on partition {self.partition}, {cause}"
+
+
+class ClientDowntime(msgspec.Struct, frozen=True):
+    """How well a partition served a producer or a reader. availability: from 0 to 1."""
+
+    client: str
+    partition: int
+    produces: bool
+    records: int
+    availability: float
+    gaps: tuple[Gap, ...]
+
+
+class _Wait(NamedTuple):
+    end: float
+    start: float
+    succeeded: bool
+
+
+def measure_downtime(history: History) -> list[ClientDowntime]:
+    """Return the gaps of all clients. A producer waits from a send to its ack, a reader until it has the record."""
+    ready = max((each.time for each in history.of_type(ClientsReady)), default=0.0)
+    sends = [each for each in history.of_type(SendOp) if each.start >= ready]
+    faults = sorted(history.of_type(FaultInjected), key=lambda each: each.start)
+    finals = {each.client for each in history.of_type(FinalRead)}
+    kept = {value for poll in history.of_type(PollOp) if poll.client in finals for _, _, value in poll.records}
+    waits: dict[tuple[bool, str, int], list[_Wait]] = defaultdict(list)
+    for send in sends:
+        waits[False, send.client, send.partition].append(_Wait(send.time, send.start, send.status == "ok"))
+    for reader, times in first_deliveries(history).items():
+        for send in sends:
+            # No reader waits for a record that is lost.
+            is_due = send.status == "ok" and (not finals or send.value in kept)
+            end = times.get(send.value, history.end if is_due else send.time)
+            waits[True, reader, send.partition].append(_Wait(end, send.start, send.value in times))
+    found = []
+    for (reads, client, partition), own in sorted(waits.items()):
+        own.sort()
+        gaps = tuple(Gap(client, partition, *each, _cause(faults, *each)) for each in _gaps(own))
+        down_s = sum(each.seconds for each in gaps if each.seconds >= DOWNTIME_MIN_S)
+        availability = 1 - down_s / (own[-1].end - min(each.start for each in own)) if down_s else 1.0
+        records = sum(each.succeeded for each in own)
+        found.append(ClientDowntime(client, partition, not reads, records, max(0.0, availability), gaps))
+    return found
+
+
+def _gaps(waits: Sequence[_Wait]) -> Iterator[tuple[float, float]]:
+    """Return the start and end of each gap. waits: ordered by their ends."""
+    earliest_starts = list(accumulate((each.start for each in reversed(waits)), min))[::-1]
+    since = earliest_starts[0]
+    for index, wait in enumerate(waits, 1):
+        is_last = index == len(waits)
+        if (wait.succeeded or is_last) and wait.end - since >= GAP_MIN_S:
+            yield since, wait.end
+        if wait.succeeded and not is_last:
+            since = max(wait.end, earliest_starts[index])
+
+
+def _cause(faults: Sequence[FaultInjected], start: float, end: float) -> FaultInjected | None:
+    """Return the newest fault that was active when a gap began, or else the one that had ended last."""
+    # A wait may have begun shortly before the fault that prolongs it.
+    begun = [each for each in faults if each.start < min(end, start + DOWNTIME_MIN_S)]
+    recent = [each for each in begun if start <= each.time + AFTERMATH_S]
+    return max(recent, key=lambda each: (min(each.time, start), each.start), default=None)
+
+
+def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Iterator[Anomaly]:
+    """Compare the gaps with the guarantees of the scenario."""
+    limits = history.run.scenario.guarantees
+    faults = sorted(history.of_type(FaultInjected), key=lambda each: each.start)
+    for each in downtimes:
+        for gap in each.gaps:
+            proof = (gap.fault,) if gap.fault else ()
+            if gap.seconds > limits.recovery_seconds and _longest_without_fault(gap, faults) > limits.recovery_seconds:
+                text = f"a downtime of {gap}, exceeds recovery_seconds = {limits.recovery_seconds:g}"
+                yield Anomaly("slow-recovery", gap.start, text, proof)
+            if each.produces and limits.downtime_seconds is not None and gap.seconds > limits.downtime_seconds:
+                text = f"a downtime of {gap}, exceeds downtime_seconds = {limits.downtime_seconds:g}"
+                yield Anomaly("downtime", gap.start, text, proof)
+        if each.availability < limits.availability:
+            text = f"partition {each.partition} served {each.client} for {each.availability:.2%} of the time"
+            worst = max(each.gaps, key=lambda gap: gap.seconds)
+            yield Anomaly("availability", worst.start, f"{text}, less than {limits.availability:.2%}")
+
+
+def _longest_without_fault(gap: Gap, faults: Sequence[FaultInjected]) -> float:
+    longest, since = 0.0, gap.start
+    for fault in faults:
+        if fault.start < gap.end:
+            longest, since = max(longest, fault.start - since), max(since, fault.time)
+    return max(longest, gap.end - since)

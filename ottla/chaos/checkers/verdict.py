@@ -1,0 +1,133 @@
+"""Runs all checkers and decides: pass, fail or inconclusive."""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Literal
+
+import msgspec
+
+from ottla.chaos.checkers.anomaly import CHECKS, TIMING, Anomaly
+from ottla.chaos.checkers.consumers import check_consumers
+from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
+from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
+from ottla.chaos.checkers.log import check_log
+from ottla.chaos.history import (
+    AssignOp,
+    FaultInjected,
+    FinalRead,
+    History,
+    HostObserved,
+    RegisterOp,
+    RunAborted,
+    SendOp,
+    ViolationObserved,
+)
+
+EXIT_CODES = {"pass": 0, "fail": 1, "inconclusive": 3}
+EXAMPLES_MAX = 5
+"""Anomalies of each name that are kept with their proof."""
+STALL_S = 0.5
+LOAD_MAX = 2.0
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """The result of a test; `verdict.json` has the same structure.
+
+    checks: the number of anomalies of each name, None if the test did not exercise the check. anomalies: examples.
+    """
+
+    result: Literal["pass", "fail", "inconclusive"]
+    explanation: str
+    warnings: list[str]
+    acknowledged: int
+    checks: dict[str, int | None]
+    anomalies: list[Anomaly]
+    longest_gap: Gap | None
+    faults: list[FaultInjected]
+    downtime: list[ClientDowntime]
+
+
+def judge_history(history: History) -> Verdict:
+    """Return the verdict. An anomaly fails a test even if it is incomplete; only a complete test can pass."""
+    downtime = measure_downtime(history)
+    doubts = list(_doubts(history, downtime))
+    found = [*check_log(history), *check_consumers(history), *check_downtime(history, downtime)]
+    found += [Anomaly(each.name, each.time, each.text) for each in history.of_type(ViolationObserved)]
+    try:
+        found += check_registers(history)
+    except SearchLimitError as error:
+        doubts.append(f"The search has ended: {error}.")
+    counts, examples, order = Counter[str](), list[Anomaly](), list(CHECKS)
+    for each in sorted(found, key=lambda each: (order.index(each.name), each.time)):
+        counts[each.name] += 1
+        if counts[each.name] <= EXAMPLES_MAX:
+            examples.append(each)
+    warnings, unused = list(_host_warnings(history)), _unused_checks(history)
+    acknowledged = sum(each.status == "ok" for each in history.of_type(SendOp))
+    faults = sorted(history.of_type(FaultInjected), key=lambda each: each.start)
+    result: Literal["pass", "fail", "inconclusive"]
+    if found and warnings and counts.keys() <= TIMING:
+        result, explanation = "inconclusive", f"The host was overloaded, which may be why {examples[0].text}."
+    elif found:
+        more = f" ({len(found):,} anomalies in all)" if len(found) > 1 else ""
+        result, explanation = "fail", f"{examples[0].name}: {examples[0].text}{more}."
+    elif doubts:
+        result, explanation = "inconclusive", doubts.pop(0)
+    else:
+        through = f"{len(faults)} fault{'s' * (len(faults) != 1)}"
+        result, explanation = "pass", f"Every guarantee held for {acknowledged:,} acknowledged records and {through}."
+    checks = {name: counts.get(name, None if name in unused else 0) for name in CHECKS}
+    longest = max((gap for each in downtime for gap in each.gaps), key=lambda gap: gap.seconds, default=None)
+    return Verdict(result, explanation, warnings + doubts, acknowledged, checks, examples, longest, faults, downtime)
+
+
+def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[str]:
+    """Return the reasons why the absence of anomalies proves nothing."""
+    for aborted in history.of_type(RunAborted):
+        yield f"The test was not completed: {aborted.reason}."
+    faults = history.of_type(FaultInjected)
+    if history.run.scenario.faults and not faults:
+        yield "No fault was injected."
+    for fault in [each for each in faults if not each.evidence][:EXAMPLES_MAX]:
+        yield f"The fault {fault} had no observable effect."
+    if not downtime:
+        yield "No record was sent."
+    for idle in [each for each in downtime if not each.records][:EXAMPLES_MAX]:
+        yield f"Partition {idle.partition} never served {idle.client}."
+    if not history.of_type(FinalRead):
+        yield "The log was not read at the end, so lost records may have gone unnoticed."
+
+
+def _host_warnings(history: History) -> Iterator[str]:
+    samples = history.of_type(HostObserved)
+    stalled = max(samples, key=lambda each: each.stall, default=None)
+    if stalled is not None and stalled.stall >= STALL_S:
+        yield f"The test itself could not run for {stalled.stall:.1f} s at {stalled.time:.0f} s, which adds to gaps."
+    load = max((each.load for each in samples), default=0.0)
+    if load > LOAD_MAX:
+        yield f"The host's load reached {load:.1f} per core, so gaps are longer than on an idle host."
+
+
+def _unused_checks(history: History) -> set[str]:
+    run = history.run
+    assigned = Counter(
+        (history.client(each.client).group, partition)
+        for each in history.of_type(AssignOp)
+        for partition in each.partitions
+    )
+    has_handover = any(count > 1 for count in assigned.values())
+    is_complete = bool(history.of_type(FinalRead))
+    used = {
+        "G1a": any(each.status == "fail" for each in history.of_type(SendOp)),
+        "unexpected-read": is_complete,
+        "unseen": is_complete,
+        "lost-commit": has_handover,
+        "overlapping-owners": has_handover,
+        "nonlinearizable": any(each.status == "ok" for each in history.of_type(RegisterOp)),
+        "crash": "crash" in run.watches,
+        "invariant": "invariant" in run.watches,
+        "no-recovery": "no-recovery" in run.watches and is_complete,
+        "downtime": run.scenario.guarantees.downtime_seconds is not None,
+        "availability": run.scenario.guarantees.availability > 0,
+    }
+    return {name for name, is_used in used.items() if not is_used}

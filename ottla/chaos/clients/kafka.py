@@ -1,0 +1,152 @@
+"""Clients that use librdkafka, over the Kafka protocol. Each has a thread for the library's blocking calls."""
+
+import asyncio
+import threading
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any, TypeVar
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
+
+from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, POLL_S, ClientSetup, MemberPositions, NotSentError, as_text
+from ottla.chaos.history import Polled
+from ottla.client.errors import ClientError
+
+SETTINGS: dict[str, Any] = {
+    "client.id": "ottla-chaos",
+    "log_level": 0,
+    # With the defaults, a test would mostly measure how long the library waits before it looks for a new leader.
+    "reconnect.backoff.max.ms": 500,
+    "retry.backoff.ms": 20,
+    "retry.backoff.max.ms": 200,
+    "topic.metadata.refresh.interval.ms": 1000,
+    "metadata.max.age.ms": 900_000,
+}
+LOOKUP_TIMEOUT_S = 10
+POLL_RECORDS_MAX = 1000
+
+T = TypeVar("T")
+
+
+class KafkaWorkloadProducer:
+    """Implements WorkloadProducer."""
+
+    def __init__(self, setup: ClientSetup) -> None:
+        self._topic = setup.topic
+        own = {
+            "bootstrap.servers": setup.bootstrap,
+            "acks": 1 if setup.kind.endswith("acks-1") else "all",
+            "enable.idempotence": setup.kind == "kafka",
+            "linger.ms": 2,
+            "delivery.timeout.ms": DELIVERY_TIMEOUT_S * 1000,
+        }
+        self._producer = Producer(SETTINGS | own)
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._report_deliveries, name="ottla chaos producer", daemon=True)
+
+    async def connect(self) -> None:
+        self._thread.start()
+
+    async def disconnect(self) -> None:
+        self._stopping.set()
+        await asyncio.to_thread(self._thread.join)
+
+    def _report_deliveries(self) -> None:
+        while not self._stopping.is_set():
+            try:
+                self._producer.poll(POLL_S)
+            except KafkaException:
+                # After a fatal error every send fails with it, so the history has it.
+                continue
+        self._producer.purge()
+        self._producer.flush(0)
+
+    async def send_value(self, partition: int, value: str) -> int:
+        result: Future[tuple[Any, Any]] = Future()
+        # A running future cannot be cancelled, so the callback can always complete it.
+        result.set_running_or_notify_cancel()
+        try:
+            self._producer.produce(
+                self._topic, value.encode(), partition=partition, on_delivery=lambda *args: result.set_result(args)
+            )
+        except (KafkaException, BufferError) as refusal:
+            raise NotSentError(str(refusal)) from refusal
+        error, message = await asyncio.wrap_future(result)
+        if error is not None:
+            raise ClientError(error.str())
+        return -1 if message.offset() is None else int(message.offset())
+
+
+class KafkaWorkloadConsumer:
+    """Implements OffsetConsumer."""
+
+    def __init__(self, setup: ClientSetup, positions: MemberPositions) -> None:
+        self._setup = setup
+        self._positions = positions
+        own = {
+            "bootstrap.servers": setup.bootstrap,
+            # The library requires a group. Without a subscription or a commit, the cluster does not create it.
+            "group.id": setup.group or setup.topic,
+            "group.protocol": "consumer" if setup.kind == "kafka-848" else "classic",
+            "enable.auto.commit": False,
+            "auto.offset.reset": "earliest",
+            "fetch.error.backoff.ms": 20,
+            "check.crcs": True,
+        }
+        self._consumer = Consumer(SETTINGS | own)
+        self._thread = ThreadPoolExecutor(1, "ottla chaos consumer")
+        self._polled: list[Polled] = []
+
+    async def connect(self) -> None:
+        topic = self._setup.topic
+        if self._setup.group:
+            self._consumer.subscribe([topic], on_assign=self._on_assign, on_revoke=self._on_revoke)
+        else:
+            self._consumer.assign([TopicPartition(topic, n, OFFSET_BEGINNING) for n in range(self._setup.partitions)])
+
+    async def disconnect(self) -> None:
+        try:
+            await asyncio.shield(self._in_thread(self._consumer.close))
+        finally:
+            self._thread.shutdown(wait=False)
+
+    def _on_assign(self, _consumer: object, partitions: list[TopicPartition]) -> None:
+        self._positions.assigned(each.partition for each in partitions)
+
+    def _on_revoke(self, _consumer: object, partitions: list[TopicPartition]) -> None:
+        revoked = {each.partition for each in partitions}
+        self._positions.revoked(revoked)
+        # These records are not committed, so the next owner reads them.
+        self._polled = [each for each in self._polled if each[0] not in revoked]
+
+    async def poll_values(self) -> list[Polled]:
+        await self._in_thread(self._poll_available)
+        found, self._polled = self._polled, []
+        return found
+
+    def _poll_available(self) -> None:
+        """Wait for a record, and take those that follow it at once. `consume` would wait for a full batch."""
+        while len(self._polled) < POLL_RECORDS_MAX:
+            message: Any = self._consumer.poll(0 if self._polled else POLL_S)
+            if message is None:
+                return
+            if message.error():
+                raise ClientError(message.error().str())
+            self._polled.append((message.partition(), message.offset(), as_text(message.value())))
+
+    async def commit_offsets(self, offsets: Mapping[int, int]) -> None:
+        wanted = [TopicPartition(self._setup.topic, *each) for each in offsets.items()]
+        for each in await self._in_thread(lambda: self._consumer.commit(offsets=wanted, asynchronous=False)):
+            if each.error is not None:
+                raise ClientError(str(each.error))
+
+    async def end_offsets(self) -> list[int]:
+        partitions = [TopicPartition(self._setup.topic, each) for each in range(self._setup.partitions)]
+        look_up = self._consumer.get_watermark_offsets
+        return await self._in_thread(lambda: [look_up(each, LOOKUP_TIMEOUT_S)[1] for each in partitions])
+
+    async def _in_thread(self, call: Callable[[], T]) -> T:
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._thread, call)
+        except KafkaException as error:
+            raise ClientError(str(error)) from error

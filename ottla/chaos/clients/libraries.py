@@ -1,0 +1,36 @@
+"""Chooses the client library for each kind of client in a scenario."""
+
+from ottla.chaos.clients.messaging import PublishWorkloadProducer, PullWorkloadConsumer, StreamWorkloadConsumer
+from ottla.chaos.clients.ports import ClientSetup, MemberPositions, WorkloadConsumer, WorkloadProducer
+from ottla.chaos.clients.sdk import SdkWorkloadConsumer, SdkWorkloadProducer
+from ottla.chaos.targets.ports import ChaosTarget
+
+
+def available_kind(kind: str, target: ChaosTarget) -> str:
+    """Return the kind itself, or the most similar one if the cluster lacks its protocol."""
+    if kind.startswith("kafka"):
+        return kind if target.kafka else kind.replace("kafka", "grpc").removesuffix("-848")
+    if target.grpc:
+        return kind
+    return kind.replace("grpc", "kafka") if kind.startswith("grpc") else "kafka"
+
+
+def new_producer(setup: ClientSetup) -> WorkloadProducer:
+    """Create a producer."""
+    if setup.kind.startswith("kafka"):
+        # A simulation does not need the extra `ottla[chaos]`.
+        from ottla.chaos.clients.kafka import KafkaWorkloadProducer
+
+        return KafkaWorkloadProducer(setup)
+    return PublishWorkloadProducer(setup) if setup.kind == "publish" else SdkWorkloadProducer(setup)
+
+
+def new_consumer(setup: ClientSetup, positions: MemberPositions) -> WorkloadConsumer:
+    """Create a consumer."""
+    if setup.kind.startswith("kafka"):
+        from ottla.chaos.clients.kafka import KafkaWorkloadConsumer
+
+        return KafkaWorkloadConsumer(setup, positions)
+    if setup.kind == "grpc":
+        return SdkWorkloadConsumer(setup, positions)
+    return PullWorkloadConsumer(setup) if setup.kind == "pull" else StreamWorkloadConsumer(setup)

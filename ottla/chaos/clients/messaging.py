@@ -1,0 +1,131 @@
+"""Clients without an SDK, which use Publish, Consume and Pull as docs/grpc.md describes them."""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
+from typing import Any
+
+import grpc.aio
+
+from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, ClientSetup, as_text
+from ottla.chaos.history import Polled
+from ottla.client.cluster_view import ClusterView
+from ottla.client.errors import ClientError, plain_reason
+from ottla.v1 import log_pb2, messaging_pb2_grpc
+from ottla.v1 import messaging_pb2 as pb
+
+CALL_TIMEOUT_S = 5.0
+RETRY_S = 0.2
+CALLS_MAX = 16
+SILENCE_S = 15.0
+"""A node sends a keepalive every ten seconds."""
+
+
+class _MessagingClient:
+    """Calls one node, and changes to another after an error."""
+
+    def __init__(self, setup: ClientSetup) -> None:
+        self._setup = setup
+        self._view = ClusterView(setup.bootstrap)
+        self._stubs: list[Any] = []
+
+    async def connect(self) -> None:
+        channels = map(self._view.channel, self._view.known_addresses)
+        self._stubs = [messaging_pb2_grpc.MessagingServiceStub(each) for each in channels]
+        random.Random(self._setup.seed).shuffle(self._stubs)
+
+    async def disconnect(self) -> None:
+        await self._view.close()
+
+    @asynccontextmanager
+    async def _node(self) -> AsyncIterator[Any]:
+        stub = self._stubs[0]
+        try:
+            yield stub
+        except (grpc.aio.AioRpcError, TimeoutError, EOFError, asyncio.InvalidStateError) as error:
+            self._stubs.sort(key=lambda each: each is stub)
+            reason = plain_reason(error) if isinstance(error, grpc.aio.AioRpcError) else "the stream has ended"
+            raise ClientError(reason) from error
+
+
+class PublishWorkloadProducer(_MessagingClient):
+    """Implements WorkloadProducer. A request id prevents duplicates, but concurrent calls have no order."""
+
+    def __init__(self, setup: ClientSetup) -> None:
+        super().__init__(setup)
+        self._calls = asyncio.Semaphore(CALLS_MAX)
+
+    async def send_value(self, partition: int, value: str) -> int:
+        record = log_pb2.Record(value=value.encode())
+        request = pb.PublishRequest(topic=self._setup.topic, partition=partition, records=[record], request_id=value)
+        last_error = "too many calls are in progress"
+        try:
+            async with asyncio.timeout(DELIVERY_TIMEOUT_S), self._calls:
+                while True:
+                    try:
+                        async with self._node() as stub:
+                            return int((await stub.Publish(request, timeout=CALL_TIMEOUT_S)).records[0].offset)
+                    except ClientError as error:
+                        last_error = str(error)
+                    await asyncio.sleep(RETRY_S)
+        except TimeoutError:
+            raise ClientError(last_error) from None
+
+
+class PullWorkloadConsumer(_MessagingClient):
+    """Implements WorkloadConsumer. Each poll acknowledges the records of the one before."""
+
+    def __init__(self, setup: ClientSetup) -> None:
+        super().__init__(setup)
+        self._acks: list[str] = []
+
+    async def poll_values(self) -> list[Polled]:
+        group, acks, self._acks = self._setup.group, self._acks, []
+        request = pb.PullRequest(group=group, topics=[self._setup.topic], max_wait_ms=1000, ack_deadline_ms=5000)
+        async with self._node() as stub:
+            if acks:
+                await stub.Acknowledge(pb.AcknowledgeRequest(group=group, ack=acks), timeout=CALL_TIMEOUT_S)
+            response = await stub.Pull(request, timeout=CALL_TIMEOUT_S)
+        self._acks = [each.ack_id for each in response.records]
+        return _values(response.records)
+
+
+class StreamWorkloadConsumer(_MessagingClient):
+    """Implements WorkloadConsumer with Consume. Each poll acknowledges the records of the one before."""
+
+    def __init__(self, setup: ClientSetup) -> None:
+        super().__init__(setup)
+        self._stream: Any = None
+        self._acks: list[str] = []
+
+    async def disconnect(self) -> None:
+        self._end_stream()
+        await super().disconnect()
+
+    def _end_stream(self) -> None:
+        if self._stream is not None:
+            self._stream.cancel()
+        self._stream, self._acks = None, []
+
+    async def poll_values(self) -> list[Polled]:
+        try:
+            async with self._node() as stub, asyncio.timeout(SILENCE_S):
+                if self._stream is None:
+                    self._stream = stub.Consume()
+                    subscription = pb.Subscription(group=self._setup.group, topics=[self._setup.topic])
+                    await self._stream.write(pb.ConsumeRequest(subscribe=subscription))
+                if self._acks:
+                    await self._stream.write(pb.ConsumeRequest(ack=self._acks))
+                response = await self._stream.read()
+                if not isinstance(response, pb.ConsumeResponse):
+                    raise EOFError
+        except ClientError:
+            self._end_stream()
+            raise
+        self._acks = [each.ack_id for each in response.records]
+        return _values(response.records)
+
+
+def _values(records: Iterable[pb.ReceivedRecord]) -> list[Polled]:
+    return [(each.partition, each.record.offset, as_text(each.record.value)) for each in records]

@@ -1,0 +1,82 @@
+"""What the workload needs from a client library. All methods raise ClientError when an operation fails."""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple, Protocol, runtime_checkable
+
+from ottla.chaos.history import AssignOp, Polled
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.client.errors import ClientError
+
+DELIVERY_TIMEOUT_S = 60
+POLL_S = 0.5
+
+
+class NotSentError(ClientError):
+    """A record certainly was not appended. After any other error, it may have been."""
+
+
+class ClientSetup(NamedTuple):
+    """How to create a client. kind: its name in the scenario. group: empty for none. seed: for its random choices."""
+
+    kind: str
+    bootstrap: str
+    topic: str
+    partitions: int
+    group: str
+    seed: str
+
+
+class MemberPositions:
+    """Tracks what a group member has read and not committed. The library's rebalance callbacks update it."""
+
+    def __init__(self, client: str, recorder: HistoryRecorder) -> None:
+        self._client = client
+        self._recorder = recorder
+        self.uncommitted: dict[int, int] = {}
+
+    def assigned(self, partitions: Iterable[int]) -> None:
+        """Record new partitions."""
+        self._recorder.record(AssignOp(self._recorder.now(), self._client, tuple(sorted(partitions))))
+
+    def revoked(self, partitions: Iterable[int]) -> None:
+        """Forget partitions that were revoked or lost."""
+        for each in partitions:
+            self.uncommitted.pop(each, None)
+
+
+class WorkloadProducer(Protocol):
+    """Sends records to the topic."""
+
+    async def connect(self) -> None: ...
+    async def disconnect(self) -> None: ...
+
+    async def send_value(self, partition: int, value: str) -> int:
+        """Return the offset of the record when it is acknowledged, -1 if that is unknown. Calls may overlap."""
+        ...
+
+
+class WorkloadConsumer(Protocol):
+    """Reads the topic from its start, alone or in a group."""
+
+    async def connect(self) -> None: ...
+    async def disconnect(self) -> None: ...
+
+    async def poll_values(self) -> list[Polled]:
+        """Return the next records, or none after a while."""
+        ...
+
+
+@runtime_checkable
+class OffsetConsumer(WorkloadConsumer, Protocol):
+    """A consumer that reads in the order of offsets and commits them, instead of acknowledging single records."""
+
+    async def commit_offsets(self, offsets: Mapping[int, int]) -> None: ...
+
+    async def end_offsets(self) -> list[int]:
+        """Return the high watermark of each partition."""
+        ...
+
+
+def as_text(value: bytes | None) -> str:
+    """Decode a value, which may be corrupt."""
+    return (value or b"").decode(errors="backslashreplace")

@@ -1,0 +1,89 @@
+"""Clients that use Ottla's SDK, over gRPC."""
+
+import asyncio
+import random
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, POLL_S, ClientSetup, MemberPositions, NotSentError, as_text
+from ottla.chaos.history import Polled
+from ottla.client.consumer import Consumer
+from ottla.client.errors import ClientError, UndeliveredError
+from ottla.client.offsets import OffsetSpec
+from ottla.client.producer import Producer
+from ottla.client.records import TopicPartition
+from ottla.clock import IS_SIMULATED
+from ottla.lab.loop import simulated_wall_ms
+
+
+class SdkWorkloadProducer:
+    """Implements WorkloadProducer."""
+
+    def __init__(self, setup: ClientSetup) -> None:
+        self._topic = setup.topic
+        self._producer = Producer(
+            setup.bootstrap,
+            acks="leader" if setup.kind.endswith("acks-1") else "all",
+            idempotent=setup.kind == "grpc",
+            delivery_timeout_s=DELIVERY_TIMEOUT_S,
+            rng=random.Random(setup.seed),
+        )
+        # The SDK keeps the order in which calls of `send` return.
+        self._sending = asyncio.Lock()
+
+    async def connect(self) -> None:
+        await self._producer.start()
+        await self._producer.learn_of(self._topic)
+
+    async def disconnect(self) -> None:
+        # Records are left only after an interruption. The history has them with an unknown result.
+        with suppress(TimeoutError, UndeliveredError):
+            async with asyncio.timeout(POLL_S):
+                await self._producer.stop()
+
+    async def send_value(self, partition: int, value: str) -> int:
+        now_ms = simulated_wall_ms() if IS_SIMULATED.get() else None
+        try:
+            async with self._sending:
+                sent = await self._producer.send(self._topic, value.encode(), partition=partition, timestamp_ms=now_ms)
+        except ClientError as error:
+            raise NotSentError(str(error)) from error
+        return (await sent).offset
+
+
+class SdkWorkloadConsumer:
+    """Implements OffsetConsumer, and the SDK's RebalanceListener."""
+
+    def __init__(self, setup: ClientSetup, positions: MemberPositions) -> None:
+        self._setup = setup
+        self._positions = positions
+        self._partitions = [TopicPartition(setup.topic, each) for each in range(setup.partitions)]
+        self._consumer = Consumer(
+            setup.bootstrap, group_id=setup.group or None, enable_auto_commit=False, rng=random.Random(setup.seed)
+        )
+
+    async def connect(self) -> None:
+        await self._consumer.start()
+        if self._setup.group:
+            await self._consumer.subscribe(self._setup.topic, listener=self)
+        else:
+            self._consumer.assign(self._partitions)
+
+    async def disconnect(self) -> None:
+        await self._consumer.stop()
+
+    def on_assigned(self, partitions: Sequence[TopicPartition]) -> None:
+        self._positions.assigned(each.partition for each in partitions)
+
+    def on_revoked(self, partitions: Sequence[TopicPartition]) -> None:
+        self._positions.revoked(each.partition for each in partitions)
+
+    async def poll_values(self) -> list[Polled]:
+        return [(each.partition, each.offset, as_text(each.value)) for each in await self._consumer.poll(POLL_S)]
+
+    async def commit_offsets(self, offsets: Mapping[int, int]) -> None:
+        await self._consumer.commit({self._partitions[each]: offset for each, offset in offsets.items()})
+
+    async def end_offsets(self) -> list[int]:
+        found = await self._consumer.offsets(dict.fromkeys(self._partitions, OffsetSpec.LATEST))
+        return [found[each].offset for each in self._partitions]

@@ -1,0 +1,107 @@
+"""All clients of a test."""
+
+import asyncio
+import itertools
+from collections.abc import Callable
+
+from ottla.chaos.clients.libraries import available_kind
+from ottla.chaos.clients.offset_register import OffsetRegisterClient
+from ottla.chaos.clients.ports import ClientSetup
+from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer, RecordedProducer
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.history import ClientStarted, FinalRead, ViolationObserved
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import Workload
+from ottla.chaos.targets.ports import ChaosTarget
+
+POLL_S = 0.1
+
+
+class WorkloadClients:
+    """Runs the clients from `start_clients` until `finish_clients`."""
+
+    def __init__(
+        self, workload: Workload, target: ChaosTarget, topic: str, seed: int, recorder: HistoryRecorder
+    ) -> None:
+        self._workload = workload
+        self._target = target
+        self._topic = topic
+        self._seed = seed
+        self._recorder = recorder
+        self.producers: dict[str, ClientProgress] = {}
+        self.readers: dict[str, ClientProgress] = {}
+        self.groups: set[str] = set()
+        """The ids of the groups in the cluster."""
+        self._stop = asyncio.Event()
+        self._producing: list[asyncio.Task[None]] = []
+        self._reading: list[asyncio.Task[None]] = []
+
+    def _setup(self, name: str, kind: str, group: str = "") -> tuple[str, ClientSetup]:
+        """Return the full name of a client, and its setup."""
+        kind = available_kind(kind, self._target)
+        bootstrap = self._target.kafka if kind.startswith("kafka") else self._target.grpc
+        if group:
+            group = f"{self._topic}-{group}"
+            self.groups.add(group)
+        setup = ClientSetup(kind, bootstrap, self._topic, self._workload.partitions, group, f"{self._seed} {name}")
+        return f"{name}-{kind}", setup
+
+    async def start_clients(self, tasks: asyncio.TaskGroup, timeout_s: float) -> None:
+        """Start all clients, and wait until every partition has served each. Raises ChaosError."""
+        workload, recorder = self._workload, self._recorder
+        for number, kind in enumerate(workload.producers, 1):
+            producer = RecordedProducer(*self._setup(f"producer-{number}", kind), recorder)
+            self.producers[producer.name] = producer.progress
+            self._producing.append(tasks.create_task(producer.produce(workload.rate, self._stop)))
+        for number, kind in enumerate(workload.consumers, 1):
+            self._start_consumer(tasks, f"consumer-{number}", kind, "", None)
+        for group, members in enumerate(workload.groups, 1):
+            for number, member in enumerate(members, 1):
+                rejoin_s = workload.rejoin_every if number == len(members) else None
+                self._start_consumer(tasks, f"member-{group}.{number}", member, f"group-{group}", rejoin_s)
+        values = itertools.count()
+        for number in range(workload.offset_clients if self._target.grpc else 0):
+            client = OffsetRegisterClient(*self._setup(f"offsets-{number + 1}", "grpc", "offsets"), values, recorder)
+            self._reading.append(tasks.create_task(client.run()))
+
+        def unserved() -> list[str]:
+            clients = self.producers | self.readers
+            return [name for name, progress in clients.items() if len(progress.last) < workload.partitions]
+
+        await self._wait_while(unserved, timeout_s)
+        if names := unserved():
+            raise ChaosError(f"{', '.join(names)} did not work within {timeout_s:g} s, before any fault")
+
+    def _start_consumer(
+        self, tasks: asyncio.TaskGroup, name: str, kind: str, group: str, rejoin_s: float | None
+    ) -> None:
+        name, setup = self._setup(name, kind, group)
+        ordered = setup.kind not in ("consume", "pull")
+        self._recorder.record(ClientStarted(self._recorder.now(), name, reads=True, group=group, ordered=ordered))
+        progress = self.readers.setdefault(group or name, ClientProgress())
+        consumer = RecordedConsumer(name, setup, progress, self._recorder)
+        self._reading.append(tasks.create_task(consumer.consume(rejoin_s)))
+
+    async def finish_clients(self, timeout_s: float) -> None:
+        """Stop the producers, read the whole topic, and give all readers `timeout_s` to receive the same records."""
+        self._stop.set()
+        await asyncio.wait(self._producing)
+        final = ClientProgress()
+        name, setup = self._setup("final-reader", "grpc")
+        try:
+            await RecordedConsumer(name, setup, final, self._recorder).read_to_end(timeout_s)
+        except TimeoutError:
+            text = f"a new consumer could not read the topic to its end: it received nothing for {timeout_s:g} s"
+            self._recorder.record(ViolationObserved(self._recorder.now(), "no-recovery", text))
+        else:
+            readers = self.readers.values()
+            await self._wait_while(lambda: any(not each.values >= final.values for each in readers), timeout_s)
+            # Only now: an interruption during the wait must not make records look unseen.
+            self._recorder.record(FinalRead(self._recorder.now(), name))
+        for task in self._reading:
+            task.cancel()
+
+    async def _wait_while(self, condition: Callable[[], object], timeout_s: float) -> None:
+        deadline = self._recorder.now() + timeout_s
+        while condition() and self._recorder.now() < deadline:  # noqa: ASYNC110 - cheaper than an event per record
+            await asyncio.sleep(POLL_S)

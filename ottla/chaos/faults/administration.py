@@ -1,0 +1,59 @@
+"""Administrative operations that disturb a running workload. They touch only topics of the test."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.client.errors import ClientError
+from ottla.errors import ErrorCode
+
+RETRY_S = 0.25
+
+
+class ReplicaMove(FaultKind):
+    """Moves a partition's replica off a node, and back."""
+
+    async def apply_fault(self, injection: Injection) -> str:
+        observer, admin, node = injection.observer, injection.target.admin, injection.nodes[0]
+        layouts, loop = observer.layouts, asyncio.get_running_loop()
+        partition = max(layouts, key=lambda each: (layouts[each].leader == node, node in layouts[each].replicas))
+        before = layouts[partition].replicas
+        spare = [each for each in injection.target.ids if each not in before]
+        leaving = node if node in before else before[0]
+        moved = (*(each for each in before if each != leaving), *spare[:1])
+        await _insist(injection, lambda: admin.reassign(observer.topic, partition, moved))
+        await injection.hold()
+        deadline_s = loop.time() + injection.recovery_s
+        while layouts[partition].replicas == before and loop.time() < deadline_s and not injection.interrupted.is_set():
+            await injection.hold(RETRY_S)
+        seen = layouts[partition].replicas
+        await _insist(injection, lambda: admin.reassign(observer.topic, partition, before))
+        return f"the replicas of partition {partition} changed from {before} to {seen}" if seen != before else ""
+
+
+class TopicChurn(FaultKind):
+    """Creates another topic and deletes it."""
+
+    async def apply_fault(self, injection: Injection) -> str:
+        admin, topic = injection.target.admin, f"{injection.observer.topic}-churn-{injection.number}"
+        replicas = min(2, len(injection.target.ids))
+        await _insist(injection, lambda: admin.create_topic(topic, 5, replicas, {}), ErrorCode.TOPIC_ALREADY_EXISTS)
+        await injection.hold()
+        await _insist(injection, lambda: admin.delete_topic(topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        return f"{topic} was created and deleted"
+
+
+async def _insist(injection: Injection, request: Callable[[], Awaitable[None]], done: ErrorCode | None = None) -> None:
+    """Repeat a request while other faults make it fail. done: the error if an earlier attempt has succeeded."""
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + injection.recovery_s
+    while True:
+        try:
+            return await request()
+        except ClientError as error:
+            if error.code == done:
+                return None
+            if loop.time() > deadline_s or injection.interrupted.is_set():
+                raise ChaosError(f"an administrative request has failed: {error}") from error
+        await injection.hold(RETRY_S)

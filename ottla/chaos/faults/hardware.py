@@ -1,0 +1,94 @@
+"""Faults of the network, disks and clocks. Clients can reach every node during all of them."""
+
+from collections.abc import Iterator
+from typing import Literal
+
+from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.chaos.targets.impairments import Impairment, ImpairmentKind
+from ottla.lab.faults import both_ways
+
+EFFECT_POLL_S, EFFECT_POLLS = 0.1, 150
+"""A fault that has not affected anything yet is prolonged by up to 15 s."""
+
+LinkShape = Literal["all", "outgoing", "incoming", "one", "one-way", "bridge", "minority"]
+
+
+class HardwareFault(FaultKind):
+    """Impairs the disk or the clock of nodes."""
+
+    needs_own_cluster = True
+
+    def __init__(self, kind: ImpairmentKind, effect: str, *amounts: float) -> None:
+        """effect: describes the affected operations, {} is the amount. amounts: the seed chooses one of them."""
+        self._kind = kind
+        self._effect = effect
+        self._amounts = amounts or (1.0,)
+
+    def _places(self, injection: Injection) -> Iterator[tuple[int, int]]:
+        return ((node, 0) for node in injection.nodes)
+
+    async def apply_fault(self, injection: Injection) -> str:
+        target, amount = injection.owned, injection.rng.choice(self._amounts)
+        places = sorted(set(self._places(injection)))
+        target.impair(injection.number, [Impairment(self._kind, *each, amount) for each in places])
+        try:
+            await injection.hold()
+            for _ in range(EFFECT_POLLS):
+                if target.hits(injection.number):
+                    break
+                await injection.hold(EFFECT_POLL_S)
+        finally:
+            target.impair(injection.number, [])
+        hits = target.hits(injection.number)
+        links = ", ".join(f"{node}→{peer}" for node, peer in places if peer)
+        return f"{self._effect.format(amount)}: {hits}{links and f' ({links})'}" if hits else ""
+
+
+class LinkFault(HardwareFault):
+    """Impairs links between nodes."""
+
+    def __init__(self, shape: LinkShape, kind: ImpairmentKind, effect: str, *amounts: float) -> None:
+        super().__init__(kind, effect, *amounts)
+        self._shape = shape
+
+    def _places(self, injection: Injection) -> Iterator[tuple[int, int]]:
+        for node in injection.nodes:
+            others = [each for each in injection.target.ids if each != node]
+            injection.rng.shuffle(others)
+            yield from links_of(self._shape, node, others)
+
+
+def links_of(shape: LinkShape, node: int, others: list[int]) -> list[tuple[int, int]]:
+    """Return the directed links that a fault of a node affects."""
+    half = len(others) // 2
+    match shape:
+        case "all":
+            return both_ways(node, others)
+        case "outgoing":
+            return [(node, each) for each in others]
+        case "incoming":
+            return [(each, node) for each in others]
+        case "one":
+            return both_ways(node, others[:1])
+        case "one-way":
+            return [(node, others[0])]
+        case "bridge":
+            return [link for each in others[:half] for link in both_ways(each, others[half:])]
+        case "minority":
+            return [link for each in (node, *others[: half - 1]) for link in both_ways(each, others[half - 1 :])]
+
+
+class DiskFailure(HardwareFault):
+    """Makes every fsync fail. Then it restarts the node, as docs/OPERATIONS.md tells an operator to."""
+
+    def __init__(self) -> None:
+        super().__init__("failing-sync", "fsyncs that failed")
+
+    async def apply_fault(self, injection: Injection) -> str:
+        injection.owned.damaged.update(injection.nodes)
+        try:
+            return await super().apply_fault(injection)
+        finally:
+            await injection.perform("kill")
+            injection.owned.damaged.difference_update(injection.nodes)
+            await injection.perform("start")

@@ -1,0 +1,61 @@
+"""What all kinds of faults have in common."""
+
+import asyncio
+import random
+from contextlib import suppress
+from dataclasses import dataclass
+
+from ottla.chaos.observer import ClusterObserver
+from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+
+
+@dataclass(frozen=True)
+class Injection:
+    """One fault on certain nodes.
+
+    number: unique in the test. recovery_s: the scenario's limit. interrupted: set when all faults must end at once.
+    """
+
+    number: int
+    nodes: tuple[int, ...]
+    seconds: float
+    recovery_s: float
+    rng: random.Random
+    target: ChaosTarget
+    observer: ClusterObserver
+    interrupted: asyncio.Event
+
+    @property
+    def owned(self) -> OwnedTarget:
+        """The target, for a kind of fault that `needs_own_cluster`."""
+        assert isinstance(self.target, OwnedTarget)
+        return self.target
+
+    async def perform(self, action: str) -> None:
+        """Perform an action on all nodes at once. An error for one node does not keep it from the others."""
+        actions = (self.target.perform(action, each) for each in self.nodes)
+        for error in await asyncio.gather(*actions, return_exceptions=True):
+            if error is not None:
+                raise error
+
+    async def hold(self, seconds: float | None = None) -> None:
+        """Wait for the duration of the fault, or for `seconds`, unless the test is interrupted."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self.seconds if seconds is None else seconds):
+                await self.interrupted.wait()
+
+
+class FaultKind:
+    """A kind of fault.
+
+    actions: what the target must be able to perform. is_exclusive: the fault needs a healthy cluster and does not
+    overlap with others, because no cluster is expected to survive that.
+    """
+
+    actions: tuple[str, ...] = ()
+    needs_own_cluster = False
+    is_exclusive = False
+
+    async def apply_fault(self, injection: Injection) -> str:
+        """Inject the fault, hold it and end it. Returns its observed effect, "" for none. Raises ChaosError."""
+        raise NotImplementedError

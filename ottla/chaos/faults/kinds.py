@@ -1,0 +1,41 @@
+"""All kinds of faults, by their names in scenario files. docs/chaos.md describes them."""
+
+from ottla.chaos.faults.administration import ReplicaMove, TopicChurn
+from ottla.chaos.faults.data import DataLoss, FileDamage
+from ottla.chaos.faults.hardware import DiskFailure, HardwareFault, LinkFault
+from ottla.chaos.faults.injection import FaultKind
+from ottla.chaos.faults.processes import ProcessFault, RollingRestart
+
+HELD = "messages held back"
+DAY_S = 86_400
+
+KINDS: dict[str, FaultKind] = {
+    "kill": ProcessFault("kill", "start"),
+    "pause": ProcessFault("pause", "resume"),
+    "restart": ProcessFault("stop", "start"),
+    "rolling-restart": RollingRestart(),
+    "power-cut": ProcessFault("power-cut", "start"),
+    "isolate": LinkFault("all", "cut", HELD),
+    "mute": LinkFault("outgoing", "cut", HELD),
+    "deafen": LinkFault("incoming", "cut", HELD),
+    "cut": LinkFault("one", "cut", HELD),
+    "cut-one-way": LinkFault("one-way", "cut", HELD),
+    "bridge": LinkFault("bridge", "cut", HELD),
+    "minority": LinkFault("minority", "cut", HELD),
+    "slow": LinkFault("all", "delay", "messages delayed by {:g} s", 0.01, 0.05, 0.2),
+    "throttle": LinkFault("all", "throttle", "messages limited to {:g} bytes/s", 2000, 20_000),
+    "breaking-connections": LinkFault("all", "reset", "connections reset", 0.05, 0.3),
+    "full-disk": HardwareFault("full", "operations that found no space"),
+    "slow-disk": HardwareFault("slow-sync", "fsyncs delayed by {:g} s", 0.1, 0.5),
+    "hanging-disk": HardwareFault("slow-sync", "fsyncs that hung", DAY_S),
+    "failing-disk": DiskFailure(),
+    "clock-jump": HardwareFault("jump", "clock readings off by {:.0f} s", -30 * DAY_S, -10, 10, 30 * DAY_S),
+    "clock-drift": HardwareFault("drift", "clock readings with a drift of {:+.0%}", -0.5, 0.1, 10),
+    "lose-data": DataLoss(),
+    "flip-bit": FileDamage("flip"),
+    "zero-bytes": FileDamage("zero"),
+    "truncate-file": FileDamage("truncate"),
+    "delete-file": FileDamage("delete"),
+    "reassign": ReplicaMove(),
+    "topic-churn": TopicChurn(),
+}

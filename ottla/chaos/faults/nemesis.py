@@ -1,0 +1,110 @@
+"""Injects the planned faults of a test. Jepsen calls this part the nemesis."""
+
+import asyncio
+import random
+from collections.abc import Sequence
+
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.injection import Injection
+from ottla.chaos.faults.kinds import KINDS
+from ottla.chaos.faults.plan import PlannedFault
+from ottla.chaos.history import FaultInjected, RunAborted, ViolationObserved
+from ottla.chaos.observer import ClusterObserver
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.targets.ports import ChaosTarget
+
+POLL_S = 0.1
+
+
+class Nemesis:
+    """Starts faults in the order of the plan. A node has one fault at a time."""
+
+    def __init__(
+        self, scenario: ChaosScenario, target: ChaosTarget, observer: ClusterObserver, recorder: HistoryRecorder
+    ) -> None:
+        self._scenario = scenario
+        self._recovery_s = scenario.guarantees.recovery_seconds
+        self._target = target
+        self._observer = observer
+        self._recorder = recorder
+        self._interrupted = asyncio.Event()
+        self._active: list[asyncio.Task[None]] = []
+
+    async def inject_faults(self, plan: Sequence[PlannedFault]) -> None:
+        """Follow the plan until the scenario's time is over, and wait for the cluster to recover.
+
+        Faults are never cancelled, because a hook must not be left half done. If this is cancelled, they end early, and
+        it waits for that. Raises ChaosError.
+        """
+        try:
+            await self._follow_plan(plan)
+        finally:
+            self._interrupted.set()
+            await self._wait_for_active()
+
+    async def _follow_plan(self, plan: Sequence[PlannedFault]) -> None:
+        began = self._recorder.now()
+        ends, was_exclusive = began + self._scenario.seconds, False
+        for number, fault in enumerate(plan):
+            await asyncio.sleep(began + fault.at - self._recorder.now())
+            is_exclusive = KINDS[fault.kind].is_exclusive or not self._scenario.overlap
+            if (is_exclusive or was_exclusive) and not await self._recovers():
+                return
+            was_exclusive, rng = is_exclusive, random.Random(fault.seed)
+            nodes = await self._choose_nodes(fault.role, rng)
+            if not nodes:
+                if not await self._recovers():
+                    return
+                raise ChaosError(f"none of the nodes {self._target.ids} has the role {fault.role}")
+            if self._interrupted.is_set() or self._recorder.now() > ends:
+                break
+            self._observer.faulty.update(dict.fromkeys(nodes, fault.kind))
+            injection = Injection(
+                number, nodes, fault.seconds, self._recovery_s, rng, self._target, self._observer, self._interrupted
+            )
+            self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))
+        if not self._interrupted.is_set():
+            await asyncio.sleep(ends - self._recorder.now())
+        await self._recovers()
+
+    async def _choose_nodes(self, role: str, rng: random.Random) -> tuple[int, ...]:
+        """Wait until nodes without a fault have the role. Returns none if no node gets it after the other faults."""
+        deadline = self._recorder.now() + self._recovery_s
+        while self._recorder.now() < deadline:
+            nodes = await self._observer.nodes_with_role(role, rng)
+            if nodes and self._observer.faulty.keys().isdisjoint(nodes):
+                return nodes
+            if self._observer.faulty:
+                deadline = self._recorder.now() + self._recovery_s
+            await asyncio.sleep(POLL_S)
+        return ()
+
+    async def _inject(self, fault: PlannedFault, injection: Injection) -> None:
+        recorder, start, evidence = self._recorder, self._recorder.now(), ""
+        try:
+            evidence = await KINDS[fault.kind].apply_fault(injection)
+        except ChaosError as error:
+            recorder.record(RunAborted(recorder.now(), str(error)))
+            self._interrupted.set()
+        finally:
+            recorder.record(FaultInjected(recorder.now(), start, fault.kind, fault.role, injection.nodes, evidence))
+            for node in injection.nodes:
+                del self._observer.faulty[node]
+
+    async def _wait_for_active(self) -> None:
+        if self._active:
+            await asyncio.wait(self._active)
+        while self._active:
+            self._active.pop().result()
+
+    async def _recovers(self) -> bool:
+        """Wait until all faults have ended and the cluster is healthy. Returns whether more faults may follow."""
+        await self._wait_for_active()
+        if self._interrupted.is_set():
+            # A hook has failed, so the cluster is not to blame for a missing node.
+            return False
+        if problem := await self._observer.wait_until_healthy(self._recovery_s):
+            text = f"{self._recovery_s:g} s after the last fault, {problem}"
+            self._recorder.record(ViolationObserved(self._recorder.now(), "no-recovery", text))
+        return not problem

@@ -1,0 +1,77 @@
+"""Turns the fault rules of a scenario into a schedule. The same seed gives the same schedule on every cluster."""
+
+import random
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.data import DataLoss
+from ottla.chaos.faults.kinds import KINDS
+from ottla.chaos.scenario import ChaosScenario, FaultRule
+from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+
+FIRST_AT_S = 2.0
+
+
+class PlannedFault(NamedTuple):
+    """A fault and its earliest start, in seconds after all clients have begun to work."""
+
+    at: float
+    kind: str
+    role: str
+    seconds: float
+    seed: int
+
+    def as_rule(self) -> FaultRule:
+        """Return the rule that plans exactly this fault."""
+        return FaultRule((self.kind,), (self.role,), self.seconds, self.at, self.seed)
+
+
+def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
+    """Return the schedule. No pair of kind and role is repeated before all have occurred. Raises ChaosError."""
+    rng = random.Random(f"{seed} faults")
+    choices = [(rule, kind, role) for rule in scenario.faults for kind in rule.kinds for role in rule.roles]
+    for _, kind, role in choices:
+        _check_choice(scenario, kind, role)
+
+    def planned(at: float, rule: FaultRule, kind: str, role: str) -> PlannedFault:
+        if role in ("leader", "follower"):
+            role = f"{role}:{rng.randrange(scenario.workload.partitions)}"
+        seconds = rule.seconds
+        if scenario.overlap and rule.at is None:
+            seconds = max(0.001, round(seconds * rng.choice((0.1, 1, 2)) * rng.uniform(0.2, 1), 3))
+        own_seed = rng.randrange(10**6) if rule.seed is None else rule.seed
+        return PlannedFault(round(at, 3), kind, "all" if kind == "rolling-restart" else role, seconds, own_seed)
+
+    plan = [planned(rule.at, rule, kind, role) for rule, kind, role in choices if rule.at is not None]
+    repeated = [each for each in choices if each[0].at is None]
+    at, remaining = FIRST_AT_S, repeated[:0]
+    while repeated and at < scenario.seconds:
+        remaining = remaining or rng.sample(repeated, len(repeated))
+        plan.append(planned(at, *remaining.pop()))
+        at += rng.expovariate(1 / scenario.fault_every) if scenario.overlap else scenario.fault_every
+    return sorted(each for each in plan if each.at < scenario.seconds)
+
+
+def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
+    if kind not in KINDS:
+        raise ChaosError(f"there is no fault {kind!r}: use one of {', '.join(KINDS)}")
+    if role == "all" and isinstance(KINDS[kind], DataLoss):
+        raise ChaosError(f"no cluster survives {kind} on all nodes: choose another role")
+    name, _, number = role.partition(":")
+    if name != "node" and number and int(number) >= scenario.workload.partitions:
+        raise ChaosError(f"the role {role} does not exist: use a partition below {scenario.workload.partitions}")
+
+
+def check_supported(plan: Sequence[PlannedFault], target: ChaosTarget) -> None:
+    """Raise ChaosError if a planned fault is not possible on a cluster."""
+    is_own = isinstance(target, OwnedTarget)
+    for name in dict.fromkeys(each.kind for each in plan):
+        if KINDS[name].needs_own_cluster and not is_own:
+            raise ChaosError(
+                f"the fault {name} needs a cluster that the test starts: omit --bootstrap, --dir and --compose, or "
+                "choose another scenario"
+            )
+        if missing := [each for each in KINDS[name].actions if each not in target.actions]:
+            advice = "use `ottla simulate`" if is_own else f"use --bootstrap with --hook '{missing[0]}=COMMAND'"
+            raise ChaosError(f"the fault {name} is not available on {target.description}: {advice}")

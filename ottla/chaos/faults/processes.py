@@ -1,0 +1,43 @@
+"""Faults of whole processes."""
+
+import asyncio
+from dataclasses import replace
+
+from ottla.chaos.faults.injection import FaultKind, Injection
+
+
+class ProcessFault(FaultKind):
+    """Takes nodes out with one action of the target, and brings them back with another."""
+
+    def __init__(self, begin: str, end: str) -> None:
+        self.actions = begin, end
+
+    async def apply_fault(self, injection: Injection) -> str:
+        begin, end = self.actions
+        try:
+            await injection.perform(begin)
+            probes = asyncio.gather(*map(injection.target.admin.responds, injection.nodes))
+            responses, _ = await asyncio.gather(probes, injection.hold())
+            if any(responses):
+                # A hook may return before its signal has taken effect.
+                responses = await asyncio.gather(*map(injection.target.admin.responds, injection.nodes))
+        finally:
+            await injection.perform(end)
+        return "" if any(responses) else "a request got no response"
+
+
+class RollingRestart(ProcessFault):
+    """Restarts the nodes one after the other, each when the one before is in sync again."""
+
+    is_exclusive = True
+
+    def __init__(self) -> None:
+        super().__init__("stop", "start")
+
+    async def apply_fault(self, injection: Injection) -> str:
+        for node in injection.nodes:
+            if await injection.observer.wait_until_healthy(injection.recovery_s) or injection.interrupted.is_set():
+                return ""
+            if not await super().apply_fault(replace(injection, nodes=(node,))):
+                return ""
+        return "each node in turn gave no response"

@@ -1,0 +1,198 @@
+"""The history of a test: everything that clients did and saw, and the faults. `history.jsonl` has one event per line.
+
+Times are seconds since the start of the test, on one monotonic clock. An operation is recorded when it ends. Its status
+is Jepsen's: "ok", "fail" (it certainly had no effect), or "info" (it may take effect, also later).
+"""
+
+from collections.abc import Iterable
+from typing import Annotated, Literal, TypeVar
+
+import msgspec
+
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.scenario import ChaosScenario
+
+OpStatus = Literal["ok", "fail", "info"]
+Time = Annotated[float, msgspec.Meta(ge=0, le=1_000_000)]
+Polled = tuple[int, int, str]
+"""The partition, offset and value of a record."""
+
+
+class HistoryEvent(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, gc=False):
+    """Something that happened, or ended, at `time`."""
+
+    time: Time
+
+
+class RunStarted(HistoryEvent, frozen=True, tag="run"):
+    """Describes the test. watches: the violations that it can observe. environment: the command, versions and host."""
+
+    scenario: ChaosScenario
+    cluster: str
+    nodes: tuple[int, ...]
+    watches: tuple[str, ...] = ()
+    environment: dict[str, str] = {}
+
+
+class ClientStarted(HistoryEvent, frozen=True, tag="client"):
+    """Declares what a client is promised. Clients without a declaration are idempotent, ordered and in no group."""
+
+    client: str
+    reads: bool = False
+    group: str = ""
+    idempotent: bool = True
+    ordered: bool = True
+
+
+class ClientsReady(HistoryEvent, frozen=True, tag="ready"):
+    """All clients have begun to work. Earlier waits are not downtime."""
+
+
+class SendOp(HistoryEvent, frozen=True, tag="send"):
+    """A producer sent a record. Its value is unique in the history. offset: -1 if unknown."""
+
+    start: Time
+    client: str
+    partition: int
+    value: str
+    status: OpStatus
+    offset: int = -1
+    error: str = ""
+
+
+class PollOp(HistoryEvent, frozen=True, tag="poll"):
+    """A consumer received records, or an error."""
+
+    client: str
+    records: tuple[Polled, ...]
+    error: str = ""
+
+
+class AssignOp(HistoryEvent, frozen=True, tag="assign"):
+    """A group assigned partitions to a member, which continues at the committed offsets."""
+
+    client: str
+    partitions: tuple[int, ...]
+
+
+class CommitOp(HistoryEvent, frozen=True, tag="commit"):
+    """A member committed the next offsets to read, by partition."""
+
+    start: Time
+    client: str
+    offsets: dict[int, int]
+    status: OpStatus
+    error: str = ""
+
+
+class RegisterOp(HistoryEvent, frozen=True, tag="register"):
+    """A client read or wrote a single value, which is None at first. "cas" writes only if it finds `expected`."""
+
+    start: Time
+    client: str
+    key: str
+    function: Literal["read", "write", "cas"]
+    value: int | None
+    status: OpStatus
+    expected: int | None = None
+
+
+class FinalRead(HistoryEvent, frozen=True, tag="final-read"):
+    """A new consumer has read all partitions to their ends, after the last fault and the last send."""
+
+    client: str
+
+
+class FaultInjected(HistoryEvent, frozen=True, tag="fault"):
+    """A fault lasted from `start` to `time`. evidence: its observed effect, empty if it had none."""
+
+    start: Time
+    kind: str
+    role: str
+    nodes: tuple[int, ...]
+    evidence: str = ""
+
+    def __str__(self) -> str:
+        role = "" if self.role.startswith(("any", "all", "node")) else f" ({self.role.replace(':', ' of partition ')})"
+        nodes = f"node{'s' * (len(self.nodes) > 1)} {', '.join(map(str, self.nodes))}"
+        return f"{self.kind} on {nodes}{role} at {self.start:.1f} s"
+
+
+class PartitionObserved(HistoryEvent, frozen=True, tag="partition"):
+    """The metadata of a partition has changed. leader: -1 for none."""
+
+    partition: int
+    leader: int
+    epoch: int
+    isr: tuple[int, ...]
+    replicas: tuple[int, ...]
+
+
+class ControllerObserved(HistoryEvent, frozen=True, tag="controller"):
+    """The metadata quorum has a new leader."""
+
+    node: int
+    term: int
+
+
+class HostObserved(HistoryEvent, frozen=True, tag="host"):
+    """Measures the host. stall: seconds by which the test's own timer was late. load: the load average per core."""
+
+    stall: Time
+    load: float
+
+
+class ViolationObserved(HistoryEvent, frozen=True, tag="violation"):
+    """The test saw an anomaly that no client operation shows, such as a node that ended by itself."""
+
+    name: Literal["crash", "invariant", "no-recovery"]
+    text: str
+
+
+class RunAborted(HistoryEvent, frozen=True, tag="aborted"):
+    """The test could not be completed."""
+
+    reason: str
+
+
+E = TypeVar("E", bound=HistoryEvent)
+
+_DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
+    RunStarted | ClientStarted | SendOp | PollOp | AssignOp | CommitOp | RegisterOp | FinalRead | FaultInjected
+    | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
+)  # fmt: skip
+
+
+class History:
+    """The events of a finished test, ordered by time."""
+
+    def __init__(self, events: Iterable[HistoryEvent]) -> None:
+        self.events = sorted(events, key=lambda each: each.time)
+        self.end = self.events[-1].time if self.events else 0.0
+        self.run = next(iter(self.of_type(RunStarted)), RunStarted(0, ChaosScenario("history"), "a cluster", ()))
+        self._clients = {each.client: each for each in self.of_type(ClientStarted)}
+
+    def of_type(self, kind: type[E]) -> list[E]:
+        """Return all events of one type."""
+        return [each for each in self.events if type(each) is kind]
+
+    def client(self, name: str) -> ClientStarted:
+        """Return the declaration of a client."""
+        return self._clients.get(name) or ClientStarted(0, name)
+
+
+def encode_events(events: Iterable[HistoryEvent]) -> bytes:
+    """Return lines for `history.jsonl`."""
+    return msgspec.json.Encoder().encode_lines(events)
+
+
+def decode_history(lines: Iterable[bytes]) -> History:
+    """Parse the lines of a `history.jsonl`. Raises ChaosError."""
+    events = []
+    for number, line in enumerate(lines, 1):
+        try:
+            if line.strip():
+                events.append(_DECODER.decode(line))
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise ChaosError(f"line {number} of the history is invalid: {error}; see docs/chaos.md") from None
+    return History(events)

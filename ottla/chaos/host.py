@@ -1,0 +1,32 @@
+"""Describes and measures the machine that runs a test, because an overloaded host looks like a slow cluster."""
+
+import asyncio
+import os
+import platform
+from importlib.metadata import version
+
+from ottla.chaos.history import HostObserved
+from ottla.chaos.recorder import HistoryRecorder
+
+TICK_S = 0.05
+TICKS_A_SAMPLE = 20
+
+
+def describe_host(*packages: str) -> dict[str, str]:
+    """Return the machine and the versions of Python, Ottla and other packages."""
+    return {
+        "versions": ", ".join(f"{each} {version(each)}" for each in ("ottla", "grpcio", *packages)),
+        "host": f"Python {platform.python_version()}, {platform.system()} {platform.machine()}, {os.cpu_count()} cores",
+    }
+
+
+async def observe_host(recorder: HistoryRecorder) -> None:
+    """Record the load, and the longest delay of a timer, once a second until cancelled."""
+    while True:
+        stall = 0.0
+        for _ in range(TICKS_A_SAMPLE):
+            due = recorder.now() + TICK_S
+            await asyncio.sleep(TICK_S)
+            stall = max(stall, recorder.now() - due)
+        load = os.getloadavg()[0] / (os.cpu_count() or 1)
+        recorder.record(HostObserved(recorder.now(), round(stall, 3), round(load, 2)))

@@ -1,0 +1,113 @@
+"""Follows leaders, in-sync replicas and the controller while a test runs."""
+
+import asyncio
+import random
+from contextlib import suppress
+
+from ottla.chaos.history import ControllerObserved, PartitionObserved
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.targets.ports import ChaosTarget, PartitionLayout
+from ottla.client.errors import ClientError
+from ottla.concurrency import run_until_first_ends
+
+PARTITIONS_EVERY_S = 0.05
+CONTROLLER_EVERY_S = 0.2
+OFFSETS_TOPIC = "__consumer_offsets"
+
+
+class ClusterObserver:
+    """Records changes of the metadata, finds the node that has a role, and waits for recovery."""
+
+    def __init__(self, target: ChaosTarget, topic: str, group: str, recorder: HistoryRecorder) -> None:
+        """group: the one whose coordinator is the role "coordinator"."""
+        self._target = target
+        self.topic = topic
+        self._group = group
+        self._recorder = recorder
+        self.layouts: dict[int, PartitionLayout] = {}
+        self._controller = self._term = -1
+        self.faulty: dict[int, str] = {}
+        """The kind of the current fault of each node that has one. Their metadata may be old."""
+        self.expects_topic = False
+        self._sources: list[int] = []
+
+    async def run(self) -> None:
+        """Observe until cancelled."""
+        await run_until_first_ends(self._follow_partitions(), self._follow_controller())
+
+    def _source(self) -> int:
+        """Return the node to ask. It stays the same while it has no fault, so that the metadata does not go back."""
+        self._sources = sorted(self._sources or self._target.ids, key=lambda each: each in self.faulty)
+        return self._sources[0]
+
+    async def _follow_partitions(self) -> None:
+        while True:
+            source = self._source()
+            try:
+                found = await self._target.admin.layouts(source, self.topic)
+            except ClientError:
+                found = {}
+                self._sources.sort(key=source.__eq__)
+            for partition, layout in sorted(found.items()):
+                known = self.layouts.get(partition)
+                if known is None or (layout != known and layout.epoch >= known.epoch):
+                    self.layouts[partition] = layout
+                    self._recorder.record(PartitionObserved(self._recorder.now(), partition, *layout))
+            await asyncio.sleep(PARTITIONS_EVERY_S)
+
+    async def _follow_controller(self) -> None:
+        while True:
+            # There is no answer during an election.
+            with suppress(ClientError):
+                node, term = await self._target.admin.controller(self._source())
+                if node >= 0 and term > self._term:
+                    self._controller, self._term = node, term
+                    self._recorder.record(ControllerObserved(self._recorder.now(), node, term))
+            await asyncio.sleep(CONTROLLER_EVERY_S)
+
+    async def nodes_with_role(self, role: str, rng: random.Random) -> tuple[int, ...]:
+        """Return one node that has a role now, or all nodes for "all". Returns none if no node has it."""
+        name, _, number = role.partition(":")
+        candidates = self._target.ids
+        match name:
+            case "all":
+                return candidates
+            case "node":
+                candidates = (int(number),)
+            case "controller":
+                candidates = (self._controller,)
+            case "coordinator":
+                try:
+                    candidates = (await self._target.admin.coordinator(self._source(), self._group),)
+                except ClientError:
+                    return ()
+            case "leader" | "follower":
+                layout = self.layouts[int(number)]
+                candidates = tuple(each for each in layout.replicas if (each == layout.leader) == (name == "leader"))
+        candidates = tuple(each for each in candidates if each in self._target.ids)
+        return (rng.choice(candidates),) if candidates else ()
+
+    async def wait_until_healthy(self, timeout_s: float) -> str:
+        """Wait until every node reports that all replicas are in sync. Returns "", or what was still wrong."""
+        deadline = self._recorder.now() + timeout_s
+        while (problem := await self._problem()) and self._recorder.now() < deadline:  # noqa: ASYNC110 - remote state
+            await asyncio.sleep(CONTROLLER_EVERY_S)
+        return problem
+
+    async def _problem(self) -> str:
+        for node in self._target.ids:
+            if not self._target.has_joined(node):
+                return f"node {node} has not joined the cluster"
+            for topic in (self.topic, OFFSETS_TOPIC):
+                try:
+                    found = await self._target.admin.layouts(node, topic)
+                except ClientError as error:
+                    return str(error)
+                if topic == self.topic and self.expects_topic and not (found and self.layouts):
+                    return f"node {node} does not know the topic {topic}"
+                for partition, layout in found.items():
+                    if layout.leader < 0:
+                        return f"{topic}-{partition} has no leader"
+                    if late := set(layout.replicas) - set(layout.isr):
+                        return f"node {min(late)} is not in sync with {topic}-{partition}"
+        return ""

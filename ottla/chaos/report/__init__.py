@@ -1,0 +1,1 @@
+"""Presents a verdict to people and to CI systems."""

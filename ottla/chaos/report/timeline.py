@@ -1,0 +1,143 @@
+"""Draws a test on one time axis, as SVG: faults, nodes, throughput, latency, and the gaps of every client."""
+
+import math
+from collections import defaultdict
+from collections.abc import Sequence
+from xml.etree.ElementTree import Element
+
+from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S
+from ottla.chaos.checkers.verdict import Verdict
+from ottla.chaos.history import ControllerObserved, History, HostObserved, PartitionObserved, SendOp
+from ottla.chaos.report.markup import add_element
+
+WIDTH_MIN, WIDTH_MAX, WIDTH_A_FAULT = 930, 60_000, 70
+LABELS_WIDTH = 210
+ROW, CHART, CHARACTER = 16, 70, 6.2
+BUCKET_WIDTH = 5
+DOWN = ("kill", "restart", "power-cut", "lose-data")
+
+
+class TimelineDrawing:
+    """Draws rows from top to bottom. The labels are a separate picture, which stays while the rest scrolls."""
+
+    def __init__(self, parent: Element, history: History, verdict: Verdict) -> None:
+        self._history = history
+        self._verdict = verdict
+        self._width = min(max(WIDTH_MIN, WIDTH_A_FAULT * len(verdict.faults)), WIDTH_MAX)
+        self._scale = self._width / max(history.end, 1.0)
+        frame = add_element(parent, "div", css="timeline")
+        self._labels = add_element(frame, "svg", width=LABELS_WIDTH)
+        self._plot = add_element(add_element(frame, "div", tabindex="0"), "svg", width=self._width)
+        self._y = 0.0
+
+    def draw_timeline(self) -> None:
+        """Add all rows."""
+        self._draw_axis()
+        self._draw_faults()
+        self._draw_nodes()
+        self._draw_charts()
+        self._draw_partitions()
+        self._draw_axis()
+        for number, each in enumerate(self._verdict.anomalies, 1):
+            x = min(each.time * self._scale, self._width - 2)
+            mark = add_element(self._plot, "rect", css="anomaly", id=f"anomaly-{number}", x=x, width=2, height="100%")
+            add_element(mark, "title", f"{each.name}: {each.text}")
+        for picture in (self._labels, self._plot):
+            picture.set("height", f"{self._y:g}")
+
+    def _label(self, text: str, css: str = "") -> None:
+        add_element(self._labels, "text", text, css, x=0 if css == "heading" else 10, y=self._y + 11)
+
+    def _bar(self, start: float, end: float, css: str, text: str, title: str) -> None:
+        x, width = start * self._scale, max((end - start) * self._scale, 1.0)
+        bar = add_element(self._plot, "rect", css=css, x=x, y=self._y, width=width, height=ROW - 2)
+        add_element(bar, "title", title)
+        if text and len(text) * CHARACTER < width:
+            add_element(self._plot, "text", text, f"on-{css}", x=x + 2, y=self._y + 11)
+
+    def _draw_axis(self) -> None:
+        step = next(n * 10**power for power in range(9) for n in (1, 2, 5) if n * 10**power * self._scale >= 60)
+        for second in range(0, math.ceil(self._history.end), step):
+            add_element(self._plot, "text", f"▏{second} s", "faint", x=second * self._scale, y=self._y + 11)
+        self._y += ROW + 4
+
+    def _draw_faults(self) -> None:
+        self._label("faults", "heading")
+        row_ends: list[float] = []
+        for number, fault in enumerate(self._verdict.faults, 1):
+            x, text = fault.start * self._scale, f"#{number} {fault.kind}"
+            width = max((fault.time - fault.start) * self._scale, 1.0)
+            shade = add_element(self._plot, "rect", css="shade", id=f"fault-{number}", x=x, width=width, height="100%")
+            add_element(shade, "title", fault)
+            x = min(x, self._width - len(text) * CHARACTER)
+            row = next((row for row, end in enumerate(row_ends) if end < x), len(row_ends))
+            row_ends[row : row + 1] = [x + len(text) * CHARACTER]
+            add_element(self._plot, "text", text, x=x, y=self._y + 11 + row * ROW)
+        self._y += ROW * max(1, len(row_ends)) + 6
+
+    def _draw_nodes(self) -> None:
+        history = self._history
+        terms = history.of_type(ControllerObserved)
+        for node in history.run.nodes:
+            self._label(f"node {node}", "heading")
+            self._bar(0, history.end, "up", "", "no fault")
+            for fault in self._verdict.faults:
+                if node in fault.nodes:
+                    self._bar(fault.start, fault.time, "down" if fault.kind in DOWN else "hurt", fault.kind, str(fault))
+            self._y += ROW
+            self._label("controller", "faint")
+            for each, end in zip(terms, [*(each.time for each in terms[1:]), history.end], strict=False):
+                if each.node == node:
+                    self._bar(each.time, end, "leads", f"term {each.term}", f"controller in term {each.term}")
+            self._y += ROW + 4
+
+    def _draw_charts(self) -> None:
+        bucket_s = BUCKET_WIDTH / self._scale
+        latencies: dict[int, list[float]] = defaultdict(list)
+        for send in self._history.of_type(SendOp):
+            if send.status == "ok":
+                latencies[int(send.time / bucket_s)].append(1000 * (send.time - send.start))
+        slowest = [((n + 0.5) * bucket_s, max(each)) for n, each in sorted(latencies.items())]
+        rates = [((n + 0.5) * bucket_s, len(latencies[n]) / bucket_s) for n in range(self._width // BUCKET_WIDTH)]
+        self._draw_chart("acks per second", rates, is_logarithmic=False)
+        self._draw_chart("slowest ack, ms", slowest, is_logarithmic=True)
+        if samples := self._history.of_type(HostObserved):
+            stalls = [(each.time, 1000 * each.stall) for each in samples]
+            self._draw_chart("stalls of the host, ms", stalls, is_logarithmic=True)
+
+    def _draw_chart(self, title: str, points: Sequence[tuple[float, float]], *, is_logarithmic: bool) -> None:
+        self._y += 8
+        self._label(title, "heading")
+        highest, bottom = max([10.0, *(value for _, value in points)]), self._y + CHART
+        decades = max(3, math.ceil(math.log10(highest)))
+
+        def y_of(value: float) -> float:
+            return bottom - CHART * (math.log10(max(value, 1)) / decades if is_logarithmic else value / highest)
+
+        for value in [10**each for each in range(decades + 1)] if is_logarithmic else (0, highest / 2, highest):
+            add_element(self._plot, "line", x2=self._width, y1=y_of(value), y2=y_of(value))
+            add_element(self._labels, "text", f"{value:,.0f}", "faint right", x=LABELS_WIDTH - 6, y=y_of(value) + 4)
+        line = " ".join(f"{time * self._scale:.0f},{y_of(value):.0f}" for time, value in points)
+        add_element(self._plot, "polyline", points=line)
+        self._y = bottom + 12
+
+    def _draw_partitions(self) -> None:
+        history, downtime = self._history, self._verdict.downtime
+        observed = history.of_type(PartitionObserved)
+        for partition in sorted({each.partition for each in downtime}):
+            self._label(f"partition {partition}: leader and ISR", "heading")
+            states = [each for each in observed if each.partition == partition]
+            for state, end in zip(states, [*(each.time for each in states[1:]), history.end], strict=False):
+                css = "down" if state.leader < 0 else "leads" if set(state.isr) >= set(state.replicas) else "hurt"
+                leader = "none" if state.leader < 0 else str(state.leader)
+                title = f"leader {leader}, epoch {state.epoch}, ISR {sorted(state.isr)}, since {state.time:.2f} s"
+                self._bar(state.time, end, css, leader, title)
+            self._y += ROW
+            for client in (each for each in downtime if each.partition == partition):
+                self._label(client.client)
+                self._bar(0, history.end, "up", "", f"{client.availability:.2%} available")
+                for gap in client.gaps:
+                    if gap.seconds >= DOWNTIME_MIN_S:
+                        self._bar(gap.start, gap.end, "down", f"{gap.seconds:.1f} s", str(gap))
+                self._y += ROW
+            self._y += 8

@@ -1,0 +1,100 @@
+"""One chaos test, from the start of its cluster to the end of its history."""
+
+import asyncio
+from collections.abc import Mapping
+
+from ottla.chaos.clients.workload import WorkloadClients
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.nemesis import Nemesis
+from ottla.chaos.faults.plan import check_supported, plan_faults
+from ottla.chaos.history import ClientsReady, RunAborted, RunStarted
+from ottla.chaos.observer import ClusterObserver
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.client.errors import ClientError
+from ottla.errors import ErrorCode, OttlaError
+from ottla.retries import topic_names
+
+START_TIMEOUT_S = 90.0
+REPLICAS = 3
+ABSENT = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.GROUP_ID_NOT_FOUND)
+
+
+class ChaosRun:
+    """Runs a scenario on a real or simulated cluster. `recorder` has the history."""
+
+    def __init__(self, scenario: ChaosScenario, target: ChaosTarget, topic: str) -> None:
+        """topic: a name that is not in use; it also starts the names of the groups. Raises ChaosError."""
+        assert scenario.seed is not None
+        self.scenario = scenario
+        self._target = target
+        self._topic = topic
+        self._plan = plan_faults(scenario, scenario.seed)
+        check_supported(self._plan, target)
+        self.recorder = HistoryRecorder()
+        self.clients = WorkloadClients(scenario.workload, target, topic, scenario.seed, self.recorder)
+        self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
+        self.phase = "waiting for the cluster"
+        self.ready_at: float | None = None
+        """When all clients had begun to work."""
+        self.leftovers: list[str] = []
+        """Why topics or groups of the test could not be deleted."""
+        self._has_topic = False
+
+    async def execute(self, environment: Mapping[str, str]) -> None:
+        """Run the test. If it cannot be completed, the history says why. A cancellation ends all faults first."""
+        target, recorder = self._target, self.recorder
+        try:
+            try:
+                await target.open()
+            finally:
+                watches = (*target.watches, "no-recovery")
+                recorder.record(RunStarted(0, self.scenario, target.description, target.ids, watches, {**environment}))
+            # In a task of its own, because a failed TaskGroup may leave a cancellation request on its task.
+            await asyncio.get_running_loop().create_task(self._run_phases())
+        except* OttlaError as errors:
+            recorder.record(RunAborted(recorder.now(), str(errors.exceptions[0])))
+        finally:
+            self.phase = "cleaning up"
+            if self._has_topic and not isinstance(target, OwnedTarget):
+                await self._delete_topics_and_groups()
+            await target.close()
+
+    async def _run_phases(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            watching = tasks.create_task(self._target.watch(self.recorder)), tasks.create_task(self.observer.run())
+            await self._create_topic()
+            self.phase = "starting clients"
+            await self.clients.start_clients(tasks, START_TIMEOUT_S)
+            self.phase, self.ready_at = "injecting faults", self.recorder.now()
+            self.recorder.record(ClientsReady(self.ready_at))
+            await Nemesis(self.scenario, self._target, self.observer, self.recorder).inject_faults(self._plan)
+            self.phase = "reading the log"
+            await self.clients.finish_clients(self.scenario.guarantees.recovery_seconds)
+            for task in watching:
+                task.cancel()
+
+    async def _create_topic(self) -> None:
+        await self._require_health()
+        workload, replicas = self.scenario.workload, min(REPLICAS, len(self._target.ids))
+        config = {"min.insync.replicas": str(replicas // 2 + 1)} | workload.topic_config
+        await self._target.admin.create_topic(self._topic, workload.partitions, replicas, config)
+        self._has_topic = self.observer.expects_topic = True
+        await self._require_health()
+
+    async def _require_health(self) -> None:
+        if problem := await self.observer.wait_until_healthy(START_TIMEOUT_S):
+            raise ChaosError(f"the cluster is not healthy before any fault: {problem}")
+
+    async def _delete_topics_and_groups(self) -> None:
+        admin, groups = self._target.admin, sorted(self.clients.groups)
+        await self.observer.wait_until_healthy(self.scenario.guarantees.recovery_seconds)
+        topics = [self._topic, *(topic_names.retry_log(each, self._topic) for each in groups)]
+        for delete, names in ((admin.delete_group, groups), (admin.delete_topic, topics)):
+            for name in names:
+                try:
+                    await delete(name)
+                except ClientError as error:
+                    if error.code not in ABSENT:
+                        self.leftovers.append(f"{name} was not deleted: {error}")

@@ -1,0 +1,90 @@
+"""A scenario: workload, faults, guarantees and seed. Its TOML file has the same structure (docs/chaos.md)."""
+
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+RECORDS_MAX = 5_000_000
+"""The checkers keep a whole history in memory, about a kilobyte for each record."""
+
+Seconds = Annotated[float, Meta(gt=0, le=86_400)]
+ProducerKind = Literal["grpc", "grpc-plain", "grpc-acks-1", "kafka", "kafka-plain", "kafka-acks-1", "publish"]
+ConsumerKind = Literal["grpc", "kafka"]
+MemberKind = Literal["grpc", "kafka", "kafka-848", "consume", "pull"]
+NodeRole = Annotated[str, Meta(pattern=r"^(any|all|controller|coordinator|(leader|follower)(:\d{1,3})?|node:\d{1,9})$")]
+
+
+class _Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A table of the TOML file."""
+
+
+class Workload(_Section, frozen=True):
+    """The clients. All use one new topic.
+
+    rate: records per second of each producer. consumers: read all partitions, without a group. groups: the members of
+    each. rejoin_every: seconds after which the last member of each group is replaced, which causes a rebalance.
+    offset_clients: commit and fetch the same offset concurrently, for the linearizability checker.
+    """
+
+    partitions: Annotated[int, Meta(ge=1, le=100)] = 3
+    rate: Annotated[float, Meta(ge=1, le=5000)] = 120
+    producers: Annotated[tuple[ProducerKind, ...], Meta(min_length=1, max_length=20)] = ("grpc", "kafka")
+    consumers: Annotated[tuple[ConsumerKind, ...], Meta(max_length=20)] = ("grpc", "kafka")
+    groups: Annotated[
+        tuple[Annotated[tuple[MemberKind, ...], Meta(min_length=1, max_length=10)], ...], Meta(max_length=10)
+    ] = (("grpc", "kafka"),)
+    rejoin_every: Annotated[float, Meta(ge=1)] | None = None
+    offset_clients: Annotated[int, Meta(ge=0, le=5)] = 0
+    topic_config: dict[str, str] = {}
+
+
+class FaultRule(_Section, frozen=True):
+    """Faults to inject: each kind on each role.
+
+    seconds: how long a fault lasts. at: inject it once, so many seconds after the start, instead of repeatedly. seed:
+    decides what the role leaves open, and the strength; by default it is drawn from the scenario's seed.
+    """
+
+    kinds: Annotated[tuple[str, ...], Meta(min_length=1)]
+    roles: Annotated[tuple[NodeRole, ...], Meta(min_length=1)] = ("any",)
+    seconds: Seconds = 2.0
+    at: Annotated[float, Meta(ge=0, le=86_400)] | None = None
+    seed: int | None = None
+
+
+class Guarantees(_Section, frozen=True):
+    """Limits of time. The checkers for lost, duplicated and reordered records always apply.
+
+    recovery_seconds: for the cluster and every client, after a fault has ended. downtime_seconds: the longest time in
+    which a producer gets no acknowledgement from a partition. availability: the share of time without downtime.
+    """
+
+    recovery_seconds: Seconds = 60.0
+    downtime_seconds: Seconds | None = None
+    availability: Annotated[float, Meta(ge=0, le=1)] = 0.0
+
+
+class ChaosScenario(_Section, frozen=True):
+    """Everything that defines a test, except the cluster that it runs on.
+
+    fault_every: seconds from the start of a fault to the start of the next. overlap: faults begin at random times and
+    do not wait for the cluster to recover. nodes, node_config: apply to clusters that the test starts itself.
+    """
+
+    name: str = ""
+    description: str = ""
+    seed: int | None = None
+    seconds: Seconds = 60.0
+    nodes: Annotated[int, Meta(ge=3, le=9)] = 3
+    fault_every: Annotated[float, Meta(ge=0.5, le=86_400)] = 5.0
+    overlap: bool = False
+    node_config: dict[str, str] = {}
+    workload: Workload = Workload()
+    faults: tuple[FaultRule, ...] = ()
+    guarantees: Guarantees = Guarantees()
+
+    def __post_init__(self) -> None:
+        records = self.seconds * self.workload.rate * len(self.workload.producers)
+        if records > RECORDS_MAX:
+            raise ValueError(f"{records:,.0f} records exceed the limit of {RECORDS_MAX:,}: lower the rate or the time")

@@ -1,0 +1,47 @@
+"""Reads and writes scenarios as TOML."""
+
+import json
+import tomllib
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.scenario import ChaosScenario
+
+BUILT_IN = {each.stem: each for each in sorted(Path(__file__).with_name("scenarios").glob("*.toml"))}
+
+
+def load_scenario(name: str, **overrides: object) -> ChaosScenario:
+    """Read a built-in scenario or a file. overrides: top-level values, ignored if None. Raises ChaosError."""
+    path = BUILT_IN.get(name, Path(name))
+    if not path.is_file():
+        raise ChaosError(f"there is no scenario {name!r}: name a TOML file or one of {', '.join(BUILT_IN)}")
+    return parse_scenario(path.read_text(encoding="utf-8", errors="replace"), path.stem, **overrides)
+
+
+def parse_scenario(text: str, name: str = "scenario", /, **overrides: object) -> ChaosScenario:
+    """Parse the text of a scenario file. Raises ChaosError."""
+    given = {key: value for key, value in overrides.items() if value is not None}
+    try:
+        return msgspec.convert({"name": name} | tomllib.loads(text) | given, ChaosScenario)
+    except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
+        raise ChaosError(f"the scenario {name} is invalid: {error}; docs/chaos.md lists all keys") from None
+
+
+def scenario_text(scenario: ChaosScenario) -> str:
+    """Return the text that `parse_scenario` turns into this scenario."""
+    values = msgspec.to_builtins(scenario)
+    tables = [(f"[{name}]", values.pop(name)) for name in ("workload", "guarantees")]
+    tables += [("[[faults]]", each) for each in values.pop("faults")]
+    return "\n".join([_lines(values), *(f"{heading}\n{_lines(table)}" for heading, table in tables)])
+
+
+def _lines(table: dict[str, Any]) -> str:
+    # With this separator, JSON's values are valid TOML.
+    return "".join(
+        f"{key} = {json.dumps(value, separators=(', ', ' = '), ensure_ascii=False)}\n"
+        for key, value in table.items()
+        if value not in (None, {}, "")
+    )

@@ -1,0 +1,1 @@
+"""The clusters that a chaos test can run on."""

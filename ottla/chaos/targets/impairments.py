@@ -1,0 +1,159 @@
+"""Faults of links, disks and clocks inside a node. Real and simulated nodes use the same classes.
+
+They count the operations that they affect, which proves that a fault has taken effect.
+"""
+
+import asyncio
+import errno
+import random
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any, Literal, NamedTuple
+
+from ottla.cluster.clocks.cluster_clock import SystemClock
+from ottla.cluster.peers.network import PeerGoneError
+from ottla.lab.links import Links
+from ottla.records.buffer import Buffer
+from ottla.storage.disk import Disk, DiskFile
+
+ImpairmentKind = Literal["cut", "delay", "reset", "throttle", "slow-sync", "failing-sync", "full", "jump", "drift"]
+HANG_POLL_S = 0.05
+
+
+class Impairment(NamedTuple):
+    """A fault of a node, or of the link from it to `peer`.
+
+    amount: seconds (delay, slow-sync, jump), a probability (reset), bytes per second (throttle) or a factor (drift).
+    """
+
+    kind: ImpairmentKind
+    node: int
+    peer: int = 0
+    amount: float = 1.0
+
+
+class Impairments(Links):
+    """The active impairments of a cluster, and its links with them applied."""
+
+    def __init__(self, rng: random.Random) -> None:
+        super().__init__()
+        self._rng = rng
+        self._by_fault: dict[int, Sequence[Impairment]] = {}
+        self._by_place: dict[tuple[str, int, int], list[tuple[int, float]]] = {}
+        self.hits = Counter[int]()
+
+    def set_fault(self, fault: int, impairments: Sequence[Impairment]) -> None:
+        """Replace the impairments of the fault with this number."""
+        for each in self._by_fault.pop(fault, ()):
+            if each.kind == "cut":
+                self.heal(each.node, each.peer)
+        for each in impairments:
+            if each.kind == "cut":
+                self.cut(each.node, each.peer)
+        if impairments:
+            self._by_fault[fault] = impairments
+        self._by_place = {}
+        for number, active in self._by_fault.items():
+            for each in active:
+                self._by_place.setdefault(each[:3], []).append((number, each.amount))
+
+    def amount(self, kind: ImpairmentKind, node: int, peer: int = 0) -> float:
+        """Return the strength of an impairment, 0 if it is not active."""
+        active = self._by_place.get((kind, node, peer))
+        return sum(amount for _, amount in active) if active else 0.0
+
+    def hit(self, kind: ImpairmentKind, node: int, peer: int = 0) -> float:
+        """Return `amount`, and count an affected operation."""
+        total = 0.0
+        for fault, amount in self._by_place.get((kind, node, peer), ()):
+            self.hits[fault] += 1
+            total += amount
+        return total
+
+    async def pass_through(self, source: int, target: int, size: int = 0) -> None:
+        """Delay a frame of `size` bytes as the link demands. Raises PeerGoneError when its connection breaks."""
+        if not self._by_place:
+            return
+        if (chance := self.amount("reset", source, target)) and self._rng.random() < chance:
+            self.hit("reset", source, target)
+            raise PeerGoneError(f"the connection from node {source} to node {target} was reset")
+        if delay_s := self.hit("delay", source, target):
+            await asyncio.sleep(delay_s)
+        if bytes_per_s := self.hit("throttle", source, target):
+            await asyncio.sleep(size / bytes_per_s)
+        if self.hit("cut", source, target):
+            await super().pass_through(source, target)
+
+
+class ImpairedClock:
+    """A node's wall clock, which can jump and drift; implements SystemClock."""
+
+    def __init__(self, clock: SystemClock, node: int, impairments: Impairments) -> None:
+        self._clock = clock
+        self._node = node
+        self._impairments = impairments
+        self._exact_ms = clock.shown_ms()
+
+    def shown_ms(self) -> int:
+        """Return the displayed time in ms since the epoch."""
+        now_ms, drift = self._clock.shown_ms(), self._impairments.hit("drift", self._node)
+        if not drift:
+            self._exact_ms = now_ms
+        return now_ms + round(drift * (now_ms - self._exact_ms) + 1000 * self._impairments.hit("jump", self._node))
+
+
+class ImpairedDisk:
+    """A node's disk, which can be slow, failing or full. Methods of Disk that are not defined here are passed on."""
+
+    def __init__(self, disk: Disk, node: int, impairments: Impairments) -> None:
+        self._disk = disk
+        self._node = node
+        self._impairments = impairments
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._disk, name)
+
+    def open(self, path: str, *, create: bool = False) -> "_ImpairedFile":
+        return _ImpairedFile(self._disk.open(path, create=create), self)
+
+    async def sync(self, files: Sequence["_ImpairedFile"]) -> None:
+        # Call the disk first: it must get the files before their owner can close them.
+        await self._disk.sync([each.file for each in files])
+        await self._impair_sync()
+
+    async def write_out(self, file: "_ImpairedFile") -> None:
+        await self._disk.write_out(file.file)
+
+    async def write_atomic(self, path: str, data: Buffer) -> None:
+        self.require_space(path)
+        await self._impair_sync()
+        await self._disk.write_atomic(path, data)
+
+    def free_bytes(self) -> int:
+        return 0 if self._impairments.hit("full", self._node) else self._disk.free_bytes()
+
+    def require_space(self, path: str) -> None:
+        """Raise OSError while the disk is full."""
+        if self._impairments.hit("full", self._node):
+            raise OSError(errno.ENOSPC, "No space left on device", path)
+
+    async def _impair_sync(self) -> None:
+        left_s = self._impairments.hit("slow-sync", self._node)
+        while left_s > 0 and self._impairments.amount("slow-sync", self._node):
+            await asyncio.sleep(min(left_s, HANG_POLL_S))
+            left_s -= HANG_POLL_S
+        if self._impairments.hit("failing-sync", self._node):
+            raise OSError(errno.EIO, "Input/output error")
+
+
+class _ImpairedFile:
+    def __init__(self, file: DiskFile, disk: ImpairedDisk) -> None:
+        self.file = file
+        self._disk = disk
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.file, name)
+
+    def append(self, data: Buffer) -> None:
+        self._disk.require_space(self.file.path)
+        self.file.append(data)

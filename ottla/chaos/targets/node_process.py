@@ -1,0 +1,70 @@
+"""A node that a chaos test has started: `python -m ottla.chaos.targets.node_process CONFIG NODE_ID`.
+
+Each line on standard input sets the impairments of a fault. Each line on standard output is a NodeProgress. The node
+ends when its input is closed, so that it does not outlive the test. `ottla server` has no such control.
+"""
+
+import asyncio
+import os
+import random
+import sys
+from pathlib import Path
+from typing import cast
+
+import msgspec
+
+from ottla.chaos.targets.impairments import ImpairedClock, ImpairedDisk, Impairment, Impairments
+from ottla.cluster.node.platform import HostPlatform, MountedDisk
+from ottla.cluster.node.process import run_node
+from ottla.cluster.peers.network import PeerNetwork
+from ottla.concurrency import run_until_first_ends
+from ottla.lab.links import LinkedNetwork
+
+REPORT_EVERY_S = 0.1
+
+
+class NodeProgress(msgspec.Struct):
+    """Tells the test whether the node has joined its cluster, and the new hits of each fault."""
+
+    has_joined: bool
+    hits: dict[int, int]
+
+
+class ImpairedPlatform(HostPlatform):
+    """This host, with the impairments that the test asks for."""
+
+    def __init__(self, node: int) -> None:
+        super().__init__()
+        self._node = node
+        self._impairments = Impairments(random.Random())
+        self.wall_clock = ImpairedClock(self.wall_clock, node, self._impairments)
+
+    def mount(self, log_dir: str) -> MountedDisk:
+        return cast("MountedDisk", ImpairedDisk(super().mount(log_dir), self._node, self._impairments))
+
+    def wired(self, network: PeerNetwork) -> PeerNetwork:
+        return LinkedNetwork(network, self._node, self._impairments)
+
+    async def supervise(self, serving: asyncio.Event) -> None:
+        """Exchange lines with the test."""
+        await run_until_first_ends(self._apply_commands(), self._report_progress(serving))
+
+    async def _apply_commands(self) -> None:
+        lines = asyncio.StreamReader()
+        await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
+        async for line in lines:
+            self._impairments.set_fault(*msgspec.json.decode(line, type=tuple[int, list[Impairment]]))
+        os._exit(1)
+
+    async def _report_progress(self, serving: asyncio.Event) -> None:
+        hits, has_joined = self._impairments.hits, False
+        while True:
+            if hits or has_joined != serving.is_set():
+                has_joined = serving.is_set()
+                print(msgspec.json.encode(NodeProgress(has_joined, dict(hits))).decode(), flush=True)
+                hits.clear()
+            await asyncio.sleep(REPORT_EVERY_S)
+
+
+if __name__ == "__main__":
+    run_node(Path(sys.argv[1]), (), ImpairedPlatform(int(sys.argv[2])))

@@ -1,0 +1,109 @@
+"""What a chaos test needs from a cluster. The interfaces after ChaosTarget are optional: each allows more faults."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, Protocol, runtime_checkable
+
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.targets.impairments import Impairment
+
+
+class PartitionLayout(NamedTuple):
+    """The metadata of a partition. leader: -1 for none."""
+
+    leader: int
+    epoch: int
+    isr: tuple[int, ...]
+    replicas: tuple[int, ...]
+
+
+class TargetAdmin(Protocol):
+    """Observes and administers a cluster. Every method raises ClientError if it gets no useful response in time."""
+
+    async def responds(self, node: int) -> bool:
+        """Return whether a node answers a request. Raises nothing."""
+        ...
+
+    async def layouts(self, node: int, topic: str) -> dict[int, PartitionLayout]:
+        """Return the partitions of a topic as one node knows them; none if it does not know the topic."""
+        ...
+
+    async def controller(self, node: int) -> tuple[int, int]:
+        """Ask a node for the leader of the metadata quorum (-1 for none) and its term."""
+        ...
+
+    async def coordinator(self, node: int, group: str) -> int:
+        """Ask a node for the coordinator of a group."""
+        ...
+
+    async def create_topic(self, topic: str, partitions: int, replicas: int, config: Mapping[str, str]) -> None: ...
+    async def delete_topic(self, topic: str) -> None: ...
+    async def delete_group(self, group: str) -> None: ...
+    async def reassign(self, topic: str, partition: int, replicas: Sequence[int]) -> None: ...
+
+
+class ChaosTarget(Protocol):
+    """A cluster under test.
+
+    grpc, kafka: bootstrap addresses, empty if the protocol is not available. actions: those that `perform` supports.
+    watches: the violations that `watch` records. All but `actions` may be unknown before `open`.
+    """
+
+    description: str
+    ids: tuple[int, ...]
+    grpc: str
+    kafka: str
+    admin: TargetAdmin
+    actions: frozenset[str]
+    watches: tuple[str, ...]
+
+    async def open(self) -> None:
+        """Start the cluster, or connect to it. Raises OttlaError."""
+        ...
+
+    async def close(self) -> None:
+        """Stop what `open` has started, even if it has failed."""
+        ...
+
+    async def perform(self, action: str, node: int) -> None:
+        """Do one of kill, stop, power-cut, start, pause, resume. Raises ChaosError."""
+        ...
+
+    def has_joined(self, node: int) -> bool:
+        """Return False if it is known that a node has not finished its start."""
+        ...
+
+    async def watch(self, recorder: HistoryRecorder) -> None:
+        """Record violations that clients cannot see. May run until cancelled."""
+        ...
+
+
+@runtime_checkable
+class OwnedTarget(Protocol):
+    """A cluster that the test has started, so that it controls the network, disks and clocks.
+
+    damaged: nodes whose disk has a fault. They may end by themselves, and may lack committed records.
+    """
+
+    damaged: set[int]
+
+    def impair(self, fault: int, impairments: Sequence[Impairment]) -> None:
+        """Set the impairments of the fault with this number. An empty list ends them."""
+        ...
+
+    def hits(self, fault: int) -> int:
+        """Return how many operations the impairments of a fault have affected."""
+        ...
+
+    def file_sizes(self, node: int) -> dict[str, int]:
+        """Return the files in the data directory of a stopped node."""
+        ...
+
+    async def read_data_file(self, node: int, path: str) -> bytes: ...
+
+    async def replace_data_file(self, node: int, path: str, content: bytes | None) -> None:
+        """Replace the content of a stopped node's file. None deletes the file."""
+        ...
+
+    async def erase_data(self, node: int) -> None:
+        """Give a stopped node an empty data directory."""
+        ...

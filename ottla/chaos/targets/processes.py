@@ -1,0 +1,164 @@
+"""A cluster of real processes on this machine, which the test starts and removes."""
+
+import asyncio
+import random
+import shutil
+import signal
+import sys
+import tempfile
+from asyncio.subprocess import PIPE, Process
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import aiofiles
+import msgspec
+
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.history import ViolationObserved
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.targets import node_process
+from ottla.chaos.targets.impairments import Impairment
+from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
+from ottla.chaos.targets.ports import TargetAdmin
+from ottla.local.cluster import STOP_TIMEOUT_S
+from ottla.local.layout import LocalNode, write_configs
+from ottla.local.ports import free_base_port
+from ottla.local.processes import last_lines
+
+SIGNALS = {"kill": signal.SIGKILL, "stop": signal.SIGTERM, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
+
+
+class ProcessTarget:
+    """Implements ChaosTarget and OwnedTarget."""
+
+    actions = frozenset({*SIGNALS, "start"})
+    watches: tuple[str, ...] = ("crash",)
+
+    def __init__(self, scenario: ChaosScenario, out: Path) -> None:
+        """out: holds the data while the test runs, and the logs of the nodes afterwards."""
+        self._scenario = scenario
+        self._out = out
+        self.description = f"{scenario.nodes} Ottla processes"
+        self.ids = tuple(range(1, scenario.nodes + 1))
+        self.grpc = self.kafka = ""
+        self._admin = KafkaTargetAdmin()
+        self.admin: TargetAdmin = self._admin
+        self.damaged: set[int] = set()
+        self._folder: Path | None = None
+        self._nodes: dict[int, LocalNode] = {}
+        self._processes: dict[int, Process] = {}
+        self._started: asyncio.Queue[tuple[int, Process]] = asyncio.Queue()
+        self._joined: set[Process] = set()
+        self._ending: set[Process] = set()
+        self._commands: dict[int, bytes] = {}
+        self._hits = Counter[int]()
+
+    async def open(self) -> None:
+        self._folder = Path(tempfile.mkdtemp(prefix="cluster-", dir=self._out))
+        port = free_base_port(len(self.ids), random.Random())
+        nodes = write_configs(self._folder, len(self.ids), port, self._scenario.node_config)
+        self._nodes = {each.node_id: each for each in nodes}
+        self._admin.addresses = {each.node_id: each.kafka for each in nodes}
+        self.grpc, self.kafka = ",".join(each.grpc for each in nodes), ",".join(each.kafka for each in nodes)
+        for node in self.ids:
+            await self._start_node(node)
+
+    async def close(self) -> None:
+        self._admin.disconnect()
+        for node, process in self._processes.items():
+            await self.perform("kill", node)
+            await process.communicate()
+            shutil.move(self._nodes[node].log, self._out / self._nodes[node].log.name)
+        if self._folder is not None:
+            await asyncio.to_thread(shutil.rmtree, self._folder)
+
+    async def perform(self, action: str, node: int) -> None:
+        process = self._processes[node]
+        if action == "start":
+            if process.returncode is not None:
+                await self._start_node(node)
+            return
+        with suppress(ProcessLookupError):
+            # `watch` reports a node that has ended by itself.
+            process.send_signal(SIGNALS[action])
+        if action in ("kill", "stop"):
+            self._ending.add(process)
+            try:
+                async with asyncio.timeout(STOP_TIMEOUT_S):
+                    await process.wait()
+            except TimeoutError:
+                raise ChaosError(f"node {node} has not stopped after {STOP_TIMEOUT_S:g} s; see its log") from None
+
+    async def _start_node(self, node: int) -> None:
+        command = sys.executable, "-m", node_process.__name__, str(self._nodes[node].config), str(node)
+        with self._nodes[node].log.open("ab") as log:
+            # Its own process group keeps Ctrl-C away. If the test is killed, the kernel ends a paused orphaned group.
+            process = await asyncio.create_subprocess_exec(
+                *command, stdin=PIPE, stdout=PIPE, stderr=log, process_group=0
+            )
+        self._processes[node] = process
+        _tell(process, b"".join(self._commands.values()))
+        self._started.put_nowait((node, process))
+
+    def has_joined(self, node: int) -> bool:
+        return self._processes[node] in self._joined
+
+    async def watch(self, recorder: HistoryRecorder) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                tasks.create_task(self._watch_process(*await self._started.get(), recorder))
+
+    async def _watch_process(self, node: int, process: Process, recorder: HistoryRecorder) -> None:
+        assert process.stdout is not None
+        async for line in process.stdout:
+            progress = msgspec.json.decode(line, type=node_process.NodeProgress)
+            self._hits.update(progress.hits)
+            if progress.has_joined:
+                self._joined.add(process)
+        self._joined.discard(process)
+        code = await process.wait()
+        if process not in self._ending and node not in self.damaged:
+            text = f"node {node} ended with code {code}: {last_lines(self._nodes[node], 1)}"
+            recorder.record(ViolationObserved(recorder.now(), "crash", text))
+        self._ending.discard(process)
+
+    def impair(self, fault: int, impairments: Sequence[Impairment]) -> None:
+        line = self._commands[fault] = msgspec.json.encode((fault, impairments)) + b"\n"
+        if not impairments:
+            del self._commands[fault]
+        for process in self._processes.values():
+            _tell(process, line)
+
+    def hits(self, fault: int) -> int:
+        return self._hits[fault]
+
+    def file_sizes(self, node: int) -> dict[str, int]:
+        root = self._data(node)
+        return {str(each.relative_to(root)): each.stat().st_size for each in sorted(root.rglob("*")) if each.is_file()}
+
+    async def read_data_file(self, node: int, path: str) -> bytes:
+        async with aiofiles.open(self._data(node) / path, "rb") as file:
+            return await file.read()
+
+    async def replace_data_file(self, node: int, path: str, content: bytes | None) -> None:
+        if content is None:
+            (self._data(node) / path).unlink()
+            return
+        async with aiofiles.open(self._data(node) / path, "wb") as file:
+            await file.write(content)
+
+    async def erase_data(self, node: int) -> None:
+        await asyncio.to_thread(shutil.rmtree, self._data(node))
+
+    def _data(self, node: int) -> Path:
+        # Not the setting log.dir: a scenario must not make the test delete a directory that it has not created.
+        return self._nodes[node].folder / f"node{node}"
+
+
+def _tell(process: Process, lines: bytes) -> None:
+    assert process.stdin is not None
+    if not process.stdin.is_closing():
+        process.stdin.write(lines)

@@ -1,0 +1,187 @@
+"""A cluster of real brokers in virtual time, on the simulated network and disks of `ottla.lab`."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import cast
+
+import msgspec
+
+from ottla.chaos.history import ViolationObserved
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.targets.impairments import ImpairedClock, ImpairedDisk, Impairment, Impairments
+from ottla.chaos.targets.ports import PartitionLayout, TargetAdmin
+from ottla.client.admin import Admin
+from ottla.client.channels import CHANNELS
+from ottla.client.cluster_view import ClusterView
+from ottla.client.errors import NoBrokerError
+from ottla.cluster.clocks.cluster_clock import SystemClock
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.settings.node_config import NodeConfig, load
+from ottla.errors import OttlaError
+from ottla.lab.invariants import ReplicaInvariants
+from ottla.lab.sim_channels import SimChannels
+from ottla.lab.sim_cluster import SimCluster, SimNode
+from ottla.local.layout import safe_defaults
+from ottla.storage.disk import Disk
+
+CHECK_EVERY_S = 0.1
+
+
+class _ImpairedCluster(SimCluster):
+    """A simulated cluster with the settings of a scenario and with impairments."""
+
+    def __init__(self, scenario: ChaosScenario, seed: int) -> None:
+        super().__init__(seed, scenario.nodes)
+        self.network.links = self.impairments = Impairments(self.stream("impairments"))
+        settings = {"offsets.topic.num.partitions": 2, **safe_defaults(self.size), **self.static}
+        assignments = [f"{key}={value}" for key, value in (settings | scenario.node_config).items()]
+        self._config = load(None, {}, assignments)
+
+    def config(self, node: SimNode) -> NodeConfig:
+        voters = super().config(node).controller_quorum_voters
+        return msgspec.structs.replace(self._config, node_id=node.node_id, controller_quorum_voters=voters)
+
+    def hardware(self, node: SimNode, disk: Disk) -> tuple[Disk, SystemClock]:
+        impaired = ImpairedDisk(disk, node.node_id, self.impairments)
+        return cast("Disk", impaired), ImpairedClock(node, node.node_id, self.impairments)
+
+
+class SimulatedTarget:
+    """Implements ChaosTarget and OwnedTarget. SDK clients that its task creates afterwards connect to it."""
+
+    actions = frozenset({"kill", "stop", "power-cut", "start", "pause", "resume"})
+    watches: tuple[str, ...] = ("crash", "invariant")
+
+    def __init__(self, scenario: ChaosScenario, seed: int) -> None:
+        self.cluster = _ImpairedCluster(scenario, seed)
+        CHANNELS.set(SimChannels(self.cluster))
+        self.description = f"{scenario.nodes} simulated Ottla nodes"
+        self.ids = tuple(self.cluster.ids)
+        self.grpc, self.kafka = ",".join(map(self.cluster.address, self.ids)), ""
+        self.admin: TargetAdmin = _SimulatedAdmin(self.cluster, Admin(self.grpc))
+        self.damaged: set[int] = set()
+        self._crashes: list[str] = []
+
+    async def open(self) -> None:
+        self.cluster.start_all()
+
+    async def close(self) -> None:
+        for node in self.ids:
+            await self.perform("kill", node)
+
+    async def perform(self, action: str, node: int) -> None:
+        self._collect_crashes()
+        machine = self.cluster.node(node)
+        match action:
+            case "kill":
+                await machine.kill()
+            case "stop":
+                await machine.leave()
+            case "power-cut":
+                await machine.cut_power()
+            case "pause":
+                self.cluster.pause(node)
+            case "resume":
+                self.cluster.resume(node)
+            case "start" if not machine.alive:
+                machine.start()
+
+    def has_joined(self, node: int) -> bool:
+        machine = self.cluster.node(node)
+        return machine.serves and machine.broker is not None and machine.broker.joiner.enrolled.is_set()
+
+    async def watch(self, recorder: HistoryRecorder) -> None:
+        invariants: ReplicaInvariants | None = ReplicaInvariants(self.cluster, self.damaged)
+        while True:
+            self._collect_crashes()
+            while self._crashes:
+                recorder.record(ViolationObserved(recorder.now(), "crash", self._crashes.pop(0)))
+            try:
+                if invariants is not None:
+                    invariants.check_roles()
+                    invariants.check_logs()
+            except AssertionError as error:
+                recorder.record(ViolationObserved(recorder.now(), "invariant", str(error)))
+                # Later violations would be consequences of this one.
+                invariants = None
+            await asyncio.sleep(CHECK_EVERY_S)
+
+    def _collect_crashes(self) -> None:
+        for node in self.cluster.nodes:
+            if (error := node.outcome()) is not None:
+                node.take_outcome()
+                while isinstance(error, BaseExceptionGroup):
+                    error = error.exceptions[0]
+                if node.node_id not in self.damaged or not isinstance(error, OttlaError | OSError):
+                    self._crashes.append(f"node {node.node_id} ended with {error!r}")
+
+    def impair(self, fault: int, impairments: Sequence[Impairment]) -> None:
+        self.cluster.impairments.set_fault(fault, impairments)
+
+    def hits(self, fault: int) -> int:
+        return self.cluster.impairments.hits[fault]
+
+    def file_sizes(self, node: int) -> dict[str, int]:
+        return {path: len(content) for path, content in self.cluster.node(node).disk.files().items()}
+
+    async def read_data_file(self, node: int, path: str) -> bytes:
+        return self.cluster.node(node).disk.read_file(path)
+
+    async def replace_data_file(self, node: int, path: str, content: bytes | None) -> None:
+        disk = self.cluster.node(node).disk
+        if content is None:
+            await disk.remove(path)
+        else:
+            disk.overwrite(path, content)
+
+    async def erase_data(self, node: int) -> None:
+        await self.cluster.node(node).lose_folder()
+
+
+class _SimulatedAdmin:
+    """Implements TargetAdmin. It reads the brokers' memory, because frequent requests would slow the simulation."""
+
+    def __init__(self, cluster: SimCluster, admin: Admin) -> None:
+        self._cluster = cluster
+        self._admin = admin
+
+    def _broker(self, node: int) -> Broker:
+        machine = self._cluster.node(node)
+        if machine.broker is None or not machine.alive or machine.is_paused:
+            raise NoBrokerError(f"node {node} does not respond")
+        return machine.broker
+
+    async def responds(self, node: int) -> bool:
+        # A real request, because it is the evidence of a fault.
+        try:
+            await ClusterView(self._cluster.address(node)).refresh([])
+        except NoBrokerError:
+            return False
+        return True
+
+    async def layouts(self, node: int, topic: str) -> dict[int, PartitionLayout]:
+        found = self._broker(node).image.topic(topic)
+        return {
+            number: PartitionLayout(each.leader, each.leader_epoch, each.isr, each.replicas)
+            for number, each in (found.partitions.items() if found else ())
+        }
+
+    async def controller(self, node: int) -> tuple[int, int]:
+        raft = self._broker(node).driver.node
+        return raft.leader_id or -1, raft.term
+
+    async def coordinator(self, node: int, group: str) -> int:
+        return await Admin(self._cluster.address(node)).coordinator(group)
+
+    async def create_topic(self, topic: str, partitions: int, replicas: int, config: Mapping[str, str]) -> None:
+        await self._admin.create_topic(topic, partitions=partitions, replication_factor=replicas, configs=config)
+
+    async def delete_topic(self, topic: str) -> None:
+        await self._admin.delete_topic(topic)
+
+    async def delete_group(self, group: str) -> None:
+        await self._admin.delete_group(group)
+
+    async def reassign(self, topic: str, partition: int, replicas: Sequence[int]) -> None:
+        await self._admin.reassign(topic, partition, replicas)

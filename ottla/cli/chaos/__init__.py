@@ -1,0 +1,1 @@
+"""`ottla chaos` and `ottla simulate`."""

@@ -1,0 +1,159 @@
+"""The options of `ottla chaos` and `ottla simulate`. Their work is imported on demand, because it loads a broker."""
+
+import os
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ottla.cli import common
+from ottla.errors import OttlaError
+
+if TYPE_CHECKING:
+    from ottla.chaos.scenario import ChaosScenario
+
+EPILOG = "Exit codes: 0 pass; 1 fail; 2 wrong usage; 3 inconclusive; 130 interrupted."
+RUNNING = "A cluster that is already running"
+
+app = typer.Typer(
+    no_args_is_help=True,
+    help="Inject faults into a cluster while clients work, and judge the result. Try `ottla chaos run failover`.",
+    epilog=EPILOG,
+)
+
+ScenarioName = Annotated[str, typer.Argument(help="A TOML file, or a name from `ottla chaos scenarios`.")]
+Minutes = Annotated[float | None, typer.Option(help="How long faults are injected. Default: as the scenario says.")]
+Seed = Annotated[int | None, typer.Option(help="Chooses the faults. Default: the scenario's, or a random one.")]
+NodeCount = Annotated[int | None, typer.Option(help="The size of a new cluster. Default: as the scenario says.")]
+OUT_HELP = "The directory for report.html, verdict.json and junit.xml."
+
+
+@contextmanager
+def _usage_errors() -> Iterator[None]:
+    """Exit with code 2 for an error that prevents a test, because 1 means that the cluster has failed it."""
+    try:
+        yield
+    except (OttlaError, OSError) as error:
+        if isinstance(error, BrokenPipeError):
+            raise
+        typer.echo(f"ottla: {error}", err=True)
+        raise typer.Exit(2) from None
+
+
+def _seeded(name: str, seed: int | None, minutes: float | None, nodes: int | None) -> "ChaosScenario":
+    from ottla.chaos.scenario_files import load_scenario
+
+    if seed is None and load_scenario(name).seed is None:
+        seed = random.Random().randrange(10**6)
+    return load_scenario(name, seed=seed, seconds=minutes and minutes * 60, nodes=nodes)
+
+
+@app.command(epilog=EPILOG)
+def run(
+    scenario: ScenarioName = "failover",
+    minutes: Minutes = None,
+    seed: Seed = None,
+    nodes: NodeCount = None,
+    out: Annotated[Path, typer.Option(help=f"{OUT_HELP} It also gets history.jsonl.")] = Path("chaos-report"),
+    folder: Annotated[
+        Path | None, typer.Option("--dir", help="The directory of an `ottla local` cluster.", rich_help_panel=RUNNING)
+    ] = None,
+    compose: Annotated[
+        str, typer.Option(help="The command for Ottla's compose project: 'docker compose'.", rich_help_panel=RUNNING)
+    ] = "",
+    bootstrap: Annotated[
+        str, typer.Option(help="Kafka addresses of any cluster, such as Apache Kafka.", rich_help_panel=RUNNING)
+    ] = "",
+    hook: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="ACTION=COMMAND",
+            help="With --bootstrap: the shell command for kill, start, pause, resume, stop or power-cut, as in "
+            "'kill=docker kill kafka-{node}'. {node} is the broker's id, {host} its host.",
+            rich_help_panel=RUNNING,
+        ),
+    ] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the faults.", rich_help_panel=RUNNING)] = False,
+    json: common.Json = False,
+) -> None:
+    """Run a scenario on real processes. By default, it starts a cluster of its own and removes it afterwards."""
+    from ottla.chaos.errors import ChaosError
+    from ottla.chaos.targets.hooks import HookTarget, compose_target, local_target
+    from ottla.chaos.targets.processes import ProcessTarget
+    from ottla.cli.chaos.real_run import confirm_faults, run_and_report
+
+    with _usage_errors():
+        if sum(map(bool, (folder, compose, bootstrap, nodes))) > 1 or (hook and not bootstrap):
+            raise ChaosError("choose one cluster: --nodes, --dir, --compose, or --bootstrap with --hook")
+        if find_spec("confluent_kafka") is None:
+            raise ChaosError("the Kafka clients of a test need confluent-kafka: pip install 'ottla[chaos]'")
+        chosen = _seeded(scenario, seed, minutes, nodes)
+        if bootstrap:
+            target = HookTarget(bootstrap, common.parse_assignments("--hook", hook or ()))
+        elif folder or compose:
+            target = local_target(folder) if folder else compose_target(compose)
+        else:
+            raise typer.Exit(run_and_report(chosen, ProcessTarget(chosen, out), out, json=json))
+        confirm_faults(chosen, target, yes=yes)
+        raise typer.Exit(run_and_report(chosen, target, out, json=json))
+
+
+@app.command(epilog=EPILOG)
+def check(
+    history: Annotated[Path, typer.Argument(help="A history.jsonl of `ottla chaos run`, or of your own clients.")],
+    out: Annotated[Path | None, typer.Option(help=OUT_HELP)] = None,
+    json: common.Json = False,
+) -> None:
+    """Judge a recorded history. docs/chaos.md describes its format."""
+    from ottla.chaos.history import decode_history
+    from ottla.cli.chaos.output import judge_and_report
+
+    with _usage_errors():
+        with history.open("rb") as lines, common.waiting("reading the history"):
+            found = decode_history(lines)
+        raise typer.Exit(judge_and_report(found, out, json=json))
+
+
+@app.command()
+def scenarios(
+    name: Annotated[str, typer.Argument(help="Print this scenario as TOML, to start your own from it.")] = "",
+    json: common.Json = False,
+) -> None:
+    """List the built-in scenarios, or print one."""
+    from ottla.chaos.scenario_files import BUILT_IN, load_scenario, scenario_text
+
+    with _usage_errors():
+        found = [load_scenario(each) for each in ([name] if name else BUILT_IN)]
+    if json:
+        common.print_json(found)
+    elif name:
+        typer.echo(scenario_text(found[0]), nl=False)
+    else:
+        common.print_table(("NAME", "DESCRIPTION"), [(each.name, each.description) for each in found])
+
+
+def simulate(
+    scenario: ScenarioName = "random",
+    seed: Seed = None,
+    seeds: Annotated[int, typer.Option(min=1, max=100_000, help="How many seeds to run, from --seed upwards.")] = 1,
+    jobs: Annotated[int, typer.Option(min=1, max=512, help="Processes that run seeds.")] = os.cpu_count() or 1,
+    minutes: Minutes = None,
+    nodes: NodeCount = None,
+    out: Annotated[Path | None, typer.Option(help=f"{OUT_HELP} They show the first seed that fails.")] = None,
+    state: Annotated[
+        Path | None, typer.Option(help="A file for finished seeds. With the same --seed, a run continues from it.")
+    ] = None,
+    shrink: Annotated[bool, typer.Option(help="Reduce a failing seed to the faults that matter.")] = True,
+    json: common.Json = False,
+) -> None:
+    """Run real brokers and clients in virtual time under faults, and judge the result. A seed replays exactly."""
+    from ottla.cli.chaos.seeds import report_seeds, run_seeds
+
+    with _usage_errors():
+        chosen = _seeded(scenario, seed, minutes, nodes)
+        results = run_seeds(chosen, seeds, jobs, state)
+        raise typer.Exit(report_seeds(scenario, chosen, results, out, shrink=shrink, json=json))

@@ -1,0 +1,77 @@
+"""`ottla chaos run`: asks for permission, runs the test, and ends its faults when it is interrupted."""
+
+import asyncio
+import gc
+import secrets
+import shlex
+import signal
+import sys
+from pathlib import Path
+
+import typer
+
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.plan import check_supported, plan_faults
+from ottla.chaos.history import History, RunAborted, encode_events
+from ottla.chaos.host import describe_host, observe_host
+from ottla.chaos.report.files import HISTORY, clear_reports
+from ottla.chaos.run import ChaosRun
+from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.targets.ports import ChaosTarget
+from ottla.cli.chaos.live import show_progress
+from ottla.cli.chaos.output import judge_and_report
+from ottla.concurrency import run_until_first_ends
+
+INTERRUPTED = 130
+
+
+def confirm_faults(scenario: ChaosScenario, target: ChaosTarget, *, yes: bool) -> None:
+    """Show the planned faults, and ask unless `yes`. Raises ChaosError if the user does not agree."""
+    plan = plan_faults(scenario, scenario.seed or 0)
+    check_supported(plan, target)
+    lines = [f"  at {each.at:5.0f} s or later: {each.kind} on {each.role} for {each.seconds:g} s" for each in plan]
+    typer.echo("\n".join([f"Planned faults on {target.description}:", *lines]), err=True)
+    typer.echo("The test uses its own topics and groups, but the faults affect every client of the cluster.", err=True)
+    if not (yes or (sys.stdin.isatty() and typer.confirm("Inject these faults?", err=True))):
+        raise ChaosError("no fault was injected: confirm at a terminal, or pass --yes")
+
+
+def run_and_report(scenario: ChaosScenario, target: ChaosTarget, out: Path, *, json: bool) -> int:
+    """Run a test, write its files to `out`, and return the exit code. Raises ChaosError, OSError."""
+    # A full garbage collection of the imported modules would show as a gap of all clients.
+    gc.freeze()
+    try:
+        history, is_interrupted = asyncio.run(_run(scenario, target, out))
+    finally:
+        gc.unfreeze()
+    (out / HISTORY).write_bytes(encode_events(history.events))
+    code = judge_and_report(history, out, json=json)
+    return INTERRUPTED if is_interrupted else code
+
+
+async def _run(scenario: ChaosScenario, target: ChaosTarget, out: Path) -> tuple[History, bool]:
+    run = ChaosRun(scenario, target, f"ottla-chaos-{secrets.token_hex(4)}")
+    clear_reports(out)
+    typer.echo(f"{scenario.name} on {target.description} for {scenario.seconds:g} s, seed {scenario.seed}", err=True)
+    seed = [] if any(each.startswith("--seed") for each in sys.argv) else ["--seed", str(scenario.seed)]
+    environment = {"command": shlex.join(["ottla", *sys.argv[1:], *seed])} | describe_host("confluent-kafka")
+    interrupted = asyncio.Event()
+    # The handlers stay, so that a second signal cannot leave a broker dead or paused.
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        asyncio.get_running_loop().add_signal_handler(number, interrupted.set)
+
+    async def wait_for_signal() -> None:
+        await interrupted.wait()
+        run.recorder.record(RunAborted(run.recorder.now(), "it was interrupted"))
+        typer.echo("interrupted: ending all faults", err=True)
+
+    await run_until_first_ends(
+        run.execute(environment),
+        wait_for_signal(),
+        show_progress(run),
+        observe_host(run.recorder),
+        run.recorder.write_continuously(out / HISTORY),
+    )
+    for each in run.leftovers:
+        typer.echo(f"ottla: {each}", err=True)
+    return History(run.recorder.events), interrupted.is_set()

@@ -1,0 +1,133 @@
+"""`ottla simulate`: runs seeds in several processes, and reports the first one that fails."""
+
+import hashlib
+import multiprocessing
+import shlex
+import signal
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+
+import msgspec
+import typer
+from msgspec.structs import replace
+
+from ottla.chaos.checkers.verdict import EXIT_CODES
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.history import History, encode_events
+from ottla.chaos.host import describe_host
+from ottla.chaos.report.files import HISTORY, PAGE, write_reports
+from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
+from ottla.cli import common
+
+LISTED_MAX = 20
+
+
+class SeedResult(msgspec.Struct):
+    """The verdict of one seed. key: identifies its scenario and versions. anomaly: the gravest one, if any."""
+
+    seed: int
+    result: str
+    explanation: str
+    anomaly: str
+    faults: int
+    virtual_seconds: float
+    cpu_seconds: float
+    trace: str
+    key: str
+
+
+def run_seeds(scenario: ChaosScenario, count: int, jobs: int, state: Path | None) -> list[SeedResult]:
+    """Return the results of `count` seeds from the scenario's on. state: a file with the finished ones."""
+    key, first = _key(scenario), scenario.seed or 0
+    results = {each.seed: each for each in _read_state(state) if each.key == key}
+    missing = [replace(scenario, seed=seed) for seed in range(first, first + count) if seed not in results]
+    with common.progress_bar(f"seeds {first} to {first + count - 1}", len(missing)) as advance:
+        for result in _run_all(missing, min(jobs, len(missing))):
+            results[result.seed] = result
+            if state is not None:
+                with state.open("ab") as file:
+                    file.write(msgspec.json.encode(result) + b"\n")
+            advance(1)
+    return [results[seed] for seed in range(first, first + count)]
+
+
+def _key(scenario: ChaosScenario) -> str:
+    return hashlib.sha256(msgspec.json.encode((replace(scenario, seed=None), describe_host()))).hexdigest()[:16]
+
+
+def _read_state(state: Path | None) -> list[SeedResult]:
+    try:
+        return msgspec.json.Decoder(SeedResult).decode_lines(state.read_bytes()) if state and state.exists() else []
+    except msgspec.DecodeError as error:
+        raise ChaosError(f"--state {state} is not a file of finished seeds ({error}): name a new file") from None
+
+
+def _run_all(scenarios: Sequence[ChaosScenario], jobs: int) -> Iterator[SeedResult]:
+    if jobs <= 1:
+        yield from map(_run_seed, scenarios)
+        return
+    spawn = multiprocessing.get_context("spawn")
+    pool = ProcessPoolExecutor(jobs, spawn, signal.signal, (signal.SIGINT, signal.SIG_DFL))
+    try:
+        yield from pool.map(_run_seed, scenarios)
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+
+def _run_seed(scenario: ChaosScenario) -> SeedResult:
+    began_s = time.process_time()
+    verdict, history, trace, _ = simulate_scenario(scenario)
+    return SeedResult(
+        seed=scenario.seed or 0,
+        result=verdict.result,
+        explanation=verdict.explanation,
+        anomaly=verdict.anomalies[0].name if verdict.anomalies else "",
+        faults=len(verdict.faults),
+        virtual_seconds=history.end,
+        cpu_seconds=time.process_time() - began_s,
+        trace=trace,
+        key=_key(scenario),
+    )
+
+
+def report_seeds(
+    name: str, scenario: ChaosScenario, results: Sequence[SeedResult], out: Path | None, *, shrink: bool, json: bool
+) -> int:
+    """Print the results, and return the exit code. name: the scenario as the user has named it."""
+    bad = sorted((each for each in results if each.result != "pass"), key=lambda each: each.result != "fail")
+    worst = bad[0] if bad else results[0]
+    scenario = replace(scenario, seed=worst.seed)
+    options = f"--seed {worst.seed} --minutes {scenario.seconds / 60} --nodes {scenario.nodes}"
+    command, test = f"ottla simulate {shlex.quote(name)} {options}", ""
+    if not json:
+        for each in results if len(results) == 1 else bad[:LISTED_MAX]:
+            typer.echo(f"seed {each.seed}: {each.explanation}")
+        virtual_s, cpu_s = sum(each.virtual_seconds for each in results), sum(each.cpu_seconds for each in results)
+        typer.echo(
+            f"{worst.result.upper()}: {len(results) - len(bad):,} of {len(results):,} seeds passed, with "
+            f"{sum(each.faults for each in results):,} faults in {virtual_s / 60:,.0f} min of cluster time "
+            f"({virtual_s / cpu_s:.0f} times real time per core)."
+        )
+    lines = [f"Replay: {command}"] if bad else []
+    if out is not None:
+        _write_files(scenario, command, out)
+        lines.append(f"Report of seed {worst.seed}: {out / PAGE}")
+    if shrink and worst.anomaly:
+        with common.waiting(f"reducing seed {worst.seed} to the faults that matter"):
+            test = regression_test(shrink_scenario(scenario, worst.anomaly))
+        lines.append(f"\n{test}")
+    common.report(json, {"result": worst.result, "seeds": results, "test": test}, *lines)
+    return EXIT_CODES[worst.result]
+
+
+def _write_files(scenario: ChaosScenario, command: str, out: Path) -> None:
+    with common.waiting(f"writing the report of seed {scenario.seed}"):
+        verdict, history, trace, log = simulate_scenario(scenario)
+        run = replace(history.run, environment={"command": command, "trace": trace} | describe_host())
+        history = History([run, *(each for each in history.events if each is not history.run)])
+        write_reports(out, history, verdict)
+        (out / HISTORY).write_bytes(encode_events(history.events))
+        (out / "nodes.log").write_text("\n".join(log) + "\n", encoding="utf-8")

@@ -1,0 +1,127 @@
+"""Each checker finds its anomaly in a hand-written history, and accepts the legal histories that resemble it."""
+
+from typing import Any
+
+import pytest
+
+from ottla.chaos.checkers.anomaly import CHECKS
+from ottla.chaos.checkers.verdict import judge_history
+from ottla.chaos.history import (
+    AssignOp,
+    ClientStarted,
+    CommitOp,
+    FaultInjected,
+    History,
+    HistoryEvent,
+    HostObserved,
+    OpStatus,
+    RegisterOp,
+    RunAborted,
+    RunStarted,
+    ViolationObserved,
+    decode_history,
+    encode_events,
+)
+from ottla.chaos.scenario import ChaosScenario, FaultRule, Guarantees
+from tests.ottla.chaos.histories import GOOD, SENDS, final, poll, send
+
+
+def commit(time: float, client: str, offset: int, status: OpStatus = "ok") -> CommitOp:
+    return CommitOp(time + 0.1, time, client, {0: offset}, status)
+
+
+def kill(start: float, end: float, evidence: str = "no response") -> FaultInjected:
+    return FaultInjected(end, start, "kill", "any", (1,), evidence)
+
+
+def slow_ack(**limits: Any) -> list[HistoryEvent]:
+    """The second record waits from 2 s to 12 s."""
+    run = RunStarted(0, ChaosScenario(guarantees=Guarantees(**limits)), "", ())
+    return [run, send(1, "0a"), send(2, "1b", took=10), *final("0a 1b")]
+
+
+MEMBERS = [ClientStarted(0, each, reads=True, group="g") for each in "xy"]
+HANDOVER = [*GOOD, *MEMBERS, AssignOp(0, "x", (0,)), poll(4, "0a 1b", "x"), AssignOp(10, "y", (0,))]
+WRITES = [RegisterOp(2, 1, "x", "r", "write", 1, "ok"), RegisterOp(5, 3, "x", "r", "write", 2, "ok")]
+
+BAD: list[tuple[str, list[HistoryEvent]]] = [
+    ("lost-write", [*SENDS, *final("0a 1b")]),
+    ("lost-write", [*GOOD, send(4, "3d", "info"), poll(5, "3d")]),
+    ("lost-write", [*SENDS, poll(4, "1b 2c")]),
+    ("duplicate", [*SENDS, *final("0a 1b 2c 3c")]),
+    ("inconsistent-offsets", [*SENDS, send(4, "3d", "info"), poll(5, "0a 1b 2c"), poll(5, "2d", "other")]),
+    ("G1a", [*SENDS, send(4, "3d", "fail"), *final("0a 1b 2c 3d")]),
+    ("unexpected-read", [*SENDS, *final("0a 1b 2c 3?")]),
+    ("nonmonotonic-send", [send(1, "1a"), send(2, "0b"), *final("0b 1a")]),
+    ("poll-skip", [*GOOD, poll(4, "0a"), poll(5, "2c")]),
+    ("int-poll-skip", [*GOOD, poll(4, "0a 2c")]),
+    ("nonmonotonic-poll", [*GOOD, poll(4, "0a 1b"), poll(5, "1b")]),
+    ("int-nonmonotonic-poll", [*GOOD, poll(4, "1b 0a")]),
+    ("unseen", HANDOVER),
+    ("lost-commit", [*HANDOVER, commit(5, "x", 2), poll(11, "1b 2c", "y")]),
+    ("overlapping-owners", [*HANDOVER, poll(11, "2c", "y"), commit(12, "y", 3), commit(13, "x", 2)]),
+    ("nonlinearizable", [*GOOD, *WRITES, RegisterOp(7, 6, "y", "r", "read", 1, "ok")]),
+    ("crash", [*GOOD, ViolationObserved(1, "crash", "")]),
+    ("invariant", [*GOOD, ViolationObserved(1, "invariant", "")]),
+    ("no-recovery", [*GOOD, ViolationObserved(1, "no-recovery", "")]),
+    ("slow-recovery", [*slow_ack(recovery_seconds=5), kill(2, 4)]),
+    ("downtime", [*slow_ack(downtime_seconds=5), kill(2, 11)]),
+    ("availability", slow_ack(availability=0.5)),
+]
+LEGAL: dict[str, list[HistoryEvent]] = {
+    "an uncertain send is missing": [*GOOD, send(4, "3d", "info")],
+    "an uncertain send is read": [*SENDS, send(4, "3d", "info"), *final("0a 1b 2c 3d")],
+    "a duplicate without idempotence": [ClientStarted(0, "p", idempotent=False), *SENDS, *final("0a 1b 2c 3c")],
+    "a gap in the offsets": [send(1, "0a"), send(2, "5b"), *final("0a 5b")],
+    "reading again after a rebalance": [*HANDOVER, AssignOp(12, "x", (0,)), poll(13, "0a 1b 2c", "x")],
+    "a late commit": [*HANDOVER, commit(5, "x", 1, "info"), commit(6, "x", 2), poll(11, "1b 2c", "y")],
+    "a fenced owner": [*HANDOVER, poll(11, "2c", "y"), commit(12, "y", 3), commit(13, "x", 2, "info")],
+    "a read during a write": [*GOOD, *WRITES, RegisterOp(7, 4, "y", "r", "read", 1, "ok")],
+    "downtime while a fault lasts": [*slow_ack(recovery_seconds=5), kill(2, 11)],
+}
+INCONCLUSIVE: dict[str, list[HistoryEvent]] = {
+    "No record was sent": [],
+    "not read at the end": [*SENDS],
+    "no observable effect": [*GOOD, kill(1, 2, "")],
+    "No fault was injected": [*GOOD, RunStarted(0, ChaosScenario(faults=(FaultRule(("kill",)),)), "", ())],
+    "Partition 1 never served p": [*GOOD, send(4, "0d", "info", partition=1)],
+    "not completed": [*GOOD, RunAborted(5, "a hook has failed")],
+    "overloaded": [*slow_ack(downtime_seconds=5), HostObserved(11, 8.0, 1.0)],
+}
+
+
+@pytest.mark.parametrize(("name", "events"), BAD, ids=[name for name, _ in BAD])
+def test_an_anomaly_is_found_under_its_name(name: str, events: list[HistoryEvent]) -> None:
+    verdict = judge_history(decode_history(encode_events(events).splitlines()))
+    assert verdict.result == "fail"
+    assert {each.name for each in verdict.anomalies} == {name}
+
+
+def test_every_check_has_a_bad_history() -> None:
+    assert {name for name, _ in BAD} == CHECKS.keys()
+
+
+@pytest.mark.parametrize("name", LEGAL)
+def test_a_legal_history_passes(name: str) -> None:
+    verdict = judge_history(History(LEGAL[name]))
+    assert verdict.result == "pass", verdict.explanation
+
+
+@pytest.mark.parametrize("reason", INCONCLUSIVE)
+def test_a_history_that_proves_nothing_is_inconclusive(reason: str) -> None:
+    verdict = judge_history(History(INCONCLUSIVE[reason]))
+    assert verdict.result == "inconclusive"
+    assert reason in verdict.explanation
+
+
+def test_an_overloaded_host_does_not_excuse_a_lost_record() -> None:
+    assert judge_history(History([*SENDS, *final("0a"), HostObserved(2, 8.0, 9.0)])).result == "fail"
+
+
+def test_downtime_is_measured_for_each_partition_and_attributed_to_its_fault() -> None:
+    """Sends that fail at once do not end a gap."""
+    failing = [send(time, f"0x{time}", "fail", partition=1) for time in (1.5, 2.5)]
+    faults = [kill(0.1, 0.2), kill(1.4, 2), kill(3, 4)]
+    verdict = judge_history(History([*SENDS, *failing, send(3, "0y", took=0.5, partition=1), *faults]))
+    gaps = [(gap.partition, gap.start, gap.end, gap.fault) for each in verdict.downtime for gap in each.gaps]
+    assert gaps == [(1, 1.5, 3.5, faults[1])]

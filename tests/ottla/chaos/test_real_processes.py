@@ -1,0 +1,97 @@
+"""`ottla chaos run` on a cluster that it starts, and on one that it must leave as it has found it."""
+
+import asyncio
+import json
+import random
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ottla.local import processes
+from ottla.local.cluster import LocalCluster
+from ottla.local.ports import free_base_port
+from ottla.sync import Admin
+from tests.timeouts import LIMIT_S
+
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
+
+
+def command(out: Path, kind: str, seconds: float, *options: str, workload: str = "") -> list[str]:
+    """Return the command for a test with one fault on a leader."""
+    (out / "test.toml").write_text(
+        f"seconds = 8\n[workload]\nrate = 15\n{workload}\n"
+        f"[[faults]]\nkinds = ['{kind}']\nroles = ['leader']\nseconds = {seconds}\nat = 0\n"
+    )
+    return [sys.executable, "-m", "ottla", "chaos", "run", f"{out}/test.toml", "--out", str(out), "--json", *options]
+
+
+def verdict_of(arguments: list[str], code: int) -> Any:
+    done = subprocess.run(arguments, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
+    assert done.returncode == code, done.stderr + done.stdout[:2000]
+    return json.loads(done.stdout or "null")
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    made = LocalCluster.init(tmp_path_factory.mktemp("cluster"), base_port=free_base_port(3, random.Random()))
+    try:
+        asyncio.run(made.up())
+        yield made
+    finally:
+        made.down()
+
+
+def test_every_kind_of_client_survives_a_killed_leader(tmp_path: Path) -> None:
+    workload = (
+        "producers = ['grpc', 'kafka-plain', 'publish']\noffset_clients = 2\n"
+        "groups = [['grpc', 'kafka', 'kafka-848'], ['consume'], ['pull']]"
+    )
+    verdict = verdict_of(command(tmp_path, "kill", 1, workload=workload), 0)
+    assert len(verdict["downtime"]) == 8 * 3
+    assert not list(tmp_path.glob("cluster-*"))
+
+
+def test_records_that_an_isolated_leader_acknowledges_alone_are_found_lost(tmp_path: Path) -> None:
+    verdict = verdict_of(command(tmp_path, "isolate", 8, workload="partitions = 1\nproducers = ['grpc-acks-1']"), 1)
+    assert verdict["checks"]["lost-write"] > 0
+
+
+def test_a_running_cluster_gets_no_fault_without_consent(cluster: LocalCluster, tmp_path: Path) -> None:
+    before = list(map(processes.pid, cluster.nodes))
+    assert verdict_of(command(tmp_path, "kill", 1, "--dir", str(cluster.folder)), 2) is None
+    assert list(map(processes.pid, cluster.nodes)) == before
+
+
+@pytest.mark.parametrize(("hook", "reason"), [("true", "no observable effect"), ("exit 7", "ended with code 7")])
+def test_a_hook_that_does_not_work_makes_the_test_inconclusive(
+    hook: str, reason: str, cluster: LocalCluster, tmp_path: Path
+) -> None:
+    hooks = f"--hook=kill={hook}", f"--hook=start=touch {tmp_path}/started-{{node}}"
+    verdict = verdict_of(command(tmp_path, "kill", 1, "--bootstrap", cluster.nodes[0].kafka, *hooks, "--yes"), 3)
+    assert reason in verdict["explanation"]
+    assert (tmp_path / f"started-{verdict['faults'][0]['nodes'][0]}").exists()
+
+
+def test_an_interrupted_test_ends_its_fault_and_removes_its_topic(cluster: LocalCluster, tmp_path: Path) -> None:
+    def states() -> set[processes.ProcessState]:
+        return set(map(processes.state, cluster.nodes))
+
+    with subprocess.Popen(command(tmp_path, "pause", 3600, "--dir", str(cluster.folder), "--yes")) as test:
+        try:
+            deadline_s = time.monotonic() + LIMIT_S
+            while processes.ProcessState.PAUSED not in states():
+                assert time.monotonic() < deadline_s
+                time.sleep(0.05)
+        finally:
+            test.send_signal(signal.SIGINT)
+        assert test.wait(2 * LIMIT_S) == 130
+    assert states() == {processes.ProcessState.RUNNING}
+    assert json.loads((tmp_path / "verdict.json").read_bytes())["result"] == "inconclusive"
+    with Admin(cluster.bootstrap) as admin:
+        assert [each.name for each in admin.topics() if not each.internal] == []

@@ -1,0 +1,56 @@
+"""Scenario files, the plans that they lead to, and their documentation."""
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from ottla.chaos.checkers.anomaly import CHECKS
+from ottla.chaos.checkers.verdict import judge_history
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.hardware import links_of
+from ottla.chaos.faults.kinds import KINDS
+from ottla.chaos.faults.plan import plan_faults
+from ottla.chaos.history import decode_history
+from ottla.chaos.scenario import ChaosScenario, FaultRule, Guarantees, Workload
+from ottla.chaos.scenario_files import BUILT_IN, load_scenario, parse_scenario, scenario_text
+from tests.tracked import ROOT
+
+
+@pytest.mark.parametrize("name", BUILT_IN)
+def test_a_plan_can_be_written_as_a_scenario_with_the_same_plan(name: str) -> None:
+    scenario = load_scenario(name)
+    plan = plan_faults(scenario, 1)
+    fixed = replace(scenario, faults=tuple(each.as_rule() for each in plan))
+    assert parse_scenario(scenario_text(fixed)) == fixed
+    assert plan_faults(fixed, 2) == plan != plan_faults(scenario, 2)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("minutes = 3", "unknown field `minutes`"),
+        ("seconds = nan", "seconds"),
+        ("seconds = 86400", "lower the rate"),
+        ("[[faults]]\nkinds = ['kil']", "use one of kill,"),
+        ("[[faults]]\nkinds = ['kill']\nroles = ['leader:3']", "partition below 3"),
+        ("[[faults]]\nkinds = ['lose-data']\nroles = ['all']", "another role"),
+    ],
+)
+def test_an_invalid_scenario_is_refused_with_the_reason(text: str, message: str) -> None:
+    with pytest.raises(ChaosError, match=message):
+        plan_faults(parse_scenario(text), 0)
+
+
+def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
+    assert {a * 10 + b for a, b in links_of("bridge", 1, [2, 3, 4, 5]) if a < b} == {24, 25, 34, 35}
+    assert {a * 10 + b for a, b in links_of("minority", 1, [2, 3, 4, 5]) if a < b} == {13, 14, 15, 23, 24, 25}
+
+
+def test_the_documentation_is_complete_and_its_examples_work() -> None:
+    page = (ROOT / "docs" / "chaos.md").read_text(encoding="utf-8")
+    keys = [key for each in (ChaosScenario, Workload, FaultRule, Guarantees) for key in each.__struct_fields__]
+    assert [each for each in (*KINDS, *CHECKS, *keys) if not re.search(rf"[`\[\n]{each}[`\] ]", page)] == []
+    blocks = dict(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL))
+    assert plan_faults(parse_scenario(blocks["toml"]), 0)
+    assert judge_history(decode_history(blocks["json"].encode().splitlines())).checks["lost-write"] == 1

@@ -1,0 +1,71 @@
+"""Chaos tests in the simulator."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from typer.testing import CliRunner
+
+from ottla.chaos.faults.kinds import KINDS
+from ottla.chaos.scenario import ChaosScenario, FaultRule, Workload
+from ottla.chaos.scenario_files import load_scenario, parse_scenario, scenario_text
+from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
+from ottla.cli.main import app
+from tests.soak import histories
+
+pytestmark = pytest.mark.extended
+
+LIGHT = Workload(partitions=1, rate=4, producers=("grpc",), consumers=(), groups=(("grpc",),))
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
+    for role in ("leader", "follower", "controller", "coordinator"):
+        rule = FaultRule((kind,), (role,), at=0.5)
+        verdict = simulate_scenario(ChaosScenario(seed=len(role), seconds=3, workload=LIGHT, faults=(rule,))).verdict
+        assert verdict.result == "pass", verdict.explanation
+        assert [each.kind for each in verdict.faults] == [kind]
+
+
+@pytest.mark.parametrize("seed", range(histories(20)))
+def test_all_guarantees_hold_under_random_faults(seed: int) -> None:
+    verdict = simulate_scenario(load_scenario("random", seed=seed, nodes=5 if seed % 4 == 3 else 3)).verdict
+    assert verdict.result == "pass", verdict.explanation
+
+
+@pytest.mark.integration
+def test_a_seed_has_the_same_trace_in_every_process() -> None:
+    def traces(hash_seed: str, jobs: int) -> list[str]:
+        options = f"-m ottla simulate --seed 0 --seeds {histories(4)} --minutes 0.4 --jobs {jobs} --json".split()
+        output = subprocess.check_output([sys.executable, *options], env=os.environ | {"PYTHONHASHSEED": hash_seed})
+        return [each["trace"] for each in json.loads(output)["seeds"]]
+
+    first = traces("1", 1)
+    assert traces("2", 2) == first
+    assert len(set(first)) == histories(4)
+
+
+def test_a_failing_seed_is_reduced_to_a_test_with_the_fault_that_matters() -> None:
+    kinds = ("clock-jump", "topic-churn", "isolate", "clock-drift")
+    rules = tuple(FaultRule((kind,), ("leader",), 3, at=3 * number) for number, kind in enumerate(kinds))
+    workload = Workload(partitions=1, rate=5, producers=("grpc-acks-1",), consumers=(), groups=())
+    scenario = ChaosScenario(seed=1, seconds=14, workload=workload, faults=rules)
+    pasted: dict[str, Any] = {}
+    exec(regression_test(shrink_scenario(scenario, "lost-write")), pasted)
+    assert [each.kinds for each in parse_scenario(pasted["SCENARIO"]).faults] == [("isolate",)]
+    with pytest.raises(AssertionError, match="lost-write"):
+        pasted["test_seed_1"]()
+
+
+def test_a_run_continues_with_the_seeds_that_are_not_finished(tmp_path: Path) -> None:
+    file, state = tmp_path / "short.toml", tmp_path / "state"
+    file.write_text(scenario_text(ChaosScenario(seed=5, seconds=1, workload=LIGHT)))
+    for options in ("--seeds 1", "--seeds 2", f"--minutes 0.02 --out {tmp_path}"):
+        result = CliRunner().invoke(app, f"simulate {file} --jobs 1 --state {state} {options}")
+        assert result.exit_code == 0, result.output
+    assert [json.loads(each)["seed"] for each in state.read_text().splitlines()] == [5, 6, 5]
+    assert CliRunner().invoke(app, f"chaos check {tmp_path}/history.jsonl").exit_code == 0
