@@ -96,6 +96,11 @@ class SimLoop(asyncio.BaseEventLoop):
             if not self._ready.held:
                 self._ready = deque(self._ready)
 
+    def resume_all(self) -> None:
+        """Resume every paused node."""
+        while isinstance(self._ready, PausableCallbacks):
+            self.resume(min(self._ready.held))
+
     def call_at(  # type: ignore[override]  # typeshed wants to know the arguments
         self, when: float, callback: Any, *args: Any, context: Any = None
     ) -> asyncio.TimerHandle:
@@ -132,6 +137,10 @@ def simulate(work: Coroutine[Any, Any, T]) -> T:
     loop, context = SimLoop(), copy_context()
     context.run(IS_SIMULATED.set, True)
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
-        result = runner.run(work, context=context)
+        try:
+            result = runner.run(work, context=context)
+        finally:
+            # The runner cancels the remaining tasks and waits for them.
+            loop.resume_all()
     assert not loop.errors, f"unhandled: {loop.errors[0]}"
     return result

@@ -7,12 +7,11 @@ import pytest
 
 from ottla.lab.faults import Cut, Fault, FullDisk, Isolate, Kill, Pause, PowerCut, Slow, in_sync
 from ottla.lab.loop import simulate
-from ottla.lab.nodes import FaultUnavailableError
 from ottla.lab.schedules import leader_id
 from ottla.lab.sim_cluster import SimCluster
 from tests.simulation.one_partition import start
 
-REPLACED = {"Kill": Kill, "Isolate": Isolate}
+REPLACED = {"Kill": Kill, "Isolate": Isolate, "Pause": Pause}
 FAULTS: dict[str, Callable[[SimCluster, int], Fault]] = {
     **REPLACED,
     "PowerCut": PowerCut,
@@ -72,9 +71,10 @@ def test_two_cuts_of_one_way_are_healed_one_by_one() -> None:
     with_leader(inject_faults)
 
 
-def test_a_simulated_node_cannot_be_paused() -> None:
+def test_a_simulation_that_fails_during_a_pause_reports_its_own_error() -> None:
     async def inject_faults(cluster: SimCluster, leader: int) -> None:
-        with pytest.raises(FaultUnavailableError, match=r"Embedded"):
-            await Pause(cluster, leader).inject()
+        await Pause(cluster, leader).inject()
+        raise LookupError
 
-    with_leader(inject_faults)
+    with pytest.raises(LookupError):
+        with_leader(inject_faults)
