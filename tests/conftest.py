@@ -1,6 +1,7 @@
 """What holds for all tests: hypothesis' settings, and how `.ci/run` avoids to run a test twice."""
 
-from collections.abc import Sequence
+import gc
+from collections.abc import Generator, Sequence
 from pathlib import Path
 
 import pytest
@@ -37,6 +38,17 @@ class _Passed:
 
     def pytest_sessionfinish(self) -> None:
         self._file.write_text("\n".join(self._names), encoding="utf-8")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the garbage collector away from the imported modules and the tests, which live until the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
