@@ -47,7 +47,9 @@ class LogMaintenance:
             if facts != self._saved:
                 await log_checkpoint.save(log.disk, log.folder, facts)
                 self._saved = facts
-            await _remove_void(log)
+            # After another truncation, a void segment's name may be the only record of where the log starts.
+            if log.cuts == cuts:
+                await _remove_void(log)
         except OSError as error:
             raise log.failed("maintain", error) from error
 

@@ -58,6 +58,7 @@ class Backoff:
         self._now_s = asyncio.get_running_loop().time
         self._timeout_s = timeout_s
         self._deadline_s = self._now_s() + timeout_s
+        self._has_begun = False
         self._attempt_s = attempt_s
         self._retry_on = retry_on
         self._max_pause_s = max_pause_s
@@ -80,7 +81,9 @@ class Backoff:
         if self.failure is not None:
             await asyncio.sleep(self._pause_s)
             self._pause_s = min(GROWTH * self._pause_s, self._max_pause_s)
-        left_s = self._deadline_s - self._now_s()
+        # A busy host may use up a short timeout before the first attempt, which callers rely on.
+        left_s = self._deadline_s - self._now_s() if self._has_begun else self._timeout_s
+        self._has_begun = True
         if left_s <= 0:
             raise StopAsyncIteration
         self.failure = None

@@ -15,6 +15,7 @@ from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 from ottla.client.errors import ClientError
 from ottla.errors import ErrorCode, OttlaError
 from ottla.retries import topic_names
+from ottla.storage.background import to_the_end
 
 START_TIMEOUT_S = 90.0
 REPLICAS = 3
@@ -56,10 +57,13 @@ class ChaosRun:
         except* OttlaError as errors:
             recorder.record(RunAborted(recorder.now(), str(errors.exceptions[0])))
         finally:
-            self.phase = "cleaning up"
-            if self._has_topic and not isinstance(target, OwnedTarget):
-                await self._delete_topics_and_groups()
-            await target.close()
+            await to_the_end(asyncio.get_running_loop().create_task(self._clean_up()))
+
+    async def _clean_up(self) -> None:
+        self.phase = "cleaning up"
+        if self._has_topic and not isinstance(self._target, OwnedTarget):
+            await self._delete_topics_and_groups()
+        await self._target.close()
 
     async def _run_phases(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -69,7 +73,8 @@ class ChaosRun:
             await self.clients.start_clients(tasks, START_TIMEOUT_S)
             self.phase, self.ready_at = "injecting faults", self.recorder.now()
             self.recorder.record(ClientsReady(self.ready_at))
-            await Nemesis(self.scenario, self._target, self.observer, self.recorder).inject_faults(self._plan)
+            if not await Nemesis(self.scenario, self._target, self.observer, self.recorder).inject_faults(self._plan):
+                raise ChaosError("the state of the nodes is unknown, so the log was not read")
             self.phase = "reading the log"
             await self.clients.finish_clients(self.scenario.guarantees.recovery_seconds)
             for task in watching:
@@ -79,8 +84,9 @@ class ChaosRun:
         await self._require_health()
         workload, replicas = self.scenario.workload, min(REPLICAS, len(self._target.ids))
         config = {"min.insync.replicas": str(replicas // 2 + 1)} | workload.topic_config
+        self._has_topic = True
         await self._target.admin.create_topic(self._topic, workload.partitions, replicas, config)
-        self._has_topic = self.observer.expects_topic = True
+        self.observer.expects_topic = True
         await self._require_health()
 
     async def _require_health(self) -> None:

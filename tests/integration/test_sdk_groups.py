@@ -214,7 +214,7 @@ def test_a_static_member_comes_back_to_its_partitions_and_fences_its_double(clus
         async with other.running():
             first = Member(cluster.bootstrap, group, [topic], group_instance_id="one")
             async with first.running():
-                await until(lambda: len(first.partitions) == 2, "both have two")
+                await until(lambda: len(first.partitions) == len(other.partitions) == 2, "both have two")
                 had = first.partitions
             told = len(other.told)
             again = Member(cluster.bootstrap, group, [topic], group_instance_id="one")

@@ -13,6 +13,7 @@ from ottla.chaos.checkers.linearizability import SearchLimitError, check_registe
 from ottla.chaos.checkers.log import check_log
 from ottla.chaos.history import (
     AssignOp,
+    ClientStarted,
     FaultInjected,
     FinalRead,
     History,
@@ -22,6 +23,7 @@ from ottla.chaos.history import (
     SendOp,
     ViolationObserved,
 )
+from ottla.chaos.scenario import FaultRule
 
 EXIT_CODES = {"pass": 0, "fail": 1, "inconclusive": 3}
 EXAMPLES_MAX = 5
@@ -76,6 +78,8 @@ def judge_history(history: History) -> Verdict:
     else:
         through = f"{len(faults)} fault{'s' * (len(faults) != 1)}"
         result, explanation = "pass", f"Every guarantee held for {acknowledged:,} acknowledged records and {through}."
+    if skipped := _skipped_kinds(history, history.run.scenario.faults):
+        warnings.append(f"These kinds of faults did not occur before the test ended: {', '.join(skipped)}.")
     checks = {name: counts.get(name, None if name in unused else 0) for name in CHECKS}
     longest = max((gap for each in downtime for gap in each.gaps), key=lambda gap: gap.seconds, default=None)
     return Verdict(result, explanation, warnings + doubts, acknowledged, checks, examples, longest, faults, downtime)
@@ -90,12 +94,22 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
         yield "No fault was injected."
     for fault in [each for each in faults if not each.evidence][:EXAMPLES_MAX]:
         yield f"The fault {fault} had no observable effect."
+    for name in _skipped_kinds(history, [each for each in history.run.scenario.faults if each.at is not None]):
+        yield f"The time was over before the fault {name} was injected."
     if not downtime:
         yield "No record was sent."
     for idle in [each for each in downtime if not each.records][:EXAMPLES_MAX]:
         yield f"Partition {idle.partition} never served {idle.client}."
+    last = {(op.client, op.partition): op for op in sorted(history.of_type(SendOp), key=lambda op: op.start)}
+    for failed in [each for each in last.values() if each.error][:EXAMPLES_MAX]:
+        yield f"The last send of {failed.client} to partition {failed.partition} failed: {failed.error}."
     if not history.of_type(FinalRead):
         yield "The log was not read at the end, so lost records may have gone unnoticed."
+
+
+def _skipped_kinds(history: History, rules: Sequence[FaultRule]) -> list[str]:
+    injected = {each.kind for each in history.of_type(FaultInjected)}
+    return sorted({kind for rule in rules for kind in rule.kinds} - injected)
 
 
 def _host_warnings(history: History) -> Iterator[str]:
@@ -120,7 +134,7 @@ def _unused_checks(history: History) -> set[str]:
     used = {
         "G1a": any(each.status == "fail" for each in history.of_type(SendOp)),
         "unexpected-read": is_complete,
-        "unseen": is_complete,
+        "unseen": is_complete and any(each.reads for each in history.of_type(ClientStarted)),
         "lost-commit": has_handover,
         "overlapping-owners": has_handover,
         "nonlinearizable": any(each.status == "ok" for each in history.of_type(RegisterOp)),

@@ -31,14 +31,15 @@ class Nemesis:
         self._interrupted = asyncio.Event()
         self._active: list[asyncio.Task[None]] = []
 
-    async def inject_faults(self, plan: Sequence[PlannedFault]) -> None:
+    async def inject_faults(self, plan: Sequence[PlannedFault]) -> bool:
         """Follow the plan until the scenario's time is over, and wait for the cluster to recover.
 
         Faults are never cancelled, because a hook must not be left half done. If this is cancelled, they end early, and
-        it waits for that. Raises ChaosError.
+        it waits for that. Returns False if a hook has failed. Raises ChaosError.
         """
         try:
             await self._follow_plan(plan)
+            return not self._interrupted.is_set()
         finally:
             self._interrupted.set()
             await self._wait_for_active()

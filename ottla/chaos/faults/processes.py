@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 
+from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
 
 
@@ -22,7 +23,10 @@ class ProcessFault(FaultKind):
                 # A hook may return before its signal has taken effect.
                 responses = await asyncio.gather(*map(injection.target.admin.responds, injection.nodes))
         finally:
-            await injection.perform(end)
+            try:
+                await injection.perform(end)
+            except ChaosError as error:
+                raise ChaosError(f"a node may still be down, so {end} it by hand: {error}") from error
         return "" if any(responses) else "a request got no response"
 
 

@@ -18,7 +18,7 @@ LEGEND = {
     "up": "working",
     "down": f"node down, no leader, or a client waits {DOWNTIME_MIN_S:g} s or longer",
     "hurt": "other fault, or replicas out of sync",
-    "leads": "leader",
+    "leads": "leader (node id)",
     "shade": "during a fault",
 }
 
@@ -122,7 +122,7 @@ class ReportPage:
             worst = (_seconds(gap.seconds), self._anchor(gap.fault) if gap.fault else "no fault") if gap else ("", "")
             rows.append((each.client, each.partition, f"{each.records:,}", f"{each.availability:.2%}", *worst))
         note = "A producer is down while it waits and gets no ack; a reader is down while sent records do not arrive."
-        columns = "client", "partition", "records", "availability", "longest downtime", "after"
+        columns = "client", "partition", "records after warm-up", "availability", "longest downtime", "after"
         self._add_table("Downtime of each client", note, columns, rows)
 
     def _add_failovers(self) -> None:

@@ -118,9 +118,11 @@ class ProcessTarget:
             self._hits.update(progress.hits)
             if progress.has_joined:
                 self._joined.add(process)
+        had_joined = process in self._joined
         self._joined.discard(process)
         code = await process.wait()
-        if process not in self._ending and node not in self.damaged:
+        # A positive code after a signal means that a controlled shutdown has failed.
+        if (process not in self._ending or (had_joined and code > 0)) and node not in self.damaged:
             text = f"node {node} ended with code {code}: {last_lines(self._nodes[node], 1)}"
             recorder.record(ViolationObserved(recorder.now(), "crash", text))
         self._ending.discard(process)

@@ -8,7 +8,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from ottla.chaos.history import FaultInjected
+from ottla.chaos.history import FaultInjected, RunAborted
 from ottla.chaos.run import ChaosRun
 
 REFRESH_S = 0.5
@@ -24,6 +24,8 @@ async def show_progress(run: ChaosRun) -> None:
             for event in new:
                 if isinstance(event, FaultInjected):
                     console.print(Text(f"{event}: {event.evidence or 'NO EFFECT'}"), soft_wrap=True)
+                elif isinstance(event, RunAborted):
+                    console.print(Text(event.reason, "red"), soft_wrap=True)
             if console.is_terminal:
                 live.update(_status(run), refresh=True)
             await asyncio.sleep(REFRESH_S)

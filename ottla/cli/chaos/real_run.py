@@ -30,6 +30,8 @@ def confirm_faults(scenario: ChaosScenario, target: ChaosTarget, *, yes: bool) -
     plan = plan_faults(scenario, scenario.seed or 0)
     check_supported(plan, target)
     lines = [f"  at {each.at:5.0f} s or later: {each.kind} on {each.role} for {each.seconds:g} s" for each in plan]
+    if scenario.overlap:
+        lines.append("Faults overlap, so all brokers may be down at once.")
     typer.echo("\n".join([f"Planned faults on {target.description}:", *lines]), err=True)
     typer.echo("The test uses its own topics and groups, but the faults affect every client of the cluster.", err=True)
     if not (yes or (sys.stdin.isatty() and typer.confirm("Inject these faults?", err=True))):

@@ -18,6 +18,7 @@ from ottla.chaos.history import (
     RegisterOp,
     RunAborted,
     RunStarted,
+    SendOp,
     ViolationObserved,
     decode_history,
     encode_events,
@@ -42,6 +43,7 @@ def slow_ack(**limits: Any) -> list[HistoryEvent]:
 
 MEMBERS = [ClientStarted(0, each, reads=True, group="g") for each in "xy"]
 HANDOVER = [*GOOD, *MEMBERS, AssignOp(0, "x", (0,)), poll(4, "0a 1b", "x"), AssignOp(10, "y", (0,))]
+LATE_PAUSE = FaultRule(("pause",), at=99)
 WRITES = [RegisterOp(2, 1, "x", "r", "write", 1, "ok"), RegisterOp(5, 3, "x", "r", "write", 2, "ok")]
 
 BAD: list[tuple[str, list[HistoryEvent]]] = [
@@ -85,6 +87,8 @@ INCONCLUSIVE: dict[str, list[HistoryEvent]] = {
     "no observable effect": [*GOOD, kill(1, 2, "")],
     "No fault was injected": [*GOOD, RunStarted(0, ChaosScenario(faults=(FaultRule(("kill",)),)), "", ())],
     "Partition 1 never served p": [*GOOD, send(4, "0d", "info", partition=1)],
+    "last send of p": [*GOOD, SendOp(5, 4, "p", 0, "d", "fail", error="a fatal error")],
+    "before the fault pause": [*GOOD, kill(1, 2), RunStarted(0, ChaosScenario(faults=(LATE_PAUSE,)), "", ())],
     "not completed": [*GOOD, RunAborted(5, "a hook has failed")],
     "overloaded": [*slow_ack(downtime_seconds=5), HostObserved(11, 8.0, 1.0)],
 }

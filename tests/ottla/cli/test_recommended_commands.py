@@ -33,6 +33,8 @@ REFUSALS = f"{UNREGISTER}::test_each_refusal_names_the_next_command"
 STATES = "tests/ottla/cli/test_recommended_states.py"
 
 COMMANDS = {
+    "ottla chaos scenarios": Recommended("ottla chaos scenarios"),
+    "ottla chaos run failover": Recommended("ottla chaos run failover"),
     # Of the cluster and its nodes.
     "ottla cluster describe": Recommended("ottla cluster describe"),
     "ottla cluster check --wait 30s": Recommended("ottla cluster check --wait 30s", OPERATIONS),
@@ -98,6 +100,8 @@ COMMANDS = {
 }
 
 MENTIONED = {
+    "ottla chaos run",
+    "ottla simulate",
     "ottla dead-letters list",
     "ottla groups describe --members",
     "ottla local",

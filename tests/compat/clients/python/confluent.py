@@ -95,7 +95,8 @@ class Program:
 
     def codec(self, codec: str) -> None:
         topic = self.topic(codec)
-        self.send(topic, records(), {"compression.type": codec, "linger.ms": 20})
+        # Without idempotence, a batch that is retried may be overtaken by the next.
+        self.send(topic, records(), {"compression.type": codec, "linger.ms": 20, "enable.idempotence": True})
         found = [
             Sent(each.key(), each.value() or b"", headers(each), each.timestamp()[1])
             for each in self.read_topic(topic, len(records()))

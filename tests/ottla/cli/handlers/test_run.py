@@ -99,7 +99,7 @@ def test_health_and_metrics_are_those_of_all_processes(service: Service, ottla_c
     service.until(lambda: handled(service) == 20)
     processes = [int(each) for each in service.text("began").split()]
     os.kill(processes[0], signal.SIGSTOP)
-    assert "a process has not responded" in page(service, "readyz")[1]
+    service.until(lambda: "a process has not responded" in page(service, "readyz")[1])
     assert handled(service) == 20
     os.kill(processes[0], signal.SIGCONT)
     service.until(lambda: page(service, "readyz")[0] == 200)
