@@ -4,8 +4,9 @@ Times are seconds since the start of the test, on one monotonic clock. An operat
 is Jepsen's: "ok", "fail" (it certainly had no effect), or "info" (it may take effect, also later).
 """
 
-from collections.abc import Iterable
-from typing import Annotated, Literal, TypeVar
+from collections.abc import Iterable, Sequence
+from functools import cached_property
+from typing import Annotated, Literal, TypeVar, cast
 
 import msgspec
 
@@ -168,13 +169,25 @@ class History:
 
     def __init__(self, events: Iterable[HistoryEvent]) -> None:
         self.events = sorted(events, key=lambda each: each.time)
+        self._by_type: dict[type[HistoryEvent], list[HistoryEvent]] = {}
+        for event in self.events:
+            self._by_type.setdefault(type(event), []).append(event)
+        self.faults = sorted(self.of_type(FaultInjected), key=lambda each: each.start)
+        """Ordered by their starts."""
+        self.ready_at = max((each.time for each in self.of_type(ClientsReady)), default=0.0)
         self.end = self.events[-1].time if self.events else 0.0
         self.run = next(iter(self.of_type(RunStarted)), RunStarted(0, ChaosScenario("history"), "a cluster", ()))
         self._clients = {each.client: each for each in self.of_type(ClientStarted)}
 
-    def of_type(self, kind: type[E]) -> list[E]:
+    def of_type(self, kind: type[E]) -> Sequence[E]:
         """Return all events of one type."""
-        return [each for each in self.events if type(each) is kind]
+        return cast("Sequence[E]", self._by_type.get(kind, ()))
+
+    @cached_property
+    def final_values(self) -> set[str]:
+        """The values that the final read has found in the log."""
+        finals = {each.client for each in self.of_type(FinalRead)}
+        return {value for poll in self.of_type(PollOp) if poll.client in finals for _, _, value in poll.records}
 
     def client(self, name: str) -> ClientStarted:
         """Return the declaration of a client."""

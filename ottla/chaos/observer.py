@@ -9,10 +9,10 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.ports import ChaosTarget, PartitionLayout
 from ottla.client.errors import ClientError
 from ottla.concurrency import run_until_first_ends
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 
 PARTITIONS_EVERY_S = 0.05
 CONTROLLER_EVERY_S = 0.2
-OFFSETS_TOPIC = "__consumer_offsets"
 
 
 class ClusterObserver:
@@ -57,7 +57,7 @@ class ClusterObserver:
 
     async def _follow_controller(self) -> None:
         while True:
-            # There is no answer during an election.
+            # The request fails while the quorum elects a leader; the next round asks again.
             with suppress(ClientError):
                 node, term = await self._target.admin.controller(self._source())
                 if node >= 0 and term > self._term:

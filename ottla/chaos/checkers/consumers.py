@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from ottla.chaos.checkers.anomaly import Anomaly
-from ottla.chaos.history import AssignOp, ClientStarted, CommitOp, FinalRead, History, PollOp, SendOp
+from ottla.chaos.history import AssignOp, ClientStarted, CommitOp, History, PollOp, SendOp
 
 RETRIED_AFTER_S = 1.0
 """A client library may have repeated a commit that took this long. Its first attempt can still arrive later."""
@@ -41,9 +41,7 @@ def check_consumers(history: History) -> Iterator[Anomaly]:
 
 
 def _unseen(history: History) -> Iterator[Anomaly]:
-    finals = {each.client for each in history.of_type(FinalRead)}
-    kept = {value for poll in history.of_type(PollOp) if poll.client in finals for _, _, value in poll.records}
-    sends = [each for each in history.of_type(SendOp) if each.status == "ok" and each.value in kept]
+    sends = [each for each in history.of_type(SendOp) if each.status == "ok" and each.value in history.final_values]
     for reader, times in first_deliveries(history).items():
         for send in sends:
             if send.value not in times:

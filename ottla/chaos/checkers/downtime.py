@@ -9,7 +9,7 @@ import msgspec
 
 from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.consumers import first_deliveries
-from ottla.chaos.history import ClientsReady, FaultInjected, FinalRead, History, PollOp, SendOp
+from ottla.chaos.history import FaultInjected, FinalRead, History, SendOp
 
 GAP_MIN_S = 0.02
 """Shorter waits are not kept."""
@@ -57,18 +57,16 @@ class _Wait(NamedTuple):
 
 def measure_downtime(history: History) -> list[ClientDowntime]:
     """Return the gaps of all clients. A producer waits from a send to its ack, a reader until it has the record."""
-    ready = max((each.time for each in history.of_type(ClientsReady)), default=0.0)
-    sends = [each for each in history.of_type(SendOp) if each.start >= ready]
-    faults = sorted(history.of_type(FaultInjected), key=lambda each: each.start)
-    finals = {each.client for each in history.of_type(FinalRead)}
-    kept = {value for poll in history.of_type(PollOp) if poll.client in finals for _, _, value in poll.records}
+    sends = [each for each in history.of_type(SendOp) if each.start >= history.ready_at]
+    faults = history.faults
+    finals = history.of_type(FinalRead)
     waits: dict[tuple[bool, str, int], list[_Wait]] = defaultdict(list)
     for send in sends:
         waits[False, send.client, send.partition].append(_Wait(send.time, send.start, send.status == "ok"))
     for reader, times in first_deliveries(history).items():
         for send in sends:
             # No reader waits for a record that is lost.
-            is_due = send.status == "ok" and (not finals or send.value in kept)
+            is_due = send.status == "ok" and (not finals or send.value in history.final_values)
             end = times.get(send.value, history.end if is_due else send.time)
             waits[True, reader, send.partition].append(_Wait(end, send.start, send.value in times))
     found = []
@@ -105,7 +103,7 @@ def _cause(faults: Sequence[FaultInjected], start: float, end: float) -> FaultIn
 def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Iterator[Anomaly]:
     """Compare the gaps with the guarantees of the scenario."""
     limits = history.run.scenario.guarantees
-    faults = sorted(history.of_type(FaultInjected), key=lambda each: each.start)
+    faults = history.faults
     for each in downtimes:
         for gap in each.gaps:
             proof = (gap.fault,) if gap.fault else ()

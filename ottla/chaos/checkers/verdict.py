@@ -66,7 +66,7 @@ def judge_history(history: History) -> Verdict:
             examples.append(each)
     warnings, unused = list(_host_warnings(history)), _unused_checks(history)
     acknowledged = sum(each.status == "ok" for each in history.of_type(SendOp))
-    faults = sorted(history.of_type(FaultInjected), key=lambda each: each.start)
+    faults = history.faults
     result: Literal["pass", "fail", "inconclusive"]
     if found and warnings and counts.keys() <= TIMING:
         result, explanation = "inconclusive", f"The host was overloaded, which may be why {examples[0].text}."

@@ -7,7 +7,7 @@ from xml.etree.ElementTree import Element
 
 from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S
 from ottla.chaos.checkers.verdict import Verdict
-from ottla.chaos.history import ClientsReady, ControllerObserved, History, HostObserved, PartitionObserved, SendOp
+from ottla.chaos.history import ControllerObserved, History, HostObserved, PartitionObserved, SendOp
 from ottla.chaos.report.markup import add_element
 
 WIDTH_MIN, WIDTH_MAX, WIDTH_A_FAULT = 930, 60_000, 70
@@ -123,7 +123,6 @@ class TimelineDrawing:
 
     def _draw_partitions(self) -> None:
         history, downtime = self._history, self._verdict.downtime
-        ready = max((each.time for each in history.of_type(ClientsReady)), default=0.0)
         observed = history.of_type(PartitionObserved)
         for partition in sorted({each.partition for each in downtime}):
             self._label(f"partition {partition}: leader and ISR", "heading")
@@ -136,7 +135,7 @@ class TimelineDrawing:
             self._y += ROW
             for client in (each for each in downtime if each.partition == partition):
                 self._label(client.client)
-                self._bar(ready, history.end, "up", "", f"{client.availability:.2%} available")
+                self._bar(history.ready_at, history.end, "up", "", f"{client.availability:.2%} available")
                 for gap in client.gaps:
                     if gap.seconds >= DOWNTIME_MIN_S:
                         self._bar(gap.start, gap.end, "down", f"{gap.seconds:.1f} s", str(gap))

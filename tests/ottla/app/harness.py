@@ -105,7 +105,7 @@ class Process:
             await asyncio.get_running_loop().create_future()
 
     async def open(self) -> None:
-        """Do nothing: there is no connection to open."""
+        """Do nothing: this test double needs no connection."""
 
     async def close(self) -> None:
         """Do nothing: there is nothing to release."""
