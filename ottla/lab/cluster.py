@@ -197,10 +197,13 @@ class Cluster:
         return self._saw(f"committed({group})", found)
 
     def lag(self, group: str) -> int:
-        """Return how many records a group has not committed yet, or -1 while the group reads no partitions."""
+        """Return how many records a group has not committed yet, or -1 while that is unknown.
+
+        It is unknown while the group reads no partitions, or one of them has no leader.
+        """
         self.groups.add(group)
         facts = self._thread.run(self._clients.group(group))
-        if facts is None or not facts.partitions:
+        if facts is None or not facts.partitions or any(each.exists and each.end < 0 for each in facts.partitions):
             return self._saw(f"lag({group})", -1)
         lags = {each.where: max(0, each.end - max(each.committed, each.start)) for each in facts.partitions}
         self._saw(f"lag({group}) by partition", lags)

@@ -15,6 +15,8 @@ from ottla.client.errors import ClientError
 SETTINGS: dict[str, Any] = {
     "client.id": "ottla-chaos",
     "log_level": 0,
+    # A producer's next metadata request would otherwise create the topic again after the test has deleted it.
+    "allow.auto.create.topics": False,
     # With the defaults, a test would mostly measure how long the library waits before it looks for a new leader.
     "reconnect.backoff.max.ms": 500,
     "retry.backoff.ms": 20,
@@ -60,6 +62,7 @@ class KafkaWorkloadProducer:
                 continue
         self._producer.purge()
         self._producer.flush(0)
+        self._producer.close()
 
     async def send_value(self, partition: int, value: str) -> int:
         result: Future[tuple[Any, Any]] = Future()

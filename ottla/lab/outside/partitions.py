@@ -28,6 +28,8 @@ PRODUCER = {
     # Records of one partition stay in order when a request is repeated.
     "max.in.flight.requests.per.connection": 1,
     "linger.ms": 0,
+    # A refresh of the metadata must not create a deleted topic again.
+    "allow.auto.create.topics": False,
     "message.timeout.ms": 60_000,
     # The broker's limit applies, and `seed` may send any number of records.
     "message.max.bytes": 1_000_000_000,

@@ -94,4 +94,8 @@ def test_an_interrupted_test_ends_its_fault_and_removes_its_topic(cluster: Local
     assert states() == {processes.ProcessState.RUNNING}
     assert json.loads((tmp_path / "verdict.json").read_bytes())["result"] == "inconclusive"
     with Admin(cluster.bootstrap) as admin:
-        assert [each.name for each in admin.topics() if not each.internal] == []
+        # The node that answers may not have applied the deletion yet.
+        deadline_s = time.monotonic() + LIMIT_S
+        while left := [each.name for each in admin.topics() if not each.internal]:
+            assert time.monotonic() < deadline_s, left
+            time.sleep(0.05)

@@ -46,6 +46,14 @@ def test_new_names_are_new_in_a_folder_that_has_topics(tmp_path: Path) -> None:
 
 
 def test_nothing_is_left_behind() -> None:
+    # In this process, the shared cluster of other tests opens connections and files at any time.
+    program = f"from {__name__} import assert_no_leaks; assert_no_leaks()"
+    subprocess.run([sys.executable, "-c", program], check=True, cwd=Path(__file__).parents[3])
+
+
+def assert_no_leaks() -> None:
+    """Check that embedded clusters leave no threads and file descriptors."""
+
     def left() -> tuple[set[str], int]:
         return {each.name for each in threading.enumerate()}, len(os.listdir("/proc/self/fd"))
 
@@ -63,7 +71,7 @@ def test_nothing_is_left_behind() -> None:
         run()
     ends_s = time.monotonic() + LIMIT_S
     while not is_no_more():
-        # gRPC closes sockets when it comes to it, those of earlier tests among them.
+        # gRPC closes sockets in the background.
         assert time.monotonic() < ends_s, f"{before} became {left()}"
         time.sleep(0.1)
 

@@ -40,7 +40,8 @@ def test_billing(ottla_cluster, tmp_path, protocol):
     ottla_cluster.wait_until(lambda: ottla_cluster.lag(group) == 0, timeout=60)
     assert sum(ottla_cluster.committed(group).values()) == 10
     ottla_cluster.send(topic, ["late"])
-    assert ottla_cluster.lag(group) == 1
+    # A classic member has no partitions during a rebalance, and this one may have no commit.
+    ottla_cluster.wait_until(lambda: ottla_cluster.lag(group) == 1, timeout=60)
     consumer.close()
 
 def test_harm(ottla_cluster):
