@@ -4,13 +4,16 @@ By default glibc keeps freed blocks: after a burst of long records a node stays 
 since small objects lie between the free blocks. So long blocks get their own pages, which are returned when the block
 is freed. gRPC holds long messages in short blocks; their pages are returned periodically. That must happen often,
 because returning a gigabyte at once stops every thread for a tenth of a second.
+
+All threads share one arena, because `malloc_trim` does not shrink the others: each of gRPC's threads would keep the
+memory of the longest message that it has ever received.
 """
 
 import asyncio
 import ctypes
 import time
 
-TRIM_THRESHOLD, TOP_PAD, MMAP_THRESHOLD = -1, -2, -3
+TRIM_THRESHOLD, TOP_PAD, MMAP_THRESHOLD, ARENA_MAX = -1, -2, -3, -8
 """Parameters of glibc's `mallopt`."""
 OWN_PAGES_BYTES = 64 << 10
 """Blocks of at least this size get their own pages."""
@@ -27,7 +30,7 @@ def return_long_blocks() -> bool:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None:
         return False
-    wanted = ((MMAP_THRESHOLD, OWN_PAGES_BYTES), (TRIM_THRESHOLD, KEPT_BYTES), (TOP_PAD, PAD_BYTES))
+    wanted = ((MMAP_THRESHOLD, OWN_PAGES_BYTES), (TRIM_THRESHOLD, KEPT_BYTES), (TOP_PAD, PAD_BYTES), (ARENA_MAX, 1))
     return all(mallopt(parameter, value) == 1 for parameter, value in wanted)
 
 

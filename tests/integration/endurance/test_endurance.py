@@ -34,8 +34,7 @@ from tests.timeouts import LIMIT_S
 DURATION_S = float(os.environ.get("OTTLA_ENDURANCE_S", "600"))
 FIRST_S = min(60.0, DURATION_S / 4)
 """Memory at the end is compared with this first part, in which no node is restarted."""
-GROWTH_MAX = 1.4
-"""The target of 1.2 is missed: up to 1.28 was measured in ten minutes."""
+GROWTH_MAX = 1.2
 STOP_S_MAX = 10.0
 BETWEEN_RESTARTS_S = 15.0
 BAD_CLIENTS = 3
