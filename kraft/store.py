@@ -91,6 +91,14 @@ class RaftStore:
         await store._remove_leftovers(names)
         return store
 
+    def require_hard_state(self) -> None:
+        """Raise UnreadableFileError if there are entries but no term. The node could vote twice in one term."""
+        if not self._hard_state.term and self._log.log_end_offset > FIRST_INDEX:
+            raise UnreadableFileError(
+                f"{self._folder}/{HARD_STATE_FILE} was removed by another program; start this node with an empty data "
+                "directory, and it copies the log from the others"
+            )
+
     def _reconcile(self) -> None:
         """Drop an old log that was left behind by a crash after the snapshot was renamed (bug R10)."""
         log, meta = self._log, self._snapshot.meta if self._snapshot else None

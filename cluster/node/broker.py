@@ -144,6 +144,7 @@ class Broker:
                 "joining again: the cluster was recovered without this node's metadata log", kept=recovery.KEPT_FOLDER
             )
         store = await RaftStore.open(disk, wall_ms=wall_ms, new_id=environment.rng.randbytes(FOLDER_ID_BYTES))
+        store.require_hard_state()
         return cls(config, environment, advertised, directory, data_directory_id, store)
 
     @property

@@ -118,7 +118,7 @@ class IsrProposals:
         if behind or full:
             self._send(partition, state, state.propose_leave(behind | full))
 
-    async def request_new_leaders(self, led: Mapping[TopicIdPartition, PartitionRegistration]) -> None:
+    async def request_new_leaders(self, led: Mapping[TopicIdPartition, PartitionRegistration | LeaderState]) -> None:
         """Ask for new leaders of partitions that this node should lead but cannot read.
 
         Nothing changes when no other node has all acknowledged records.

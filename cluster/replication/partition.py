@@ -21,7 +21,7 @@ from ottla.kraft.waiting import fail
 from ottla.records import stream
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
-from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
+from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
 from ottla.storage.log_truncation import CutFacts
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
@@ -83,6 +83,7 @@ class Partition:
         self.on_append: Callbacks[()] = Callbacks()
         self.on_commit: Callbacks[()] = Callbacks()
         self.on_offline: Callbacks[()] = Callbacks()
+        self.on_damage: Callbacks[Partition, LogDamagedError] = Callbacks()
         self.offline: Exception | None = None
         self._node_id = node_id
         self._guard = guard if guard is not None else DiskGuard(log.disk)
@@ -253,7 +254,11 @@ class Partition:
 
         With `min_one_batch`, the first batch may exceed `max_bytes`. Raises the log's errors.
         """
-        batches = self.log.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch)
+        try:
+            batches = self.log.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch)
+        except LogDamagedError as error:
+            self.on_damage.run(self, error)
+            raise
         return LogRead(batches, stream.end_offset(batches) if len(batches) else offset)
 
     def flushed(self) -> None:

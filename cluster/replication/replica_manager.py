@@ -16,6 +16,7 @@ from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork, PeerStream
 from ottla.cluster.replication import applied_metadata, high_watermarks
+from ottla.cluster.replication.damaged_replicas import DamagedReplicas
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES, DiskGuard
 from ottla.cluster.replication.isr_proposals import IsrController, IsrProposals
 from ottla.cluster.replication.leader_session import LeaderSession
@@ -75,6 +76,7 @@ class ReplicaManager:
         self._incarnation = incarnation
         self._addresses = addresses
         self._proposals = IsrProposals(controller)
+        self._damaged = DamagedReplicas(self._proposals)
         self.consider_join = self._proposals.consider_join
         self._lines = RepeatedLines(log)
         self._fetchers: dict[Peer, ReplicaFetcher] = {}
@@ -100,6 +102,7 @@ class ReplicaManager:
             tasks.create_task(self._proposals.run())
             tasks.create_task(self._watch_lag())
             tasks.create_task(self._keep_high_watermarks())
+            tasks.create_task(self._damaged.run())
 
     async def serve_follower(self, stream: PeerStream) -> None:
         """Serve one follower broker's stream until it breaks."""
@@ -377,6 +380,7 @@ class ReplicaManager:
         known = self._high_watermarks.get((str(identity.topic_id), identity.partition), start)
         partition.role.high_watermark = max(start, min(known, opened.log_end_offset))
         partition.on_offline.add(partial(self._offline, identity))
+        partition.on_damage.add(self._damaged.add_damage)
         self.partitions[identity] = partition
         self._by_log[opened] = partition
 

@@ -13,10 +13,10 @@ from tests.simulation.one_partition import leading, produce, start
 from tests.soak import histories
 
 
-def damage(node: SimNode) -> None:
+def damage(node: SimNode, position: int = 80) -> None:
     """Its first batch is not what was written; those behind it are."""
     (path,) = (each for each in node.disk.files() if each.startswith(f"{TOPIC}-0/") and ".log" in each)
-    node.disk.flip_bit(path, 80)
+    node.disk.flip_bit(path, position)
 
 
 @pytest.mark.parametrize("seed", range(histories(9)))
@@ -50,6 +50,39 @@ def test_a_broker_with_an_unreadable_log_gives_up_leadership(seed: int) -> None:
         assert isinstance(error, LogDamagedError)
         log = (await leading(cluster)).partitions.serve(TOPIC, 0).log
         assert log.log_end_offset == end + 1, "nothing that was acknowledged is lost"
+        await cluster.stop()
+
+    simulate(run())
+
+
+def test_a_leader_that_reads_damaged_records_hands_over_and_keeps_replicating() -> None:
+    async def run() -> None:
+        cluster = await start(0)
+        await produce(await leading(cluster), ACKS_ALL, 5.0)
+        broker = await leading(cluster)
+        partition = broker.partitions.serve(TOPIC, 0)
+        # A node does not check the CRC of bytes again that it has just written, but it checks their offset.
+        damage(cluster.node(broker.node_id), position=0)
+        with pytest.raises(LogDamagedError):
+            partition.read(0, 1000, end_offset=partition.high_watermark)
+        await until(lambda: leader_id(cluster) not in (None, broker.node_id), 5.0, "another leader")
+        successor = (await leading(cluster)).partitions.serve(TOPIC, 0)
+        assert successor.read(0, 1000, end_offset=successor.log.log_end_offset).batches
+        await until(lambda: len(successor.leader().isr) == 3, 10.0, "all replicas in sync")
+        await cluster.stop()
+
+    simulate(run())
+
+
+def test_a_voter_whose_vote_was_deleted_does_not_start() -> None:
+    async def run() -> None:
+        cluster = await start(0)
+        node = cluster.node(1)
+        await node.kill()
+        await node.disk.remove(next(each for each in node.disk.files() if each.endswith("/quorum-state")))
+        node.start()
+        await until(lambda: not node.alive, 5.0, "the node to end")
+        assert "quorum-state was removed" in node.take_outcome()
         await cluster.stop()
 
     simulate(run())
