@@ -2,12 +2,11 @@
 
 import asyncio
 import importlib.util
+import time
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    import time
-
     real_time = time
 else:
     # Tools such as freezegun replace the functions of the module `time`, and all references to them in other modules.
@@ -18,6 +17,15 @@ else:
 
 IS_SIMULATED: ContextVar[bool] = ContextVar("ottla_is_simulated", default=False)
 """Whether this task runs in virtual time. Decisions must then ignore `real_time`, so that a seed can be replayed."""
+
+SIMULATED_EPOCH_MS = 1_700_000_000_000
+
+
+def wall_ms() -> int:
+    """Return milliseconds since the epoch. In a simulation they advance with the virtual time."""
+    if IS_SIMULATED.get():
+        return SIMULATED_EPOCH_MS + int(asyncio.get_running_loop().time() * 1000)
+    return time.time_ns() // 1_000_000
 
 
 class RealTimeLoop(asyncio.SelectorEventLoop):

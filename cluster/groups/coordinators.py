@@ -187,6 +187,10 @@ class Coordinators:
         """Return whether this broker coordinates the group, with or without a lease."""
         return self._runtime.has(group_id)
 
+    def all_shards(self) -> list[CoordinatorShard[Coordinator]]:
+        """Return the shards of this node, whether it may serve them or not."""
+        return self._runtime.shards()
+
     def shards(self) -> list[CoordinatorShard[Coordinator]]:
         """Return the shards that this broker may currently serve."""
         return self._runtime.served()

@@ -116,7 +116,7 @@ class Node:
         broker = self.broker = await Broker.open(self._config, environment, told)
         watch.opened(broker, environment.disk, node_listeners.kafka)
         try:
-            services = _kafka_services(broker, environment, told)
+            services = kafka_services(broker, environment, told)
             await self._live(broker, node_listeners, services, watch.measures)
         finally:
             # HTTP clients are disconnected while the gRPC listeners close.
@@ -237,7 +237,8 @@ def grpc_services(
     return log_service, admin, groups, messaging
 
 
-def _kafka_services(broker: Broker, environment: BrokerEnvironment, told: dict[str, Endpoint]) -> KafkaServices:
+def kafka_services(broker: Broker, environment: BrokerEnvironment, told: dict[str, Endpoint]) -> KafkaServices:
+    """Collect what the Kafka listeners of a broker need. told: its advertised listeners."""
     return KafkaServices(
         produce=broker.produce,
         fetch=broker.fetch,

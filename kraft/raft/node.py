@@ -115,6 +115,10 @@ class RaftNode:
         """This node's latest snapshot."""
         return self._core.snapshot
 
+    def entry_at(self, index: int) -> Entry:
+        """Return an entry between `first_index` and `last_index`."""
+        return self._core.log.at(index)
+
     def contact_ms(self, node_id: int) -> int:
         """Return when a member last answered this leader; -1 if this node is not the leader or the other node is not a
         member.

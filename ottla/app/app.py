@@ -193,6 +193,11 @@ class App:
 
         return add
 
+    def redirect(self, bootstrap: str, middleware: Middleware) -> None:
+        """Use a test's cluster from the next start on, and run its middleware around the app's own."""
+        self._bootstrap = bootstrap
+        self._middleware = [middleware, *self._middleware]
+
     async def send(
         self,
         topic: str,

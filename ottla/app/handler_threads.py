@@ -14,6 +14,8 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from ottla.clock import IS_SIMULATED
+
 THREADS_MAX = 1000
 """The maximum number of threads for each event loop. They are created when they are needed."""
 
@@ -103,14 +105,20 @@ _threads: WeakKeyDictionary[asyncio.AbstractEventLoop, _HandlerThreads] = WeakKe
 
 
 async def run_in_handler_thread(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Call a function in a thread, with the context variables of this task. Raises what the function raises."""
+    """Call a function in a thread, with the context variables of this task. Raises what the function raises.
+
+    A simulation has no threads, so it calls the function directly.
+    """
     loop = asyncio.get_running_loop()
-    threads = _threads.get(loop)
-    if threads is None:
-        threads = _threads[loop] = _HandlerThreads()
     call = _Call(asyncio.Future(loop=loop), copy_context(), function, args, kwargs)
-    threads.add(call)
-    result, error = await call.ended
+    if IS_SIMULATED.get():
+        result, error = call.context.run(_result, call)
+    else:
+        threads = _threads.get(loop)
+        if threads is None:
+            threads = _threads[loop] = _HandlerThreads()
+        threads.add(call)
+        result, error = await call.ended
     if isinstance(error, KeyboardInterrupt):
         # Python raises it for Ctrl-C only in the main thread. Here the function itself has raised it.
         raise RuntimeError("the function raised KeyboardInterrupt") from error

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from ottla.app.errors import DeadLetter, Drop, RetryLater
 from ottla.app.user_trace import user_trace
+from ottla.clock import IS_SIMULATED
 from ottla.concurrency import cancelled_by_us
 from ottla.payloads.errors import PayloadError
 from ottla.retries.core.dead_letter_records import MESSAGE_MAX, TRACE_MAX, FailureReason
@@ -52,7 +53,8 @@ def reason(error: BaseException, *, non_retryable: bool) -> FailureReason:
     else:
         parts = (f"{_name(each)}: {_message(each)}"[:MESSAGE_MAX] for each in found[:10])
         name, message = _name(error), f"{len(found)} exceptions: {'; '.join(parts)}"
-    trace = _printable(user_trace(error))[-TRACE_MAX:]
+    # A traceback has the paths of this machine, which would change the course of a simulation.
+    trace = "" if IS_SIMULATED.get() else _printable(user_trace(error))[-TRACE_MAX:]
     return FailureReason(name[:MESSAGE_MAX], message[:MESSAGE_MAX], trace, non_retryable=non_retryable)
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import time
 from collections.abc import Awaitable, Mapping, Sequence
 from re import Pattern
 from typing import Literal
@@ -16,6 +15,7 @@ from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import BrokerError
 from ottla.client.producer import LIMIT_RAISED_TO
 from ottla.client.records import TopicPartition
+from ottla.clock import wall_ms
 from ottla.errors import ErrorCode
 from ottla.retries.core.key_scheduler import NEVER_MS
 from ottla.retries.ports import NewRecord
@@ -38,7 +38,7 @@ class SdkClock:
 
     def now_ms(self) -> int:
         """Return milliseconds since the epoch."""
-        return time.time_ns() // 1_000_000
+        return wall_ms()
 
     async def wait(self, event: asyncio.Event, until_ms: int) -> None:
         """Wait for the event, or until that time, also if the clock is changed meanwhile."""

@@ -13,6 +13,9 @@ import msgspec
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.scenario import ChaosScenario
 
+ERROR_MAX = 200
+"""The length of an error message in the history."""
+
 OpStatus = Literal["ok", "fail", "info"]
 Time = Annotated[float, msgspec.Meta(ge=0, le=1_000_000)]
 Polled = tuple[int, int, str]
@@ -98,6 +101,28 @@ class RegisterOp(HistoryEvent, frozen=True, tag="register"):
     expected: int | None = None
 
 
+class AppRecordSent(HistoryEvent, frozen=True, tag="app-send"):
+    """The app's topic has acknowledged a record. The numbers of a key follow the order of its records."""
+
+    number: int
+    key: str
+
+
+class HandlerOp(HistoryEvent, frozen=True, tag="handler"):
+    """A handler was called with a record. "info": it was part of a batch that partly failed."""
+
+    start: Time
+    number: int
+    status: OpStatus
+    error: str = ""
+
+
+class AppFinished(HistoryEvent, frozen=True, tag="app-finished"):
+    """The app has had its time to finish all records, after the last fault."""
+
+    dead_letters: tuple[int, ...]
+
+
 class FinalRead(HistoryEvent, frozen=True, tag="final-read"):
     """A new consumer has read all partitions to their ends, after the last fault and the last send."""
 
@@ -146,7 +171,7 @@ class HostObserved(HistoryEvent, frozen=True, tag="host"):
 class ViolationObserved(HistoryEvent, frozen=True, tag="violation"):
     """The test saw an anomaly that no client operation shows, such as a node that ended by itself."""
 
-    name: Literal["crash", "invariant", "no-recovery"]
+    name: Literal["crash", "invariant", "no-recovery", "app-check"]
     text: str
 
 
@@ -161,6 +186,7 @@ E = TypeVar("E", bound=HistoryEvent)
 _DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
     RunStarted | ClientStarted | SendOp | PollOp | AssignOp | CommitOp | RegisterOp | FinalRead | FaultInjected
     | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
+    | AppRecordSent | HandlerOp | AppFinished
 )  # fmt: skip
 
 

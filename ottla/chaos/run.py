@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Mapping
 
+from ottla.chaos.apps.app_run import AppUnderTest
 from ottla.chaos.clients.workload import WorkloadClients
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.nemesis import Nemesis
@@ -35,6 +36,7 @@ class ChaosRun:
         check_supported(self._plan, target)
         self.recorder = HistoryRecorder()
         self.clients = WorkloadClients(scenario.workload, target, topic, scenario.seed, self.recorder)
+        self._app = AppUnderTest(scenario.app, target, scenario.seed, self.recorder) if scenario.app else None
         self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
         self.phase = "waiting for the cluster"
         self.ready_at: float | None = None
@@ -50,7 +52,7 @@ class ChaosRun:
             try:
                 await target.open()
             finally:
-                watches = (*target.watches, "no-recovery")
+                watches = (*target.watches, "no-recovery", *(self._app.watches if self._app else ()))
                 recorder.record(RunStarted(0, self.scenario, target.description, target.ids, watches, {**environment}))
             # In a task of its own, because a failed TaskGroup may leave a cancellation request on its task.
             await asyncio.get_running_loop().create_task(self._run_phases())
@@ -70,6 +72,8 @@ class ChaosRun:
             watching = tasks.create_task(self._target.watch(self.recorder)), tasks.create_task(self.observer.run())
             await self._create_topic()
             self.phase = "starting clients"
+            if self._app is not None:
+                await self._app.start_app(tasks, self.scenario.workload.partitions, REPLICAS)
             await self.clients.start_clients(tasks, START_TIMEOUT_S)
             self.phase, self.ready_at = "injecting faults", self.recorder.now()
             self.recorder.record(ClientsReady(self.ready_at))
@@ -77,6 +81,8 @@ class ChaosRun:
                 raise ChaosError("the state of the nodes is unknown, so the log was not read")
             self.phase = "reading the log"
             await self.clients.finish_clients(self.scenario.guarantees.recovery_seconds)
+            if self._app is not None:
+                await self._app.finish_app(self.scenario.guarantees.recovery_seconds)
             for task in watching:
                 task.cancel()
 

@@ -10,7 +10,7 @@ RECORDS_MAX = 5_000_000
 
 Seconds = Annotated[float, Meta(gt=0, le=86_400)]
 ProducerKind = Literal["grpc", "grpc-plain", "grpc-acks-1", "kafka", "kafka-plain", "kafka-acks-1", "publish"]
-ConsumerKind = Literal["grpc", "kafka"]
+ConsumerKind = Literal["grpc", "kafka", "kafka-follower"]
 MemberKind = Literal["grpc", "kafka", "kafka-848", "consume", "pull"]
 NodeRole = Annotated[str, Meta(pattern=r"^(any|all|controller|coordinator|(leader|follower)(:\d{1,3})?|node:\d{1,9})$")]
 
@@ -24,7 +24,8 @@ class Workload(_Section, frozen=True):
 
     rate: records per second of each producer. consumers: read all partitions, without a group. groups: the members of
     each. rejoin_every: seconds after which the last member of each group is replaced, which causes a rebalance.
-    offset_clients: commit and fetch the same offset concurrently, for the linearizability checker.
+    offset_clients: commit and fetch the same offset concurrently, for the linearizability checker. metadata_clients:
+    change and describe settings of the topic, for the same checker.
     """
 
     partitions: Annotated[int, Meta(ge=1, le=100)] = 3
@@ -36,7 +37,28 @@ class Workload(_Section, frozen=True):
     ] = (("grpc", "kafka"),)
     rejoin_every: Annotated[float, Meta(ge=1)] | None = None
     offset_clients: Annotated[int, Meta(ge=0, le=5)] = 0
+    metadata_clients: Annotated[int, Meta(ge=0, le=2)] = 0
     topic_config: dict[str, str] = {}
+
+
+class AppWorkload(_Section, frozen=True):
+    """An `ottla.App` whose handlers run under the faults.
+
+    file: the Python file with the app; by default, one whose handler fails for some records. topics: are created; the
+    first gets the records. value: of each record; $n stands for its number and $key for its key. redeliver: the share
+    of successful first attempts that are repeated, as after a crash. ordered: whether the app promises the order of
+    each key. dead_letters: their topic, if it is not the group's.
+    """
+
+    file: str = ""
+    topics: Annotated[tuple[str, ...], Meta(min_length=1, max_length=20)] = ("orders",)
+    value: str = "$n"
+    keys: Annotated[int, Meta(ge=1, le=10_000)] = 10
+    rate: Annotated[float, Meta(ge=1, le=1000)] = 5
+    restart_every: Annotated[float, Meta(ge=1)] | None = None
+    redeliver: Annotated[float, Meta(ge=0, le=0.5)] = 0.05
+    ordered: bool = True
+    dead_letters: str = ""
 
 
 class FaultRule(_Section, frozen=True):
@@ -81,10 +103,18 @@ class ChaosScenario(_Section, frozen=True):
     overlap: bool = False
     node_config: dict[str, str] = {}
     workload: Workload = Workload()
+    app: AppWorkload | None = None
     faults: tuple[FaultRule, ...] = ()
     guarantees: Guarantees = Guarantees()
 
+    @property
+    def node_settings(self) -> dict[str, str]:
+        """The settings of nodes that the test starts."""
+        return {"replica.selector.class": "rack-aware"} | self.node_config
+
     def __post_init__(self) -> None:
-        records = self.seconds * self.workload.rate * len(self.workload.producers)
+        records = self.seconds * (
+            self.workload.rate * len(self.workload.producers) + (self.app.rate if self.app else 0)
+        )
         if records > RECORDS_MAX:
             raise ValueError(f"{records:,.0f} records exceed the limit of {RECORDS_MAX:,}: lower the rate or the time")

@@ -19,6 +19,7 @@ from ottla.client.group_session import GroupSession, RebalanceListener
 from ottla.client.liveness.blocked_heartbeats import BlockedHeartbeats
 from ottla.client.membership_state import MemberSettings
 from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
+from ottla.client.randomness import new_random
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, Positions, TopicPartition
 
 T = TypeVar("T")
@@ -72,7 +73,7 @@ class Consumer:
         self._view = ClusterView(bootstrap)
         self._background = Background("ottla consumer", self._died)
         self._max_block_s = max_block_s
-        rng = rng or random.Random()
+        rng = rng or new_random()
         self._reader = PartitionReader(
             self._view,
             self._background,

@@ -1,7 +1,6 @@
 """Administration of consumer groups."""
 
 import asyncio
-import random
 from collections.abc import Collection, Mapping, Sequence
 
 import grpc.aio
@@ -10,6 +9,7 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink, refused
 from ottla.client.errors import BrokerError, ClientError, NoBrokerError
 from ottla.client.group_offsets import CommitAs, GroupOffsets
+from ottla.client.randomness import new_random
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.v1 import admin_pb2, common_pb2
 from ottla.v1 import groups_pb2 as pb
@@ -158,4 +158,4 @@ class GroupAdmin:
                 raise refusal
 
     def _link(self, group_id: str) -> CoordinatorLink:
-        return CoordinatorLink(self._view, group_id, random.Random())
+        return CoordinatorLink(self._view, group_id, new_random())

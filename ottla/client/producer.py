@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-import time
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from types import TracebackType
@@ -25,9 +24,11 @@ from ottla.client.errors import (
 )
 from ottla.client.forks import process
 from ottla.client.partitioner import StickyPartitioner
+from ottla.client.randomness import new_random
 from ottla.client.sender import Sender, SenderSettings
 from ottla.client.tracing.context import RECEIVED, tracing
 from ottla.client.unreported_failures import UnreportedFailures
+from ottla.clock import wall_ms
 from ottla.durations import Duration
 from ottla.records.batch import HEADER_BYTES
 from ottla.records.compression import Compression
@@ -82,7 +83,7 @@ class Producer:
             raise ClientError(f"compression={compression!r} is invalid; use one of {', '.join(_CODECS)}")
         if idempotent and acks != "all":
             raise ClientError(f"an idempotent producer needs acks='all', not {acks!r}")
-        rng = rng or random.Random()
+        rng = rng or new_random()
         self._view = ClusterView(bootstrap)
         self._background = Background("ottla producer", self._died)
         self._batch_size = batch_size
@@ -287,7 +288,7 @@ class Producer:
             asyncio.get_running_loop().time(),
             min(self._batch_size, limit) if limit else self._batch_size,
             size,
-            timestamp_ms if timestamp_ms is not None else time.time_ns() // 1_000_000,
+            timestamp_ms if timestamp_ms is not None else wall_ms(),
             key,
             value,
             headers,

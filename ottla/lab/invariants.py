@@ -65,6 +65,23 @@ class ReplicaInvariants:
                 if candidate is not None:
                     self._check_candidate(node_id, candidate)
 
+    def check_commit(self, broker: Broker, partition: Partition) -> None:
+        """Check a replica whose high watermark has moved, and those that may be elected. Raises AssertionError."""
+        identity, replicas = partition.identity, dict[int, Partition]()
+        for each in self._brokers():
+            if each.image.offset > self._image.offset:
+                self._image = each.image
+            replica = each.replicas.partitions.get(identity)
+            if replica is not None and replica.offline is None and replica.log.offline is None:
+                replicas[each.node_id] = replica
+        found = self._image.partition(*identity)
+        if replicas.get(broker.node_id) is partition and found is not None:
+            self._note_committed(partition)
+            self._check_leader(broker, partition)
+            for node_id, candidate in replicas.items():
+                if node_id in found.isr or node_id in found.elr:
+                    self._check_candidate(node_id, candidate)
+
     def _brokers(self) -> list[Broker]:
         self._ever_damaged.update(self._damaged)
         return [each for each in self._cluster.brokers() if each.node_id not in self._damaged]

@@ -7,6 +7,7 @@ link holds frames back, as a network without a route does. A stream that is held
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
+from math import inf
 
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerService, PeerStream, Probe, Traffic
 
@@ -64,8 +65,11 @@ class Links:
         """Return the nodes that can exchange messages with all the others given."""
         return frozenset(node for node in reachable if all(self.are_open(node, other) for other in reachable - {node}))
 
-    async def pass_through(self, source: int, target: int, size: int = 0) -> None:  # noqa: ARG002 - for subclasses
-        """Delay a frame as the link demands. Raises PeerGoneError when the link stays cut for `MAX_WAIT_S`."""
+    async def pass_through(self, source: int, target: int, size: int = 0, opened_s: float = inf) -> None:  # noqa: ARG002
+        """Delay a frame as the link demands. Raises PeerGoneError when the link stays cut for `MAX_WAIT_S`.
+
+        Subclasses use size, in bytes, and opened_s, the loop's time at which the frame's stream was opened.
+        """
         delay_s = self._delays_s.get((source, target), 0.0)
         if delay_s > 0:
             await asyncio.sleep(delay_s)
@@ -127,6 +131,7 @@ class LinkedNetwork:
 class _LinkedStream:
     def __init__(self, stream: PeerStream, node_id: int, links: Links) -> None:
         self._stream = stream
+        self._opened_s = asyncio.get_running_loop().time()
         self._node_id = node_id
         self._links = links
 
@@ -135,10 +140,10 @@ class _LinkedStream:
         return self._stream.peer_id
 
     async def send(self, frame: bytes) -> None:
-        await self._links.pass_through(self._node_id, self.peer_id, len(frame))
+        await self._links.pass_through(self._node_id, self.peer_id, len(frame), self._opened_s)
         await self._stream.send(frame)
 
     async def receive(self) -> bytes:
         frame = await self._stream.receive()
-        await self._links.pass_through(self.peer_id, self._node_id, len(frame))
+        await self._links.pass_through(self.peer_id, self._node_id, len(frame), self._opened_s)
         return frame

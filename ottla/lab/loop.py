@@ -127,11 +127,6 @@ class SimLoop(asyncio.BaseEventLoop):
         raise AssertionError("the simulation cannot run a function in a thread")
 
 
-def simulated_wall_ms() -> int:
-    """Return the wall clock time of a simulation, which advances with the virtual time."""
-    return 1_700_000_000_000 + int(asyncio.get_running_loop().time() * 1000)
-
-
 def simulate(work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to its end on a new SimLoop. Also fails when a task left an unhandled exception."""
     loop, context = SimLoop(), copy_context()

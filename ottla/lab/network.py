@@ -10,6 +10,7 @@ import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from contextvars import copy_context
+from math import inf
 
 from ottla.cluster.peers.network import (
     AcceptedStream,
@@ -52,10 +53,10 @@ class SimNetwork:
         """Add an event to the trace."""
         self._trace.update(f"{asyncio.get_running_loop().time():.9f} {what}\n".encode())
 
-    async def travel(self, source: int, target: int, size: int) -> None:
+    async def travel(self, source: int, target: int, size: int, opened_s: float = inf) -> None:
         """Wait as long as a frame takes to arrive. Raises PeerGoneError when the connection breaks."""
         await asyncio.sleep(self._rng.uniform(*self.delay_s))
-        await self.links.pass_through(source, target, size)
+        await self.links.pass_through(source, target, size, opened_s)
         if self._rng.random() < self.break_chance:
             raise PeerGoneError(f"the connection from {source} to {target} broke")
         self.frames += 1
@@ -71,13 +72,14 @@ class _Pipe:
         self._target = target
         self._sent: asyncio.Queue[bytes] = asyncio.Queue(QUEUE_FRAMES)
         self._arrived: asyncio.Queue[bytes | None] = asyncio.Queue(QUEUE_FRAMES)
+        self._opened_s = asyncio.get_running_loop().time()
         self.broken = False
 
     async def carry(self) -> None:
         """Deliver frames until the connection breaks."""
         while True:
             frame = await self._sent.get()
-            await self._network.travel(self._source, self._target, len(frame))
+            await self._network.travel(self._source, self._target, len(frame), self._opened_s)
             await self._arrived.put(frame)
 
     async def send(self, frame: bytes) -> None:
@@ -175,7 +177,7 @@ class SimPeerNetwork:
             connection.cancel()
             there.end()
             back.end()
-            if serving is not None and serving.done() and not serving.cancelled():
+            if serving.done() and not serving.cancelled():
                 serving.exception()
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
@@ -199,7 +201,7 @@ class SimPeerNetwork:
         for task in list(self._tasks):
             task.cancel()
 
-    def spawn(self, work: "asyncio.Future[None] | object") -> asyncio.Task[None] | None:
+    def spawn(self, work: "asyncio.Future[None] | object") -> asyncio.Task[None]:
         """Start work that this node does for a peer. It runs in this node's context, so that it pauses with it."""
         loop = asyncio.get_running_loop()
         task: asyncio.Task[None] = loop.create_task(work, context=self._context.copy())  # type: ignore[arg-type]

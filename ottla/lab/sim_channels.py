@@ -8,14 +8,17 @@ broker.
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from typing import Any, NamedTuple, cast
 
 import grpc
 import grpc.aio
 
+from ottla.client.kafka.connection import BrokerConnection
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.concurrency import run_until_first_ends
 from ottla.lab.sim_cluster import SimCluster, SimNode
+from ottla.lab.sim_kafka import SimSocket
 from ottla.lab.sim_services import CallEnd, SimCall
 
 CLIENT = 0
@@ -30,7 +33,7 @@ CANCELLED = CallEnd(grpc.StatusCode.CANCELLED, "Locally cancelled by application
 
 
 class SimChannels:
-    """Implements BrokerChannels for a simulated cluster."""
+    """Implements BrokerChannels for a simulated cluster, and opens Kafka connections to it."""
 
     def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
@@ -40,6 +43,27 @@ class SimChannels:
     def open(self, address: str) -> grpc.aio.Channel:
         node = next(each for each in self._cluster.nodes if each.address == address)
         return cast("grpc.aio.Channel", SimChannel(self, node))
+
+    async def connect_kafka(self, address: str) -> BrokerConnection:
+        """Open a connection to a Kafka listener. Raises ConnectionRefusedError."""
+        node = next(each for each in self._cluster.nodes if each.kafka.address == address)
+        await self.travel(CLIENT, node.node_id, 0)
+        client, server = SimSocket(), SimSocket()
+        requests, responses = asyncio.StreamReader(), asyncio.StreamReader()
+        node.accept_kafka(server, requests)
+        self.spawn(self._carry_bytes(client, requests, CLIENT, node.node_id))
+        self.spawn(self._carry_bytes(server, responses, node.node_id, CLIENT))
+        protocol = asyncio.StreamReaderProtocol(responses)
+        return BrokerConnection(
+            responses, asyncio.StreamWriter(client, protocol, responses, asyncio.get_running_loop())
+        )
+
+    async def _carry_bytes(self, socket: SimSocket, reader: asyncio.StreamReader, source: int, target: int) -> None:
+        with suppress(PeerGoneError):
+            while data := await socket.sent.get():
+                await self.travel(source, target, len(data))
+                reader.feed_data(data)
+        reader.feed_eof()
 
     async def travel(self, source: int, target: int, size: int) -> None:
         """Wait as long as a message takes to arrive. Raises PeerGoneError when the connection breaks.

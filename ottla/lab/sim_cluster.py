@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable, Sequence
 from typing import Any, cast
 
+from ottla.clock import wall_ms
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.node.broker import Broker, BrokerEnvironment
@@ -12,14 +13,16 @@ from ottla.cluster.node.lifecycle import Lifecycle
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.concurrency import run_until_first_ends
 from ottla.lab.disk import SimDisk
 from ottla.lab.interception import Interception
 from ottla.lab.known_state import state_of
-from ottla.lab.loop import SimLoop, simulated_wall_ms
+from ottla.lab.loop import SimLoop
 from ottla.lab.mortal_disk import MortalDisk
 from ottla.lab.network import SimNetwork, SimPeerNetwork
 from ottla.lab.nodes import ClusterState, FaultUnavailableError
 from ottla.lab.pausable_loop import NODE
+from ottla.lab.sim_kafka import KAFKA, KAFKA_PORT, SimKafkaListener, SimSocket
 from ottla.lab.sim_services import SimCall, SimServices
 from ottla.storage.disk import Disk
 
@@ -41,11 +44,13 @@ class SimNode:
         self.broker: Broker | None = None
         self.life: Lifecycle | None = None
         self.address = f"node{node_id}:9190"
+        self.kafka = Endpoint(KAFKA, f"node{node_id}", KAFKA_PORT)
         self.voters = tuple(range(1, world.size + 1))
         self._world = world
         self._life: MortalDisk | None = None
         self._network: SimPeerNetwork | None = None
         self._services: SimServices | None = None
+        self._listener: SimKafkaListener | None = None
         self._task: asyncio.Task[None] | None = None
         self.lives = 0
         self.is_paused = False
@@ -83,15 +88,26 @@ class SimNode:
         network = self._network = SimPeerNetwork(
             world.network, self.node_id, address, lambda: self.broker.lineage if self.broker is not None else ""
         )
-        self.broker = self._services = None
+        self.broker = self._services = self._listener = None
         rng = world.stream(f"node {self.node_id} life {self.lives}")
         host, port = address.split(":")
-        told = {"PEER": Endpoint("PEER", host, int(port))}
+        told = {"PEER": Endpoint("PEER", host, int(port))} | ({KAFKA: self.kafka} if world.has_kafka else {})
         disk, clock = world.hardware(self, life)
         environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters())
         self.broker = await Broker.open(config, environment, told)
         self.life = Lifecycle(self.broker)
-        await self.life.run()
+        if world.has_kafka:
+            self._listener = SimKafkaListener(self.broker, told)
+            await run_until_first_ends(self.life.run(), self._listener.open_when_unfenced())
+        else:
+            await self.life.run()
+
+    def accept_kafka(self, socket: SimSocket, received: asyncio.StreamReader) -> None:
+        """Serve a Kafka connection until it ends or the process dies. Raises ConnectionRefusedError."""
+        if not (self.alive and self.broker and self._network and self._listener and self._listener.opened.is_set()):
+            raise ConnectionRefusedError("connection refused")
+        serving = self._network.spawn(self._listener.serve_socket(socket, received))
+        serving.add_done_callback(lambda _: socket.close())
 
     def serve(self, call: SimCall) -> asyncio.Task[None] | None:
         """Answer a client's call until it ends or the process dies. Returns None when the node is not listening."""
@@ -165,6 +181,9 @@ class SimNode:
 class SimCluster:
     """Implements Nodes with simulated nodes 1 to n. One seed determines all randomness, in a stream for each name."""
 
+    has_kafka = False
+    """Whether the nodes have Kafka listeners."""
+
     def __init__(self, seed: int, nodes: int = 3, *, lag_time_max_ms: int | None = None, **settings: Any) -> None:
         self.seed = seed
         self._settings = settings
@@ -186,7 +205,7 @@ class SimCluster:
 
     def wall_ms(self) -> int:
         """Return the wall clock time, which advances with the virtual time."""
-        return simulated_wall_ms()
+        return wall_ms()
 
     def config(self, node: SimNode) -> NodeConfig:
         """Return a node's settings, with the current addresses of the voters."""
@@ -305,7 +324,7 @@ class SimCluster:
         self.node(node).disk.capacity = None
 
     def intercept(self, interception: Interception) -> None:
-        raise FaultUnavailableError(f"{interception}: simulated nodes have no Kafka listener; use `ottla.Embedded`")
+        raise FaultUnavailableError(f"{interception}: simulated nodes do not intercept requests; use `ottla.Embedded`")
 
     def let_through(self, interception: Interception) -> None:
         """Do nothing: no request is ever intercepted."""

@@ -103,7 +103,7 @@ class SimServices:
             broker.config.log_dir, broker.replicas.partitions, broker.replicas.stray_logs, disk, broker.authorizer
         )
         memory = RequestMemory()
-        # Simulated nodes have one listener. A second one would make registrations longer and change histories.
+        # Simulated gRPC clients use the peer address.
         services = grpc_services(broker, PEER, RequestDurations(), log_dir, memory)
         register_services(self, memory, *services)
 

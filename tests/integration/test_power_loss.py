@@ -14,13 +14,14 @@ from pathlib import Path
 import pytest
 
 from ottla import Admin, OffsetSpec, Producer
+from ottla.chaos.targets.lossy_file_system import LossyFileSystem
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.errors import LocalClusterError
 from ottla.local.ports import free_base_port
 from tests.integration.load import Load, full_isr, leader
 from tests.integration.node_logs import assert_quiet
-from tests.integration.power import LossyFileSystem, lossy_file_systems
+from tests.integration.power import lossy_file_systems
 from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]

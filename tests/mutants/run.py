@@ -1,6 +1,7 @@
 """`make mutants`: inserts one bug at a time into a copy of the tree and runs the tests that must detect it.
 
-First all these tests run without a bug, because a test that always fails proves nothing.
+First all these tests run without a bug, because a test that always fails proves nothing. Mutants in seeds.json
+must also fail in `ottla simulate`; `--search` adds more of them.
 """
 
 import argparse
@@ -16,6 +17,7 @@ import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from queue import SimpleQueue
 from typing import NamedTuple
@@ -24,13 +26,16 @@ from rich.console import Console
 from rich.markup import escape
 from rich.table import Table
 
-from tests.mutants.table import Mutant, load
+from tests.mutants.seeds import FailingSeed, first_failing_seed, known_seeds, record_seed
+from tests.mutants.table import ROOT, Mutant, load
 from tests.tracked import copy_tracked
 
 # Timeouts: for a condition within a test, for one test, and for all tests of a mutant.
 LIMIT_S = 20
 TEST_S = 60
 RUN_S = 240
+SEEDS_MAX = 1000
+"""A change of the code alters the course of a seed, so the following ones are tried, too."""
 # An empty PYTHONDONTWRITEBYTECODE lets Python cache byte code. Without the cache, each run takes twice as long.
 SETTINGS = {"OTTLA_TEST_LIMIT_S": str(LIMIT_S), "OTTLA_SOAK": "2", "PYTHONDONTWRITEBYTECODE": ""}
 # pytest's exit code when some tests failed. Other codes except 0 mean that the tests did not run properly.
@@ -49,30 +54,31 @@ class Verdict(NamedTuple):
     caught: bool
     by: str
     took_s: float
+    seed: FailingSeed | None = None
 
 
 def main() -> int:
     """Run the mutants and return 0 if all were caught."""
     options = _options()
     console = Console(width=180 if not sys.stdout.isatty() else None)
-    mutants = [each for each in load() if options.only in f"{each.name} {each.file} {each.row}"]
+    mutants = [each for each in load() if re.search(options.only, f"{each.name} {each.file} {each.row}")]
+    if options.search:
+        mutants = [each for each in mutants if each.name not in known_seeds()]
     if not mutants:
-        console.print(f"no mutant's name, file or row contains {options.only!r}")
+        console.print(f"no mutant's name, file or row matches {options.only!r}")
         return 2
     with tempfile.TemporaryDirectory(prefix="ottla-mutants-") as folder:
         trees = [Path(folder) / str(number) for number in range(options.jobs)]
         copy_tracked(trees[0])
-        console.print(f"{len(mutants)} mutants; first running their tests without a bug ...")
-        tests = sorted({test for each in mutants for test in each.tests})
-        clean = _pytest(trees[0], tests, TEST_S * len(tests), "-n", str(options.jobs))
-        if clean.returncode != 0:
-            console.print(clean.stdout, clean.stderr, markup=False)
-            console.print("these tests fail without a mutant, so they cannot prove anything")
+        subprocess.run([sys.executable, "-m", "compileall", "-q", trees[0]], check=True)
+        if not options.search and not _tests_pass(mutants, trees[0], options.jobs, console):
             return 2
         for other in trees[1:]:
             shutil.copytree(trees[0], other, symlinks=True)
         verdicts = []
-        for verdict in _try_all(mutants, trees):
+        for verdict in _try_all(mutants, trees, options):
+            if verdict.seed is not None:
+                record_seed(verdict.mutant.name, verdict.seed)
             verdicts.append(verdict)
             if not verdict.caught:
                 console.print(f"not caught: {verdict.mutant.name} ({verdict.by})", markup=False)
@@ -82,15 +88,28 @@ def main() -> int:
     return 1 if survived else 0
 
 
+def _tests_pass(mutants: Sequence[Mutant], tree: Path, jobs: int, console: Console) -> bool:
+    console.print(f"{len(mutants)} mutants; first running their tests without a bug ...")
+    tests = sorted({test for each in mutants for test in each.tests})
+    clean = _pytest(tree, tests, TEST_S * len(tests), "-n", str(jobs))
+    if clean.returncode != 0:
+        console.print(clean.stdout, clean.stderr, markup=False)
+        console.print("these tests fail without a mutant, so they cannot prove anything")
+    return clean.returncode == 0
+
+
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="make mutants", description=__doc__)
-    parser.add_argument("--only", default="", help="part of a name, file or row")
+    parser.add_argument("--only", default="", help="a regular expression for a name, file or row")
+    parser.add_argument("--search", metavar="SCENARIO", help="instead of the tests, simulate mutants without a seed")
+    parser.add_argument("--seeds", type=int, default=SEEDS_MAX, help="seeds to try for each mutant")
     parser.add_argument("--jobs", type=int, default=2, help="number of mutants to test in parallel")
     return parser.parse_args()
 
 
-def _try_all(mutants: Sequence[Mutant], trees: Sequence[Path]) -> Iterator[Verdict]:
+def _try_all(mutants: Sequence[Mutant], trees: Sequence[Path], options: argparse.Namespace) -> Iterator[Verdict]:
     """Test each mutant in a tree of its own. Yields the verdicts in the order of the mutants."""
+    known = known_seeds()
     free: SimpleQueue[Path] = SimpleQueue()
     for tree in trees:
         free.put(tree)
@@ -98,7 +117,13 @@ def _try_all(mutants: Sequence[Mutant], trees: Sequence[Path]) -> Iterator[Verdi
     def attempt(mutant: Mutant) -> Verdict:
         tree = free.get()
         try:
-            return _try(mutant, tree)
+            if options.search:
+                return _simulate(mutant, tree, options.search, 0, options.seeds)
+            tested, seed = _try(mutant, tree), known.get(mutant.name)
+            if seed is None or not tested.caught:
+                return tested
+            found = _simulate(mutant, tree, seed.scenario, seed.seed, options.seeds)
+            return found._replace(by=f"{tested.by}; {found.by}", took_s=tested.took_s + found.took_s)
         finally:
             free.put(tree)
 
@@ -125,6 +150,24 @@ def _try(mutant: Mutant, tree: Path) -> Verdict:
         by = f"not noticed by {', '.join(map(_short, blind))}{skips}"
         return Verdict(mutant, False, by, took_s)
     return Verdict(mutant, True, ", ".join(map(_short, mutant.tests)), took_s)
+
+
+def _simulate(mutant: Mutant, tree: Path, scenario: str, first: int, count: int) -> Verdict:
+    began_s = time.perf_counter()
+    try:
+        with _applied(mutant, tree):
+            found = first_failing_seed(tree, scenario, first, count)
+        by = str(found or f"not noticed by {count} seeds of {scenario}")
+        if found is not None and _fails_without_bug(scenario, found.seed):
+            found, by = None, f"{by}, but this seed also fails without a mutant"
+    except subprocess.CalledProcessError as error:
+        found, by = None, f"the simulator ended with {error.returncode}: {error.stderr.decode().strip()[-200:]}"
+    return Verdict(mutant, found is not None, by, time.perf_counter() - began_s, found)
+
+
+@cache
+def _fails_without_bug(scenario: str, seed: int) -> bool:
+    return first_failing_seed(ROOT, scenario, seed, 1) is not None
 
 
 def _end_what_is_left(tree: Path) -> None:
@@ -175,7 +218,7 @@ def _pytest(tree: Path, tests: Sequence[str], limit_s: int, *more: str) -> "subp
 
 def _table(verdicts: Sequence[Verdict]) -> Table:
     table = Table("mutant", "row", "file", "verdict", "noticed by", "s")
-    for mutant, caught, by, took_s in verdicts:
+    for mutant, caught, by, took_s, _ in verdicts:
         table.add_row(
             mutant.name, mutant.row, mutant.file, "caught" if caught else "SURVIVED", escape(by), f"{took_s:.1f}"
         )

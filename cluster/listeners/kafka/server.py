@@ -1,7 +1,8 @@
 """The Kafka listener: accepts connections up to its limits and closes idle ones."""
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import AsyncIterator, Coroutine
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, nullcontext
 from typing import Any, NamedTuple
 
 from ottla.cluster.clocks.loop_clock import LoopClock
@@ -57,17 +58,11 @@ class KafkaLimits(NamedTuple):
         )
 
 
-class KafkaListener:
-    """One Kafka listener. The constructor binds its port; connections are refused until `run`."""
+class KafkaServer:
+    """The connections of a Kafka listener and the state that they share, without a listening socket."""
 
-    def __init__(
-        self,
-        endpoint: Endpoint,
-        limits: KafkaLimits,
-        requests: RequestDurations | None = None,
-        credentials: Credentials | None = PLAINTEXT,
-    ) -> None:
-        """requests: where to record request durations. Raises ListenerError."""
+    def __init__(self, endpoint: Endpoint, limits: KafkaLimits, requests: RequestDurations | None = None) -> None:
+        """requests: where to record request durations."""
         self.requests = requests or RequestDurations()
         self.endpoint = endpoint
         self.max_request_bytes = limits.max_request_bytes
@@ -75,9 +70,6 @@ class KafkaListener:
         self.dispatcher: RequestResponder
         self._clock: LoopClock
         self._limits = limits
-        self._tls = credentials.sockets if credentials else None
-        self._socket = bind_socket(endpoint)
-        self.port: int = self._socket.getsockname()[1]
         self._connections: dict[KafkaConnection, None] = {}
         self._by_host: dict[str, int] = {}
         self._tasks: asyncio.TaskGroup | None = None
@@ -106,25 +98,21 @@ class KafkaListener:
         """
         self.dispatcher = dispatcher
         self._clock = LoopClock()
-        loop = asyncio.get_running_loop()
         async with asyncio.TaskGroup() as tasks:
             serving = [tasks.create_task(self._close_idle()), tasks.create_task(self._requests())]
             try:
-                server = await loop.create_server(
-                    lambda: KafkaConnection(self), sock=self._socket, backlog=BACKLOG, ssl=self._tls
-                )
-            except OSError as error:
-                raise taken(self.endpoint, error) from None
-            self.opened.set()
-            log.info("listening", name=self.endpoint.name, address=self.endpoint.address)
-            try:
-                await self._closed.wait()
+                async with self._accepting():
+                    self.opened.set()
+                    log.info("listening", name=self.endpoint.name, address=self.endpoint.address)
+                    await self._closed.wait()
             finally:
-                server.close()
                 for connection in tuple(self._connections):
                     connection.close()
                 for task in serving:
                     task.cancel()
+
+    def _accepting(self) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
 
     async def _requests(self) -> None:
         """Run the tasks of requests. This is a separate task, so that requests can end before the listener does."""
@@ -169,10 +157,6 @@ class KafkaListener:
         """End all connections."""
         self._closed.set()
 
-    def free_port(self) -> None:
-        """Release the port. The listener must not be running."""
-        self._socket.close()
-
     async def _close_idle(self) -> None:
         while True:
             await asyncio.sleep(min(IDLE_CHECK_S, self._limits.idle_ms / 2000))
@@ -181,3 +165,35 @@ class KafkaListener:
                 if connection.active_s < before_s and not connection.working:
                     log.debug("closing an idle connection", peer=connection.host)
                     connection.close()
+
+
+class KafkaListener(KafkaServer):
+    """One Kafka listener. The constructor binds its port; connections are refused until `run`."""
+
+    def __init__(
+        self,
+        endpoint: Endpoint,
+        limits: KafkaLimits,
+        requests: RequestDurations | None = None,
+        credentials: Credentials | None = PLAINTEXT,
+    ) -> None:
+        """Raises ListenerError."""
+        super().__init__(endpoint, limits, requests)
+        self._tls = credentials.sockets if credentials else None
+        self._socket = bind_socket(endpoint)
+        self.port: int = self._socket.getsockname()[1]
+
+    @asynccontextmanager
+    async def _accepting(self) -> AsyncIterator[None]:
+        try:
+            server = await asyncio.get_running_loop().create_server(
+                lambda: KafkaConnection(self), sock=self._socket, backlog=BACKLOG, ssl=self._tls
+            )
+        except OSError as error:
+            raise taken(self.endpoint, error) from None
+        with closing(server):
+            yield
+
+    def free_port(self) -> None:
+        """Release the port. The listener must not be running."""
+        self._socket.close()

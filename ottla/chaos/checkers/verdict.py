@@ -9,13 +9,16 @@ import msgspec
 from ottla.chaos.checkers.anomaly import CHECKS, TIMING, Anomaly
 from ottla.chaos.checkers.consumers import check_consumers
 from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
+from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
 from ottla.chaos.checkers.log import check_log
 from ottla.chaos.history import (
+    AppFinished,
     AssignOp,
     ClientStarted,
     FaultInjected,
     FinalRead,
+    HandlerOp,
     History,
     HostObserved,
     RegisterOp,
@@ -53,7 +56,12 @@ def judge_history(history: History) -> Verdict:
     """Return the verdict. An anomaly fails a test even if it is incomplete; only a complete test can pass."""
     downtime = measure_downtime(history)
     doubts = list(_doubts(history, downtime))
-    found = [*check_log(history), *check_consumers(history), *check_downtime(history, downtime)]
+    found = [
+        *check_log(history),
+        *check_consumers(history),
+        *check_handlers(history),
+        *check_downtime(history, downtime),
+    ]
     found += [Anomaly(each.name, each.time, each.text) for each in history.of_type(ViolationObserved)]
     try:
         found += check_registers(history)
@@ -96,6 +104,12 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
         yield f"The fault {fault} had no observable effect."
     for name in _skipped_kinds(history, [each for each in history.run.scenario.faults if each.at is not None]):
         yield f"The time was over before the fault {name} was injected."
+    if history.run.scenario.app is not None:
+        calls = history.of_type(HandlerOp)
+        if all(each.status == "fail" for each in calls):
+            yield f"No call of a handler succeeded{f'; the first raised {calls[0].error}' if calls else ''}."
+        if not history.of_type(AppFinished):
+            yield "The dead letters of the app were not read at the end."
     if not downtime:
         yield "No record was sent."
     for idle in [each for each in downtime if not each.records][:EXAMPLES_MAX]:
@@ -138,6 +152,9 @@ def _unused_checks(history: History) -> set[str]:
         "lost-commit": has_handover,
         "overlapping-owners": has_handover,
         "nonlinearizable": any(each.status == "ok" for each in history.of_type(RegisterOp)),
+        "unhandled": bool(history.of_type(AppFinished)),
+        "effect-order": bool(history.of_type(AppFinished)) and (run.scenario.app is None or run.scenario.app.ordered),
+        "app-check": bool(history.of_type(AppFinished)) and "app-check" in run.watches,
         "crash": "crash" in run.watches,
         "invariant": "invariant" in run.watches,
         "no-recovery": "no-recovery" in run.watches and is_complete,

@@ -8,7 +8,15 @@ from typing import Any, TypeVar
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
-from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, POLL_S, ClientSetup, MemberPositions, NotSentError, as_text
+from ottla.chaos.clients.ports import (
+    DELIVERY_TIMEOUT_S,
+    FOLLOWER_RACK,
+    POLL_S,
+    ClientSetup,
+    MemberPositions,
+    NotSentError,
+    as_text,
+)
 from ottla.chaos.history import Polled
 from ottla.client.errors import ClientError
 
@@ -81,7 +89,7 @@ class KafkaWorkloadProducer:
 
 
 class KafkaWorkloadConsumer:
-    """Implements OffsetConsumer."""
+    """Implements FinalReader."""
 
     def __init__(self, setup: ClientSetup, positions: MemberPositions) -> None:
         self._setup = setup
@@ -95,6 +103,7 @@ class KafkaWorkloadConsumer:
             "auto.offset.reset": "earliest",
             "fetch.error.backoff.ms": 20,
             "check.crcs": True,
+            "client.rack": FOLLOWER_RACK if setup.kind == "kafka-follower" else "",
         }
         self._consumer = Consumer(SETTINGS | own)
         self._thread = ThreadPoolExecutor(1, "ottla chaos consumer")

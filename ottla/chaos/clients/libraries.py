@@ -3,14 +3,14 @@
 from ottla.chaos.clients.messaging import PublishWorkloadProducer, PullWorkloadConsumer, StreamWorkloadConsumer
 from ottla.chaos.clients.ports import ClientSetup, MemberPositions, WorkloadConsumer, WorkloadProducer
 from ottla.chaos.clients.sdk import SdkWorkloadConsumer, SdkWorkloadProducer
+from ottla.chaos.clients.simulated_kafka.consumer import SimKafkaConsumer
+from ottla.chaos.clients.simulated_kafka.producer import SimKafkaProducer
 from ottla.chaos.targets.ports import ChaosTarget
 
 
 def available_kind(kind: str, target: ChaosTarget) -> str:
     """Return the kind itself, or the most similar one if the cluster lacks its protocol."""
-    if kind.startswith("kafka"):
-        return kind if target.kafka else kind.replace("kafka", "grpc").removesuffix("-848")
-    if target.grpc:
+    if target.grpc or kind.startswith("kafka"):
         return kind
     return kind.replace("grpc", "kafka") if kind.startswith("grpc") else "kafka"
 
@@ -18,6 +18,8 @@ def available_kind(kind: str, target: ChaosTarget) -> str:
 def new_producer(setup: ClientSetup) -> WorkloadProducer:
     """Create a producer."""
     if setup.kind.startswith("kafka"):
+        if setup.sockets is not None:
+            return SimKafkaProducer(setup)
         # A simulation does not need the extra `ottla[chaos]`.
         from ottla.chaos.clients.kafka import KafkaWorkloadProducer
 
@@ -28,6 +30,8 @@ def new_producer(setup: ClientSetup) -> WorkloadProducer:
 def new_consumer(setup: ClientSetup, positions: MemberPositions) -> WorkloadConsumer:
     """Create a consumer."""
     if setup.kind.startswith("kafka"):
+        if setup.sockets is not None:
+            return SimKafkaConsumer(setup, positions)
         from ottla.chaos.clients.kafka import KafkaWorkloadConsumer
 
         return KafkaWorkloadConsumer(setup, positions)

@@ -4,11 +4,14 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from ottla.chaos.history import AssignOp, Polled
+from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
 
 DELIVERY_TIMEOUT_S = 60
 POLL_S = 0.5
+FOLLOWER_RACK = "rack-2"
+"""The rack of a `kafka-follower` consumer. In a cluster that the test starts, node N is in rack-N."""
 
 
 class NotSentError(ClientError):
@@ -24,6 +27,7 @@ class ClientSetup(NamedTuple):
     partitions: int
     group: str
     seed: str
+    sockets: KafkaSockets | None
 
 
 class MemberPositions:
@@ -71,6 +75,11 @@ class OffsetConsumer(WorkloadConsumer, Protocol):
     """A consumer that reads in the order of offsets and commits them, instead of acknowledging single records."""
 
     async def commit_offsets(self, offsets: Mapping[int, int]) -> None: ...
+
+
+@runtime_checkable
+class FinalReader(OffsetConsumer, Protocol):
+    """A consumer that can tell when it has read the whole topic."""
 
     async def end_offsets(self) -> list[int]:
         """Return the high watermark of each partition."""

@@ -7,14 +7,20 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from ottla.chaos.clients.libraries import new_consumer, new_producer
-from ottla.chaos.clients.ports import ClientSetup, MemberPositions, NotSentError, OffsetConsumer, WorkloadConsumer
-from ottla.chaos.history import ClientStarted, CommitOp, OpStatus, Polled, PollOp, SendOp
+from ottla.chaos.clients.ports import (
+    ClientSetup,
+    FinalReader,
+    MemberPositions,
+    NotSentError,
+    OffsetConsumer,
+    WorkloadConsumer,
+)
+from ottla.chaos.history import ERROR_MAX, ClientStarted, CommitOp, OpStatus, Polled, PollOp, SendOp
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
 
 COMMIT_EVERY_S = 1.0
 ERROR_PAUSE_S = 0.1
-ERROR_MAX = 200
 
 
 class ClientProgress:
@@ -109,7 +115,7 @@ class RecordedConsumer:
         """Read the whole topic. Raises TimeoutError if nothing arrives for `timeout_s`, and ClientError."""
         loop = asyncio.get_running_loop()
         async with asyncio.timeout(timeout_s) as limit, self._connected() as consumer:
-            assert isinstance(consumer, OffsetConsumer)
+            assert isinstance(consumer, FinalReader)
             ends = None
             while ends is None:
                 try:

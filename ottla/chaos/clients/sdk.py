@@ -12,8 +12,6 @@ from ottla.client.errors import ClientError, UndeliveredError
 from ottla.client.offsets import OffsetSpec
 from ottla.client.producer import Producer
 from ottla.client.records import TopicPartition
-from ottla.clock import IS_SIMULATED
-from ottla.lab.loop import simulated_wall_ms
 
 
 class SdkWorkloadProducer:
@@ -42,17 +40,16 @@ class SdkWorkloadProducer:
                 await self._producer.stop()
 
     async def send_value(self, partition: int, value: str) -> int:
-        now_ms = simulated_wall_ms() if IS_SIMULATED.get() else None
         try:
             async with self._sending:
-                sent = await self._producer.send(self._topic, value.encode(), partition=partition, timestamp_ms=now_ms)
+                sent = await self._producer.send(self._topic, value.encode(), partition=partition)
         except ClientError as error:
             raise NotSentError(str(error)) from error
         return (await sent).offset
 
 
 class SdkWorkloadConsumer:
-    """Implements OffsetConsumer, and the SDK's RebalanceListener."""
+    """Implements FinalReader, and the SDK's RebalanceListener."""
 
     def __init__(self, setup: ClientSetup, positions: MemberPositions) -> None:
         self._setup = setup

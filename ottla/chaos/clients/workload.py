@@ -5,9 +5,9 @@ import itertools
 from collections.abc import Callable
 
 from ottla.chaos.clients.libraries import available_kind
-from ottla.chaos.clients.offset_register import OffsetRegisterClient
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer, RecordedProducer
+from ottla.chaos.clients.registers import SETTINGS, MetadataRegisterClient, OffsetRegisterClient
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ClientStarted, FinalRead, ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
@@ -43,7 +43,8 @@ class WorkloadClients:
         if group:
             group = f"{self._topic}-{group}"
             self.groups.add(group)
-        setup = ClientSetup(kind, bootstrap, self._topic, self._workload.partitions, group, f"{self._seed} {name}")
+        seed = f"{self._seed} {name}"
+        setup = ClientSetup(kind, bootstrap, self._topic, self._workload.partitions, group, seed, self._target.sockets)
         return f"{name}-{kind}", setup
 
     async def start_clients(self, tasks: asyncio.TaskGroup, timeout_s: float) -> None:
@@ -53,8 +54,8 @@ class WorkloadClients:
             producer = RecordedProducer(*self._setup(f"producer-{number}", kind), recorder)
             self.producers[producer.name] = producer.progress
             self._producing.append(tasks.create_task(producer.produce(workload.rate, self._stop)))
-        for number, kind in enumerate(workload.consumers, 1):
-            self._start_consumer(tasks, f"consumer-{number}", kind, "", None)
+        for number, consumer in enumerate(workload.consumers, 1):
+            self._start_consumer(tasks, f"consumer-{number}", consumer, "", None)
         for group, members in enumerate(workload.groups, 1):
             for number, member in enumerate(members, 1):
                 rejoin_s = workload.rejoin_every if number == len(members) else None
@@ -63,6 +64,9 @@ class WorkloadClients:
         for number in range(workload.offset_clients if self._target.grpc else 0):
             client = OffsetRegisterClient(*self._setup(f"offsets-{number + 1}", "grpc", "offsets"), values, recorder)
             self._reading.append(tasks.create_task(client.run()))
+        for number, setting in enumerate(SETTINGS[: workload.metadata_clients if self._target.grpc else 0], 1):
+            writer = MetadataRegisterClient(*self._setup(f"metadata-{number}", "grpc"), setting, recorder)
+            self._reading.append(tasks.create_task(writer.run()))
 
         def unserved() -> list[str]:
             clients = self.producers | self.readers

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.errors import ErrorCode
 
@@ -42,6 +43,24 @@ class TopicChurn(FaultKind):
         await injection.hold()
         await _insist(injection, lambda: admin.delete_topic(topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         return f"{topic} was created and deleted"
+
+
+class VoterRemoval(FaultKind):
+    """Removes a node from the voters of the metadata quorum, restarts it so that it rejoins, and adds it again."""
+
+    needs_own_cluster = True
+
+    async def apply_fault(self, injection: Injection) -> str:
+        admin, node = Admin(injection.target.grpc), injection.nodes[0]
+        try:
+            await _insist(injection, lambda: admin.remove_voter(node), ErrorCode.VOTER_NOT_FOUND)
+            await injection.hold()
+            await injection.perform("stop")
+            await injection.perform("start")
+            await _insist(injection, lambda: admin.add_voter(node), ErrorCode.DUPLICATE_VOTER)
+        finally:
+            await admin.close()
+        return f"the quorum removed voter {node} and added it again"
 
 
 async def _insist(injection: Injection, request: Callable[[], Awaitable[None]], done: ErrorCode | None = None) -> None:

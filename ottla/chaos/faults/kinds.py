@@ -1,10 +1,10 @@
 """All kinds of faults, by their names in scenario files. docs/chaos.md describes them."""
 
-from ottla.chaos.faults.administration import ReplicaMove, TopicChurn
+from ottla.chaos.faults.administration import ReplicaMove, TopicChurn, VoterRemoval
 from ottla.chaos.faults.data import DataLoss, FileDamage
 from ottla.chaos.faults.hardware import DiskFailure, HardwareFault, LinkFault
 from ottla.chaos.faults.injection import FaultKind
-from ottla.chaos.faults.processes import ProcessFault, RollingRestart
+from ottla.chaos.faults.processes import CpuThrottling, ProcessFault, RollingRestart
 
 HELD = "messages held back"
 DAY_S = 86_400
@@ -13,7 +13,9 @@ KINDS: dict[str, FaultKind] = {
     "kill": ProcessFault("kill", "start"),
     "pause": ProcessFault("pause", "resume"),
     "restart": ProcessFault("stop", "start"),
-    "rolling-restart": RollingRestart(),
+    "rolling-restart": RollingRestart("stop", "start"),
+    "rolling-upgrade": RollingRestart("stop", "upgrade"),
+    "cpu-pressure": CpuThrottling(),
     "power-cut": ProcessFault("power-cut", "start"),
     "isolate": LinkFault("all", "cut", HELD),
     "mute": LinkFault("outgoing", "cut", HELD),
@@ -25,6 +27,8 @@ KINDS: dict[str, FaultKind] = {
     "slow": LinkFault("all", "delay", "messages delayed by {:g} s", 0.01, 0.05, 0.2),
     "throttle": LinkFault("all", "throttle", "messages limited to {:g} bytes/s", 2000, 20_000),
     "breaking-connections": LinkFault("all", "reset", "connections reset", 0.05, 0.3),
+    "half-open": LinkFault("all", "half-open", "streams that went silent"),
+    "fd-limit": HardwareFault("no-files", "files that could not be opened"),
     "full-disk": HardwareFault("full", "operations that found no space"),
     "slow-disk": HardwareFault("slow-sync", "fsyncs delayed by {:g} s", 0.1, 0.5),
     "hanging-disk": HardwareFault("slow-sync", "fsyncs that hung", DAY_S),
@@ -37,5 +41,6 @@ KINDS: dict[str, FaultKind] = {
     "truncate-file": FileDamage("truncate"),
     "delete-file": FileDamage("delete"),
     "reassign": ReplicaMove(),
+    "remove-voter": VoterRemoval(),
     "topic-churn": TopicChurn(),
 }

@@ -3,6 +3,7 @@
 import asyncio
 import random
 from collections.abc import Sequence
+from contextlib import suppress
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import Injection
@@ -48,7 +49,7 @@ class Nemesis:
         began = self._recorder.now()
         ends, was_exclusive = began + self._scenario.seconds, False
         for number, fault in enumerate(plan):
-            await asyncio.sleep(began + fault.at - self._recorder.now())
+            await self._wait_until(began + fault.at)
             is_exclusive = KINDS[fault.kind].is_exclusive or not self._scenario.overlap
             if (is_exclusive or was_exclusive) and not await self._recovers():
                 return
@@ -65,9 +66,13 @@ class Nemesis:
                 number, nodes, fault.seconds, self._recovery_s, rng, self._target, self._observer, self._interrupted
             )
             self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))
-        if not self._interrupted.is_set():
-            await asyncio.sleep(ends - self._recorder.now())
+        await self._wait_until(ends)
         await self._recovers()
+
+    async def _wait_until(self, time: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(time - self._recorder.now()):
+                await self._interrupted.wait()
 
     async def _choose_nodes(self, role: str, rng: random.Random) -> tuple[int, ...]:
         """Wait until nodes without a fault have the role. Returns none if no node gets it after the other faults."""

@@ -41,7 +41,7 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         if scenario.overlap and rule.at is None:
             seconds = max(0.001, round(seconds * rng.choice((0.1, 1, 2)) * rng.uniform(0.2, 1), 3))
         own_seed = rng.randrange(10**6) if rule.seed is None else rule.seed
-        return PlannedFault(round(at, 3), kind, "all" if kind == "rolling-restart" else role, seconds, own_seed)
+        return PlannedFault(round(at, 3), kind, "all" if kind.startswith("rolling-") else role, seconds, own_seed)
 
     plan = [planned(rule.at, rule, kind, role) for rule, kind, role in choices if rule.at is not None]
     repeated = [each for each in choices if each[0].at is None]
@@ -73,5 +73,7 @@ def check_supported(plan: Sequence[PlannedFault], target: ChaosTarget) -> None:
                 "choose another scenario"
             )
         if missing := [each for each in KINDS[name].actions if each not in target.actions]:
-            advice = "use `ottla simulate`" if is_own else f"use --bootstrap with --hook '{missing[0]}=COMMAND'"
+            advice = f"use --bootstrap with --hook '{missing[0]}=COMMAND'"
+            if is_own and name == "power-cut":
+                advice = "run the test as root on Linux with e2fsprogs and loop devices, or use `ottla simulate`"
             raise ChaosError(f"the fault {name} is not available on {target.description}: {advice}")

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ottla.chaos.errors import ChaosError
+from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.ports import TargetAdmin
@@ -18,7 +19,7 @@ from ottla.client.kafka.listeners import address_of
 from ottla.lab.outside.brokers import Brokers
 from ottla.local.cluster import LocalCluster
 
-HOOKS = ("kill", "stop", "power-cut", "start", "pause", "resume")
+HOOKS = ("kill", "stop", "power-cut", "start", "upgrade", "pause", "resume")
 HOOK_TIMEOUT_S = 120.0
 OUTPUT_MAX = 500
 
@@ -26,6 +27,7 @@ OUTPUT_MAX = 500
 class HookTarget:
     """Implements ChaosTarget."""
 
+    sockets: KafkaSockets | None = None
     watches: tuple[str, ...] = ()
 
     def __init__(self, kafka: str, hooks: Mapping[str, str], grpc: str = "") -> None:
@@ -82,7 +84,8 @@ def local_target(folder: Path) -> HookTarget:
     """Return the cluster that `ottla local up` has started in a directory. Raises LocalClusterError."""
     cluster = LocalCluster(folder)
     program, where = shlex.quote(sys.executable), shlex.quote(str(cluster.folder))
-    hooks = {each: f"{program} -m ottla local {each} {{node}} --dir {where}" for each in HOOKS if each != "power-cut"}
+    actions = "kill", "stop", "start", "pause", "resume"
+    hooks = {each: f"{program} -m ottla local {each} {{node}} --dir {where}" for each in actions}
     return HookTarget(",".join(each.kafka for each in cluster.nodes), hooks, cluster.bootstrap)
 
 

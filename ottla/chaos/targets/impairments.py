@@ -8,15 +8,18 @@ import errno
 import random
 from collections import Counter
 from collections.abc import Sequence
+from math import inf
 from typing import Any, Literal, NamedTuple
 
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.peers.network import PeerGoneError
-from ottla.lab.links import Links
+from ottla.lab.links import MAX_WAIT_S, Links
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import Disk, DiskFile
 
-ImpairmentKind = Literal["cut", "delay", "reset", "throttle", "slow-sync", "failing-sync", "full", "jump", "drift"]
+ImpairmentKind = Literal[
+    "cut", "delay", "reset", "half-open", "throttle", "slow-sync", "failing-sync", "full", "no-files", "jump", "drift"
+]
 HANG_POLL_S = 0.05
 
 
@@ -40,6 +43,7 @@ class Impairments(Links):
         self._rng = rng
         self._by_fault: dict[int, Sequence[Impairment]] = {}
         self._by_place: dict[tuple[str, int, int], list[tuple[int, float]]] = {}
+        self._half_open_s: dict[tuple[int, int], float] = {}
         self.hits = Counter[int]()
 
     def set_fault(self, fault: int, impairments: Sequence[Impairment]) -> None:
@@ -50,6 +54,8 @@ class Impairments(Links):
         for each in impairments:
             if each.kind == "cut":
                 self.cut(each.node, each.peer)
+            elif each.kind == "half-open":
+                self._half_open_s[each.node, each.peer] = asyncio.get_running_loop().time()
         if impairments:
             self._by_fault[fault] = impairments
         self._by_place = {}
@@ -70,10 +76,13 @@ class Impairments(Links):
             total += amount
         return total
 
-    async def pass_through(self, source: int, target: int, size: int = 0) -> None:
+    async def pass_through(self, source: int, target: int, size: int = 0, opened_s: float = inf) -> None:
         """Delay a frame of `size` bytes as the link demands. Raises PeerGoneError when its connection breaks."""
         if not self._by_place:
             return
+        if opened_s < self._half_open_s.get((source, target), -inf) and self.hit("half-open", source, target):
+            await asyncio.sleep(MAX_WAIT_S)
+            raise PeerGoneError(f"the connection from node {source} to node {target} has timed out")
         if (chance := self.amount("reset", source, target)) and self._rng.random() < chance:
             self.hit("reset", source, target)
             raise PeerGoneError(f"the connection from node {source} to node {target} was reset")
@@ -114,6 +123,7 @@ class ImpairedDisk:
         return getattr(self._disk, name)
 
     def open(self, path: str, *, create: bool = False) -> "_ImpairedFile":
+        self._require_descriptor(path)
         return _ImpairedFile(self._disk.open(path, create=create), self)
 
     async def sync(self, files: Sequence["_ImpairedFile"]) -> None:
@@ -125,6 +135,7 @@ class ImpairedDisk:
         await self._disk.write_out(file.file)
 
     async def write_atomic(self, path: str, data: Buffer) -> None:
+        self._require_descriptor(path)
         self.require_space(path)
         await self._impair_sync()
         await self._disk.write_atomic(path, data)
@@ -136,6 +147,10 @@ class ImpairedDisk:
         """Raise OSError while the disk is full."""
         if self._impairments.hit("full", self._node):
             raise OSError(errno.ENOSPC, "No space left on device", path)
+
+    def _require_descriptor(self, path: str) -> None:
+        if self._impairments.hit("no-files", self._node):
+            raise OSError(errno.EMFILE, "Too many open files", path)
 
     async def _impair_sync(self) -> None:
         left_s = self._impairments.hit("slow-sync", self._node)

@@ -3,16 +3,13 @@
 A client library does not let its caller choose the broker, and would wait for one that is paused.
 """
 
-import asyncio
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
+from ottla.chaos.kafka_connections import KafkaConnectionPool
 from ottla.chaos.targets.ports import PartitionLayout
 from ottla.client.errors import NoBrokerError
-from ottla.client.kafka.connection import BrokerConnection, connect
 from ottla.lab.outside.brokers import check
-from ottla.wire.errors import WireError
 from ottla.wire.messages import alter_partition_reassignments as moves
 from ottla.wire.messages import create_topics, describe_quorum
 from ottla.wire.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
@@ -21,35 +18,24 @@ from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoo
 from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from ottla.wire.schema import Request, Response
 
-READ_TIMEOUT_S = 1.0
 CHANGE_TIMEOUT_MS = 15_000
 
 R = TypeVar("R", bound=Response)
 
 
-class KafkaTargetAdmin:
-    """Implements TargetAdmin with requests that Apache Kafka has since 3.0. Its owner sets `addresses`."""
-
-    def __init__(self) -> None:
-        self.addresses: dict[int, str] = {}
-        self._idle: dict[int, list[BrokerConnection]] = defaultdict(list)
-
-    def disconnect(self) -> None:
-        """Close all connections."""
-        for connections in self._idle.values():
-            while connections:
-                connections.pop().close()
+class KafkaTargetAdmin(KafkaConnectionPool):
+    """Implements TargetAdmin with requests that Apache Kafka has since 3.0."""
 
     async def responds(self, node: int) -> bool:
         try:
-            await self._ask(node, MetadataRequest(topics=()), MetadataResponse, 7)
+            await self.ask(node, MetadataRequest(topics=()), MetadataResponse, 7)
         except NoBrokerError:
             return False
         return True
 
     async def layouts(self, node: int, topic: str) -> dict[int, PartitionLayout]:
         request = MetadataRequest(topics=(MetadataRequestTopic(name=topic),), allow_auto_topic_creation=False)
-        found = await self._ask(node, request, MetadataResponse, 7)
+        found = await self.ask(node, request, MetadataResponse, 7)
         return {
             each.partition_index: PartitionLayout(each.leader_id, each.leader_epoch, each.isr_nodes, each.replica_nodes)
             for described in found.topics
@@ -60,14 +46,14 @@ class KafkaTargetAdmin:
         # The controller in Apache Kafka's Metadata response is a random broker.
         log = describe_quorum.TopicData(topic_name="__cluster_metadata", partitions=(describe_quorum.PartitionData(),))
         request = describe_quorum.DescribeQuorumRequest(topics=(log,))
-        found = await self._ask(node, request, describe_quorum.DescribeQuorumResponse, 0)
+        found = await self.ask(node, request, describe_quorum.DescribeQuorumResponse, 0)
         check(found.error_code, None, "the metadata quorum")
         quorum = found.topics[0].partitions[0]
         check(quorum.error_code, None, "the metadata quorum")
         return quorum.leader_id, quorum.leader_epoch
 
     async def coordinator(self, node: int, group: str) -> int:
-        found = await self._ask(node, FindCoordinatorRequest(key=group), FindCoordinatorResponse, 2)
+        found = await self.ask(node, FindCoordinatorRequest(key=group), FindCoordinatorResponse, 2)
         check(found.error_code, found.error_message, f"group {group}")
         return found.node_id
 
@@ -87,7 +73,7 @@ class KafkaTargetAdmin:
 
     async def delete_group(self, group: str) -> None:
         node = await self.coordinator(await self._responding_node(), group)
-        (found,) = (await self._ask(node, DeleteGroupsRequest(groups_names=(group,)), DeleteGroupsResponse, 1)).results
+        (found,) = (await self.ask(node, DeleteGroupsRequest(groups_names=(group,)), DeleteGroupsResponse, 1)).results
         check(found.error_code, None, f"group {group}")
 
     async def reassign(self, topic: str, partition: int, replicas: Sequence[int]) -> None:
@@ -107,23 +93,4 @@ class KafkaTargetAdmin:
         raise NoBrokerError(f"no broker responds at {', '.join(self.addresses.values())}")
 
     async def _change(self, request: Request, response: type[R], version: int) -> R:
-        return await self._ask(await self._responding_node(), request, response, version, CHANGE_TIMEOUT_MS / 1000)
-
-    async def _ask(
-        self, node: int, request: Request, response: type[R], version: int, timeout_s: float = READ_TIMEOUT_S
-    ) -> R:
-        idle, connection = self._idle[node], None
-        while idle and idle[-1].is_closed:
-            idle.pop().close()
-        try:
-            async with asyncio.timeout(timeout_s):
-                connection = idle.pop() if idle else await connect(self.addresses[node])
-                found = await connection.ask(request, response, version)
-            idle.append(connection)
-            connection = None
-        except (OSError, EOFError, WireError) as error:
-            raise NoBrokerError(f"node {node} at {self.addresses[node]}: {str(error) or 'no response'}") from error
-        finally:
-            if connection is not None:
-                connection.close()
-        return found
+        return await self.ask(await self._responding_node(), request, response, version, CHANGE_TIMEOUT_MS / 1000)

@@ -67,4 +67,4 @@ class ImpairedPlatform(HostPlatform):
 
 
 if __name__ == "__main__":
-    run_node(Path(sys.argv[1]), (), ImpairedPlatform(int(sys.argv[2])))
+    run_node(Path(sys.argv[1]), [f"broker.rack=rack-{sys.argv[2]}"], ImpairedPlatform(int(sys.argv[2])))

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 
+from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.impairments import Impairment
 
@@ -44,7 +45,7 @@ class TargetAdmin(Protocol):
 class ChaosTarget(Protocol):
     """A cluster under test.
 
-    grpc, kafka: bootstrap addresses, empty if the protocol is not available. actions: those that `perform` supports.
+    grpc, kafka: bootstrap addresses; grpc may be empty. sockets: None for TCP. actions: those that `perform` supports.
     watches: the violations that `watch` records. All but `actions` may be unknown before `open`.
     """
 
@@ -52,6 +53,7 @@ class ChaosTarget(Protocol):
     ids: tuple[int, ...]
     grpc: str
     kafka: str
+    sockets: KafkaSockets | None
     admin: TargetAdmin
     actions: frozenset[str]
     watches: tuple[str, ...]
@@ -65,7 +67,7 @@ class ChaosTarget(Protocol):
         ...
 
     async def perform(self, action: str, node: int) -> None:
-        """Do one of kill, stop, power-cut, start, pause, resume. Raises ChaosError."""
+        """Do one of kill, stop, power-cut, start, upgrade, pause, resume. Raises ChaosError."""
         ...
 
     def has_joined(self, node: int) -> bool:

@@ -17,30 +17,37 @@ import msgspec
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ViolationObserved
+from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets import node_process
 from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
+from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
 from ottla.chaos.targets.ports import TargetAdmin
 from ottla.local.cluster import STOP_TIMEOUT_S
 from ottla.local.layout import LocalNode, write_configs
 from ottla.local.ports import free_base_port
 from ottla.local.processes import last_lines
+from ottla.storage.background import to_the_end
 
 SIGNALS = {"kill": signal.SIGKILL, "stop": signal.SIGTERM, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
+DISK_BYTES = 4 << 30
+"""The size of a node's own file system. Its image takes only the space that is used."""
 
 
 class ProcessTarget:
     """Implements ChaosTarget and OwnedTarget."""
 
-    actions = frozenset({*SIGNALS, "start"})
+    sockets: KafkaSockets | None = None
     watches: tuple[str, ...] = ("crash",)
 
     def __init__(self, scenario: ChaosScenario, out: Path) -> None:
         """out: holds the data while the test runs, and the logs of the nodes afterwards."""
         self._scenario = scenario
         self._out = out
+        self.actions = frozenset({*SIGNALS, "start", *(["power-cut"] if can_mount() else [])})
+        self._disks: dict[int, LossyFileSystem] = {}
         self.description = f"{scenario.nodes} Ottla processes"
         self.ids = tuple(range(1, scenario.nodes + 1))
         self.grpc = self.kafka = ""
@@ -59,11 +66,15 @@ class ProcessTarget:
     async def open(self) -> None:
         self._folder = Path(tempfile.mkdtemp(prefix="cluster-", dir=self._out))
         port = free_base_port(len(self.ids), random.Random())
-        nodes = write_configs(self._folder, len(self.ids), port, self._scenario.node_config)
+        nodes = write_configs(self._folder, len(self.ids), port, self._scenario.node_settings)
         self._nodes = {each.node_id: each for each in nodes}
         self._admin.addresses = {each.node_id: each.kafka for each in nodes}
         self.grpc, self.kafka = ",".join(each.grpc for each in nodes), ",".join(each.kafka for each in nodes)
         for node in self.ids:
+            if "power-cut" in self.actions and any("power-cut" in each.kinds for each in self._scenario.faults):
+                self._disks[node] = LossyFileSystem(self._folder / f"node{node}.img", self._data(node))
+                making = asyncio.to_thread(self._disks[node].make, DISK_BYTES)
+                await to_the_end(asyncio.get_running_loop().create_task(making))
             await self._start_node(node)
 
     async def close(self) -> None:
@@ -72,6 +83,8 @@ class ProcessTarget:
             await self.perform("kill", node)
             await process.communicate()
             shutil.move(self._nodes[node].log, self._out / self._nodes[node].log.name)
+        for disk in self._disks.values():
+            await asyncio.to_thread(disk.give_up)
         if self._folder is not None:
             await asyncio.to_thread(shutil.rmtree, self._folder)
 
@@ -80,6 +93,11 @@ class ProcessTarget:
         if action == "start":
             if process.returncode is not None:
                 await self._start_node(node)
+            return
+        if action == "power-cut":
+            await self.perform("kill", node)
+            await asyncio.to_thread(self._disks[node].cut_power)
+            await asyncio.to_thread(self._disks[node].come_back)
             return
         with suppress(ProcessLookupError):
             # `watch` reports a node that has ended by itself.
@@ -153,7 +171,11 @@ class ProcessTarget:
             await file.write(content)
 
     async def erase_data(self, node: int) -> None:
-        await asyncio.to_thread(shutil.rmtree, self._data(node))
+        if node in self._disks:
+            await asyncio.to_thread(self._disks[node].unmount)
+            await asyncio.to_thread(self._disks[node].make, DISK_BYTES)
+        else:
+            await asyncio.to_thread(shutil.rmtree, self._data(node))
 
     def _data(self, node: int) -> Path:
         # Not the setting log.dir: a scenario must not make the test delete a directory that it has not created.

@@ -7,6 +7,7 @@ from typing import cast
 import msgspec
 
 from ottla.chaos.history import ViolationObserved
+from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets.impairments import ImpairedClock, ImpairedDisk, Impairment, Impairments
@@ -15,11 +16,12 @@ from ottla.client.admin import Admin
 from ottla.client.channels import CHANNELS
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import NoBrokerError
+from ottla.client.randomness import SEEDS
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.errors import OttlaError
-from ottla.lab.invariants import ReplicaInvariants
+from ottla.lab.invariant_watch import InvariantWatch
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, SimNode
 from ottla.local.layout import safe_defaults
@@ -31,16 +33,20 @@ CHECK_EVERY_S = 0.1
 class _ImpairedCluster(SimCluster):
     """A simulated cluster with the settings of a scenario and with impairments."""
 
+    has_kafka = True
+
     def __init__(self, scenario: ChaosScenario, seed: int) -> None:
         super().__init__(seed, scenario.nodes)
         self.network.links = self.impairments = Impairments(self.stream("impairments"))
         settings = {"offsets.topic.num.partitions": 2, **safe_defaults(self.size), **self.static}
-        assignments = [f"{key}={value}" for key, value in (settings | scenario.node_config).items()]
+        assignments = [f"{key}={value}" for key, value in (settings | scenario.node_settings).items()]
         self._config = load(None, {}, assignments)
 
     def config(self, node: SimNode) -> NodeConfig:
         voters = super().config(node).controller_quorum_voters
-        return msgspec.structs.replace(self._config, node_id=node.node_id, controller_quorum_voters=voters)
+        return msgspec.structs.replace(
+            self._config, node_id=node.node_id, controller_quorum_voters=voters, broker_rack=f"rack-{node.node_id}"
+        )
 
     def hardware(self, node: SimNode, disk: Disk) -> tuple[Disk, SystemClock]:
         impaired = ImpairedDisk(disk, node.node_id, self.impairments)
@@ -55,10 +61,14 @@ class SimulatedTarget:
 
     def __init__(self, scenario: ChaosScenario, seed: int) -> None:
         self.cluster = _ImpairedCluster(scenario, seed)
-        CHANNELS.set(SimChannels(self.cluster))
+        channels = SimChannels(self.cluster)
+        CHANNELS.set(channels)
+        SEEDS.set(self.cluster.stream("clients"))
+        self.sockets: KafkaSockets | None = channels
         self.description = f"{scenario.nodes} simulated Ottla nodes"
         self.ids = tuple(self.cluster.ids)
-        self.grpc, self.kafka = ",".join(map(self.cluster.address, self.ids)), ""
+        self.grpc = ",".join(map(self.cluster.address, self.ids))
+        self.kafka = ",".join(each.kafka.address for each in self.cluster.nodes)
         self.admin: TargetAdmin = _SimulatedAdmin(self.cluster, Admin(self.grpc))
         self.damaged: set[int] = set()
         self._crashes: list[str] = []
@@ -92,20 +102,20 @@ class SimulatedTarget:
         return machine.serves and machine.broker is not None and machine.broker.joiner.enrolled.is_set()
 
     async def watch(self, recorder: HistoryRecorder) -> None:
-        invariants: ReplicaInvariants | None = ReplicaInvariants(self.cluster, self.damaged)
-        while True:
-            self._collect_crashes()
-            while self._crashes:
-                recorder.record(ViolationObserved(recorder.now(), "crash", self._crashes.pop(0)))
-            try:
-                if invariants is not None:
-                    invariants.check_roles()
-                    invariants.check_logs()
-            except AssertionError as error:
-                recorder.record(ViolationObserved(recorder.now(), "invariant", str(error)))
-                # Later violations would be consequences of this one.
-                invariants = None
-            await asyncio.sleep(CHECK_EVERY_S)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._watch_invariants(recorder))
+            while True:
+                self._collect_crashes()
+                while self._crashes:
+                    recorder.record(ViolationObserved(recorder.now(), "crash", self._crashes.pop(0)))
+                await asyncio.sleep(CHECK_EVERY_S)
+
+    async def _watch_invariants(self, recorder: HistoryRecorder) -> None:
+        """Record the first violation. Later ones would be its consequences."""
+        try:
+            await InvariantWatch(self.cluster, self.damaged).run()
+        except AssertionError as error:
+            recorder.record(ViolationObserved(recorder.now(), "invariant", str(error)))
 
     def _collect_crashes(self) -> None:
         for node in self.cluster.nodes:

@@ -72,8 +72,8 @@ def run(
         list[str] | None,
         typer.Option(
             metavar="ACTION=COMMAND",
-            help="With --bootstrap: the shell command for kill, start, pause, resume, stop or power-cut, as in "
-            "'kill=docker kill kafka-{node}'. {node} is the broker's id, {host} its host.",
+            help="With --bootstrap: the shell command for kill, start, pause, resume, stop, upgrade or power-cut, "
+            "as in 'kill=docker kill kafka-{node}'. {node} is the broker's id, {host} its host.",
             rich_help_panel=RUNNING,
         ),
     ] = None,

@@ -1,7 +1,6 @@
 """Sends delayed records, which any node accepts and the cluster stores until they are due."""
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -18,6 +17,7 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import BrokerError, ClientError, DeliveryTimeoutError, NoBrokerError
 from ottla.client.unreported_failures import UnreportedFailures
+from ottla.clock import wall_ms
 from ottla.records.record import Header
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
@@ -94,7 +94,7 @@ class DelayedSender:
         batch = Batch(record.topic, -1, now_s, self._unreported)
         stamp_ms = record.timestamp_ms
         if stamp_ms is None:
-            stamp_ms = record.due.wall_ms(time.time_ns() // 1_000_000)
+            stamp_ms = record.due.wall_ms(wall_ms())
         batch.builder.append(stamp_ms, record.key, record.value, record.headers)
         batch.memory = batch.size + TASK_BYTES
         self._under_way.add(batch)
@@ -212,5 +212,5 @@ def _set_due(request: pb.PublishRequest, due: DeliveryTime) -> None:
     if due.delay_s is not None and due.delay_s * 1000 <= DELAY_MS_MAX:
         request.delay_ms = int(due.delay_s * 1000)
         return
-    seconds, ms = divmod(due.wall_ms(time.time_ns() // 1_000_000), 1000)
+    seconds, ms = divmod(due.wall_ms(wall_ms()), 1000)
     request.deliver_at.CopyFrom(Timestamp(seconds=seconds, nanos=ms * 1_000_000))

@@ -5,6 +5,8 @@ import threading
 import time
 from typing import Protocol
 
+from ottla.clock import IS_SIMULATED
+
 
 class LoopObserver(Protocol):
     """Handles a blocked event loop."""
@@ -30,7 +32,9 @@ class LoopWatch:
         """The loop's thread."""
 
     def start(self) -> None:
-        """Watch the running loop."""
+        """Watch the running loop, unless its time is virtual."""
+        if IS_SIMULATED.get():
+            return
         self.thread_id = threading.get_ident()
         loop = asyncio.get_running_loop()
         threading.Thread(target=self._run, args=(loop,), name=self._name, daemon=True).start()

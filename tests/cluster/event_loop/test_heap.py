@@ -43,6 +43,20 @@ async def main():
     assert resident_mb() < before - 50
 asyncio.run(main())
 """
+IN_A_THREAD = """
+import threading
+def receive():
+    message = [b"x" * (16_000 + number) for number in range(1500)]
+async def main():
+    before = resident_mb()
+    thread = threading.Thread(target=receive)
+    thread.start()
+    thread.join()
+    trimming = asyncio.create_task(return_free_pages())
+    await asyncio.sleep(0)
+    assert resident_mb() < before + 5
+asyncio.run(main())
+"""
 
 
 def test_large_allocations_get_their_own_pages() -> None:
@@ -51,6 +65,10 @@ def test_large_allocations_get_their_own_pages() -> None:
 
 def test_free_pages_between_used_blocks_are_returned() -> None:
     run_in_own_process(SHORT_BLOCKS)
+
+
+def test_memory_that_another_thread_has_freed_is_returned() -> None:
+    run_in_own_process(SHORT_BLOCKS + IN_A_THREAD)
 
 
 def run_in_own_process(program: str) -> None:

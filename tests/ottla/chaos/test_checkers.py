@@ -7,10 +7,13 @@ import pytest
 from ottla.chaos.checkers.anomaly import CHECKS
 from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.history import (
+    AppFinished,
+    AppRecordSent,
     AssignOp,
     ClientStarted,
     CommitOp,
     FaultInjected,
+    HandlerOp,
     History,
     HistoryEvent,
     HostObserved,
@@ -45,6 +48,7 @@ MEMBERS = [ClientStarted(0, each, reads=True, group="g") for each in "xy"]
 HANDOVER = [*GOOD, *MEMBERS, AssignOp(0, "x", (0,)), poll(4, "0a 1b", "x"), AssignOp(10, "y", (0,))]
 LATE_PAUSE = FaultRule(("pause",), at=99)
 WRITES = [RegisterOp(2, 1, "x", "r", "write", 1, "ok"), RegisterOp(5, 3, "x", "r", "write", 2, "ok")]
+APP = [*GOOD, AppRecordSent(1, 0, "k"), AppRecordSent(1, 1, "k"), HandlerOp(3, 2, 0, "fail"), HandlerOp(7, 6, 1, "ok")]
 
 BAD: list[tuple[str, list[HistoryEvent]]] = [
     ("lost-write", [*SENDS, *final("0a 1b")]),
@@ -63,6 +67,10 @@ BAD: list[tuple[str, list[HistoryEvent]]] = [
     ("lost-commit", [*HANDOVER, commit(5, "x", 2), poll(11, "1b 2c", "y")]),
     ("overlapping-owners", [*HANDOVER, poll(11, "2c", "y"), commit(12, "y", 3), commit(13, "x", 2)]),
     ("nonlinearizable", [*GOOD, *WRITES, RegisterOp(7, 6, "y", "r", "read", 1, "ok")]),
+    ("unhandled", [*APP, AppFinished(40, ())]),
+    ("effect-order", [*APP, HandlerOp(9, 8, 0, "ok"), AppFinished(40, ())]),
+    ("effect-order", [*APP, HandlerOp(6.5, 4, 0, "ok"), AppFinished(40, ())]),
+    ("app-check", [*GOOD, ViolationObserved(1, "app-check", "")]),
     ("crash", [*GOOD, ViolationObserved(1, "crash", "")]),
     ("invariant", [*GOOD, ViolationObserved(1, "invariant", "")]),
     ("no-recovery", [*GOOD, ViolationObserved(1, "no-recovery", "")]),
@@ -77,6 +85,9 @@ LEGAL: dict[str, list[HistoryEvent]] = {
     "a gap in the offsets": [send(1, "0a"), send(2, "5b"), *final("0a 5b")],
     "reading again after a rebalance": [*HANDOVER, AssignOp(12, "x", (0,)), poll(13, "0a 1b 2c", "x")],
     "a late commit": [*HANDOVER, commit(5, "x", 1, "info"), commit(6, "x", 2), poll(11, "1b 2c", "y")],
+    "a key continues after a dead letter": [*APP, AppFinished(40, (0,))],
+    "a key twice in one batch": [*APP, HandlerOp(7, 6, 0, "ok"), AppFinished(40, ())],
+    "a redelivery": [*APP, HandlerOp(5, 4, 0, "ok"), HandlerOp(9, 8, 0, "ok"), AppFinished(40, ())],
     "a fenced owner": [*HANDOVER, poll(11, "2c", "y"), commit(12, "y", 3), commit(13, "x", 2, "info")],
     "a read during a write": [*GOOD, *WRITES, RegisterOp(7, 4, "y", "r", "read", 1, "ok")],
     "downtime while a fault lasts": [*slow_ack(recovery_seconds=5), kill(2, 11)],

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from ottla.chaos.targets.lossy_file_system import can_mount
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -60,6 +61,12 @@ def test_every_kind_of_client_survives_a_killed_leader(tmp_path: Path) -> None:
 def test_records_that_an_isolated_leader_acknowledges_alone_are_found_lost(tmp_path: Path) -> None:
     verdict = verdict_of(command(tmp_path, "isolate", 8, workload="partitions = 1\nproducers = ['grpc-acks-1']"), 1)
     assert verdict["checks"]["lost-write"] > 0
+
+
+@pytest.mark.skipif(not can_mount(), reason="this needs root, loop devices and e2fsprogs")
+def test_a_power_cut_loses_nothing_and_leaves_no_mount(tmp_path: Path) -> None:
+    verdict_of(command(tmp_path, "power-cut", 0.1), 0)
+    assert not list(tmp_path.glob("cluster-*"))
 
 
 def test_a_running_cluster_gets_no_fault_without_consent(cluster: LocalCluster, tmp_path: Path) -> None:

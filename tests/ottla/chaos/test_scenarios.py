@@ -12,7 +12,7 @@ from ottla.chaos.faults.hardware import links_of
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.plan import plan_faults
 from ottla.chaos.history import decode_history
-from ottla.chaos.scenario import ChaosScenario, FaultRule, Guarantees, Workload
+from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, Workload
 from ottla.chaos.scenario_files import BUILT_IN, load_scenario, parse_scenario, scenario_text
 from tests.tracked import ROOT
 
@@ -49,8 +49,9 @@ def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
 
 def test_the_documentation_is_complete_and_its_examples_work() -> None:
     page = (ROOT / "docs" / "chaos.md").read_text(encoding="utf-8")
-    keys = [key for each in (ChaosScenario, Workload, FaultRule, Guarantees) for key in each.__struct_fields__]
+    tables = ChaosScenario, Workload, AppWorkload, FaultRule, Guarantees
+    keys = [key for each in tables for key in each.__struct_fields__]
     assert [each for each in (*KINDS, *CHECKS, *keys) if not re.search(rf"[`\[\n]{each}[`\] ]", page)] == []
-    blocks = dict(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL))
+    blocks = dict(reversed(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL)))
     assert plan_faults(parse_scenario(blocks["toml"]), 0)
     assert judge_history(decode_history(blocks["json"].encode().splitlines())).checks["lost-write"] == 1

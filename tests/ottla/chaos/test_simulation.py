@@ -15,6 +15,7 @@ from ottla.chaos.scenario import ChaosScenario, FaultRule, Workload
 from ottla.chaos.scenario_files import load_scenario, parse_scenario, scenario_text
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
 from ottla.cli.main import app
+from ottla.cluster.replication.partition import Partition
 from tests.soak import histories
 
 pytestmark = pytest.mark.extended
@@ -22,7 +23,7 @@ pytestmark = pytest.mark.extended
 LIGHT = Workload(partitions=1, rate=4, producers=("grpc",), consumers=(), groups=(("grpc",),))
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", [each for each in KINDS if each != "rolling-upgrade"])
 def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
     for role in ("leader", "follower", "controller", "coordinator"):
         rule = FaultRule((kind,), (role,), at=0.5)
@@ -31,10 +32,29 @@ def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
         assert [each.kind for each in verdict.faults] == [kind]
 
 
-@pytest.mark.parametrize("seed", range(histories(20)))
+@pytest.mark.parametrize("seed", range(histories(12)))
 def test_all_guarantees_hold_under_random_faults(seed: int) -> None:
     verdict = simulate_scenario(load_scenario("random", seed=seed, nodes=5 if seed % 4 == 3 else 3)).verdict
     assert verdict.result == "pass", verdict.explanation
+
+
+@pytest.mark.parametrize("seed", range(histories(10)))
+def test_all_guarantees_hold_under_frequent_faults_of_leaders(seed: int) -> None:
+    verdict = simulate_scenario(load_scenario("replication", seed=seed)).verdict
+    assert verdict.result == "pass", verdict.explanation
+
+
+def test_a_consumer_with_a_rack_reads_from_a_follower(monkeypatch: pytest.MonkeyPatch) -> None:
+    read, roles = Partition.read, set[str]()
+
+    def recording(partition: Partition, *args: Any, **kwargs: Any) -> Any:
+        roles.add(type(partition.role).__name__)
+        return read(partition, *args, **kwargs)
+
+    monkeypatch.setattr(Partition, "read", recording)
+    for kind in ("kafka", "kafka-follower"):
+        simulate_scenario(f"seconds = 1\nworkload = {{rate = 5, groups = [], consumers = ['{kind}']}}")
+        assert ("FollowerState" in roles) == (kind == "kafka-follower")
 
 
 @pytest.mark.integration

@@ -1,8 +1,10 @@
-"""Uses one committed offset as a register, for the linearizability checker."""
+"""Uses a committed offset and topic settings as registers, for the linearizability checker."""
 
 import asyncio
+import itertools
 import random
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any, Literal
 
 import grpc.aio
@@ -13,11 +15,14 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.errors import BrokerError, ClientError
-from ottla.v1 import common_pb2, groups_pb2_grpc
+from ottla.v1 import admin_pb2, admin_pb2_grpc, common_pb2, groups_pb2_grpc
 from ottla.v1 import groups_pb2 as pb
 
 PAUSE_MAX_S = 1.0
 TIMEOUT_S = 3.0
+SETTINGS = ("delete.retention.ms", "min.compaction.lag.ms")
+"""They have no effect on a topic that is not compacted."""
+FIRST_SETTING = 10**9
 
 
 class OffsetRegisterClient:
@@ -75,3 +80,54 @@ class OffsetRegisterClient:
         (result,) = (await stub.CommitOffsets(request, timeout=TIMEOUT_S)).offsets
         if result.HasField("error"):
             raise BrokerError(result.error)
+
+
+class MetadataRegisterClient:
+    """Changes its own setting of the topic on a random node, and then reads the settings of all clients there.
+
+    As in Kafka, a node describes settings from its own copy of the metadata, which may be old. But it confirms a change
+    only when that copy has it, so the read must see every change that was confirmed before this one began.
+    """
+
+    def __init__(self, name: str, setup: ClientSetup, setting: str, recorder: HistoryRecorder) -> None:
+        self._name = name
+        self._setting = setting
+        self._recorder = recorder
+        self._topic = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name=setup.topic)
+        self._rng = random.Random(setup.seed)
+        self._view = ClusterView(setup.bootstrap)
+
+    async def run(self) -> None:
+        """Write and read until cancelled."""
+        stubs = [admin_pb2_grpc.AdminServiceStub(self._view.channel(each)) for each in self._view.known_addresses]
+        try:
+            for value in itertools.count():
+                await asyncio.sleep(self._rng.uniform(0, 3 * PAUSE_MAX_S))
+                stub, start = self._rng.choice(stubs), self._recorder.now()
+                # The history has a failed write with an unknown result, and a failed read proves nothing.
+                with suppress(ClientError, grpc.aio.AioRpcError):
+                    await self._write_setting(stub, start, value)
+                    await self._read_settings(stub, start)
+        finally:
+            await self._view.close()
+
+    async def _write_setting(self, stub: Any, start: float, value: int) -> None:
+        change = admin_pb2.ConfigChange(resource=self._topic, set={self._setting: str(FIRST_SETTING + value)})
+        status: OpStatus = "info"
+        try:
+            reply = await stub.AlterConfigs(admin_pb2.AlterConfigsRequest(changes=[change]), timeout=TIMEOUT_S)
+            if reply.resources[0].HasField("error"):
+                raise BrokerError(reply.resources[0].error)
+            status = "ok"
+        finally:
+            end = self._recorder.now()
+            self._recorder.record(RegisterOp(end, start, self._name, self._setting, "write", value, status))
+
+    async def _read_settings(self, stub: Any, start: float) -> None:
+        reply = await stub.DescribeConfigs(admin_pb2.DescribeConfigsRequest(resources=[self._topic]), timeout=TIMEOUT_S)
+        for entry in reply.resources[0].entries:
+            if entry.name in SETTINGS:
+                value = int(entry.value) - FIRST_SETTING if int(entry.value) >= FIRST_SETTING else None
+                self._recorder.record(
+                    RegisterOp(self._recorder.now(), start, self._name, entry.name, "read", value, "ok")
+                )

@@ -1,0 +1,1 @@
+"""Runs the handlers of an `ottla.App` during a test."""

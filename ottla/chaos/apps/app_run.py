@@ -1,0 +1,98 @@
+"""Sends records to an app, runs and restarts it, and collects its dead letters."""
+
+import asyncio
+import itertools
+import random
+from contextlib import suppress
+from string import Template
+
+from ottla.chaos.apps.app_file import AppFile
+from ottla.chaos.apps.call_recorder import NUMBER_HEADER, HandlerCallRecorder, numbers_in
+from ottla.chaos.clients.ports import POLL_S
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.history import ERROR_MAX, AppFinished, AppRecordSent, ViolationObserved
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import AppWorkload
+from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.client.batches import Delivery
+from ottla.client.consumer import Consumer
+from ottla.client.errors import ClientError
+from ottla.client.producer import Producer
+from ottla.retries import topic_names
+
+
+class AppUnderTest:
+    """Runs one worker of the app from `start_app` until `finish_app`."""
+
+    def __init__(self, workload: AppWorkload, target: ChaosTarget, seed: int, recorder: HistoryRecorder) -> None:
+        """Raises ChaosError."""
+        if not isinstance(target, OwnedTarget):
+            raise ChaosError("an app uses its real topics and group: omit --bootstrap, --dir and --compose")
+        self._workload = workload
+        self._target: ChaosTarget = target
+        self._recorder = recorder
+        self._file = AppFile(workload.file)
+        self.watches = ("app-check",) if self._file.has_check else ()
+        self._calls = HandlerCallRecorder(recorder, workload.redeliver, random.Random(f"{seed} app"))
+        self._sent: set[int] = set()
+        self._faults_ended, self._finished = asyncio.Event(), asyncio.Event()
+        self._sending: asyncio.Task[None]
+        self._working: asyncio.Task[None]
+
+    async def start_app(self, tasks: asyncio.TaskGroup, partitions: int, replicas: int) -> None:
+        """Create the topics, and start the app and its producer. Raises ClientError."""
+        for topic in self._workload.topics:
+            await self._target.admin.create_topic(topic, partitions, replicas, {})
+        self._file.app.redirect(self._target.grpc, self._calls)
+        self._sending, self._working = tasks.create_task(self._send_records()), tasks.create_task(self._run_worker())
+
+    async def _send_records(self) -> None:
+        workload = self._workload
+        async with Producer(self._target.grpc) as producer, asyncio.TaskGroup() as tasks:
+            for number in itertools.takewhile(lambda _: not self._faults_ended.is_set(), itertools.count()):
+                key, headers = f"key-{number % workload.keys}", [(NUMBER_HEADER, b"%d" % number)]
+                value = Template(workload.value).safe_substitute(n=number, key=key)
+                delivery = await producer.send(workload.topics[0], value.encode(), key=key.encode(), headers=headers)
+                tasks.create_task(self._record_ack(delivery, number, key))
+                await asyncio.sleep(1 / workload.rate)
+
+    async def _record_ack(self, delivery: Delivery, number: int, key: str) -> None:
+        # A record without an acknowledgement is promised nothing.
+        with suppress(ClientError):
+            await delivery
+            self._sent.add(number)
+            self._recorder.record(AppRecordSent(self._recorder.now(), number, key))
+
+    async def _run_worker(self) -> None:
+        try:
+            while not self._finished.is_set():
+                async with self._file.app:
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(self._workload.restart_every):
+                            await self._faults_ended.wait()
+                        await self._finished.wait()
+        except Exception as error:  # noqa: BLE001 - it becomes the verdict
+            text = f"the app ended with {error!r:.{ERROR_MAX}}"
+            self._recorder.record(ViolationObserved(self._recorder.now(), "crash", text))
+
+    async def finish_app(self, timeout_s: float) -> None:
+        """Wait until every record is finished, or none has been for `timeout_s`. Then stop the app and check it."""
+        self._faults_ended.set()
+        await asyncio.wait([self._sending])
+        if self._working.done():
+            return
+        now, dead_letters = self._recorder.now, set[int]()
+        async with Consumer(self._target.grpc, group_id="ottla-chaos-dead-letters") as consumer:
+            await consumer.subscribe(self._workload.dead_letters or topic_names.dead_letters(self._file.app.group))
+            left, deadline = len(self._sent), now() + timeout_s
+            while left and now() < deadline:
+                for record in await consumer.poll(POLL_S):
+                    dead_letters.update(numbers_in(record.headers))
+                before, left = left, len(self._sent - self._calls.handled - dead_letters)
+                if left < before:
+                    deadline = now() + timeout_s
+        self._finished.set()
+        await asyncio.wait([self._working])
+        self._recorder.record(AppFinished(now(), tuple(sorted(dead_letters))))
+        if failure := await self._file.run_check():
+            self._recorder.record(ViolationObserved(now(), "app-check", f"check() raised {failure:.{ERROR_MAX}}"))

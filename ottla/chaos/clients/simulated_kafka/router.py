@@ -1,0 +1,69 @@
+"""Finds leaders and coordinators, and sends requests to them."""
+
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TypeVar
+
+from ottla.chaos.clients.ports import ClientSetup
+from ottla.chaos.kafka_connections import KafkaConnectionPool
+from ottla.client.errors import ClientError, NoBrokerError
+from ottla.lab.outside.brokers import check
+from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from ottla.wire.schema import Request, Response
+
+TIMEOUT_S = 3.0
+
+R = TypeVar("R", bound=Response)
+
+
+class KafkaRouter:
+    """The connections and the metadata of one client. It sends each request once; all methods raise ClientError."""
+
+    def __init__(self, setup: ClientSetup) -> None:
+        self._setup = setup
+        self._rng = random.Random(setup.seed)
+        self.pool = KafkaConnectionPool(setup.sockets)
+        self.pool.addresses = dict(enumerate(setup.bootstrap.split(","), 1))
+        self._leaders: dict[int, tuple[int, int]] = {}
+        self._coordinator: int | None = None
+
+    async def ask_any(self, request: Request, response: type[R], version: int) -> R:
+        """Send a request to a random node."""
+        return await self.pool.ask(self._rng.choice(list(self.pool.addresses)), request, response, version, TIMEOUT_S)
+
+    async def ask_coordinator(
+        self, request: Request, response: type[R], version: int, timeout_s: float = TIMEOUT_S
+    ) -> R:
+        """Send a request to the coordinator of the client's group."""
+        if self._coordinator is None:
+            found = await self.ask_any(FindCoordinatorRequest(key=self._setup.group), FindCoordinatorResponse, 3)
+            check(found.error_code, found.error_message, "FindCoordinator")
+            self._coordinator = found.node_id
+        return await self.pool.ask(self._coordinator, request, response, version, timeout_s)
+
+    async def leader(self, partition: int) -> tuple[int, int]:
+        """Return the leader of a partition and its epoch."""
+        if partition not in self._leaders:
+            topics = (MetadataRequestTopic(name=self._setup.topic),)
+            request = MetadataRequest(topics=topics, allow_auto_topic_creation=False)
+            (found,) = (await self.ask_any(request, MetadataResponse, 12)).topics
+            for each in found.partitions:
+                if each.leader_id >= 0:
+                    self._leaders.setdefault(each.partition_index, (each.leader_id, each.leader_epoch))
+        if partition not in self._leaders:
+            raise NoBrokerError(f"partition {partition} has no leader")
+        return self._leaders[partition]
+
+    @contextmanager
+    def rerouting(self, partition: int | None = None) -> Iterator[None]:
+        """After an error in the block, look up the leader of this partition again, or else the coordinator."""
+        try:
+            yield
+        except ClientError:
+            if partition is None:
+                self._coordinator = None
+            else:
+                self._leaders.pop(partition, None)
+            raise
