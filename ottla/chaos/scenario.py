@@ -65,7 +65,8 @@ class FaultRule(_Section, frozen=True):
     """Faults to inject: each kind on each role.
 
     seconds: how long a fault lasts. at: inject it once, so many seconds after the start, instead of repeatedly. seed:
-    decides what the role leaves open, and the strength; by default it is drawn from the scenario's seed.
+    decides what the role leaves open, and the strength; by default it is drawn from the scenario's seed. amount: the
+    strength of a fault that has one, in the unit of its evidence.
     """
 
     kinds: Annotated[tuple[str, ...], Meta(min_length=1)]
@@ -73,6 +74,7 @@ class FaultRule(_Section, frozen=True):
     seconds: Seconds = 2.0
     at: Annotated[float, Meta(ge=0, le=86_400)] | None = None
     seed: int | None = None
+    amount: Annotated[float, Meta(ge=0.001, le=10**9)] | None = None
 
 
 class Guarantees(_Section, frozen=True):
@@ -80,11 +82,14 @@ class Guarantees(_Section, frozen=True):
 
     recovery_seconds: for the cluster and every client, after a fault has ended. downtime_seconds: the longest time in
     which a producer gets no acknowledgement from a partition. availability: the share of time without downtime.
+    acks_per_second: of all producers together, between faults. stable_leaders: no leader may change.
     """
 
     recovery_seconds: Seconds = 60.0
     downtime_seconds: Seconds | None = None
     availability: Annotated[float, Meta(ge=0, le=1)] = 0.0
+    acks_per_second: Annotated[int, Meta(ge=0)] = 0
+    stable_leaders: bool = False
 
 
 class ChaosScenario(_Section, frozen=True):
@@ -92,6 +97,7 @@ class ChaosScenario(_Section, frozen=True):
 
     fault_every: seconds from the start of a fault to the start of the next. overlap: faults begin at random times and
     do not wait for the cluster to recover. nodes, node_config: apply to clusters that the test starts itself.
+    host_load: the share of each core that other programs use, while the test runs its own processes.
     """
 
     name: str = ""
@@ -101,6 +107,7 @@ class ChaosScenario(_Section, frozen=True):
     nodes: Annotated[int, Meta(ge=3, le=9)] = 3
     fault_every: Annotated[float, Meta(ge=0.5, le=86_400)] = 5.0
     overlap: bool = False
+    host_load: Annotated[float, Meta(ge=0, le=1)] = 0.0
     node_config: dict[str, str] = {}
     workload: Workload = Workload()
     app: AppWorkload | None = None

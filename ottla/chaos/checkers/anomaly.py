@@ -28,9 +28,11 @@ CHECKS = {
     "slow-recovery": "Every client works again within recovery_seconds after a fault.",
     "downtime": "No producer waits longer than downtime_seconds for a partition.",
     "availability": "Every client reaches the required availability on every partition.",
+    "throughput": "Between faults, every second has at least acks_per_second acknowledgements.",
+    "election": "No leader changes, if the scenario has stable_leaders.",
 }
 """What holds if an anomaly is not found."""
-TIMING = frozenset({"slow-recovery", "downtime", "availability"})
+TIMING = frozenset({"slow-recovery", "downtime", "availability", "throughput"})
 """Anomalies that an overloaded host can cause."""
 
 

@@ -12,6 +12,7 @@ from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, m
 from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
 from ottla.chaos.checkers.log import check_log
+from ottla.chaos.checkers.stability import check_leaders, check_throughput, undisturbed_rates
 from ottla.chaos.history import (
     AppFinished,
     AssignOp,
@@ -62,6 +63,8 @@ def judge_history(history: History) -> Verdict:
         *check_handlers(history),
         *check_downtime(history, downtime),
     ]
+    rates = undisturbed_rates(history, downtime)
+    found += [*check_throughput(history, rates), *check_leaders(history)]
     found += [Anomaly(each.name, each.time, each.text) for each in history.of_type(ViolationObserved)]
     try:
         found += check_registers(history)
@@ -72,7 +75,7 @@ def judge_history(history: History) -> Verdict:
         counts[each.name] += 1
         if counts[each.name] <= EXAMPLES_MAX:
             examples.append(each)
-    warnings, unused = list(_host_warnings(history)), _unused_checks(history)
+    warnings, unused = list(_host_warnings(history)), _unused_checks(history, rates)
     acknowledged = sum(each.status == "ok" for each in history.of_type(SendOp))
     faults = history.faults
     result: Literal["pass", "fail", "inconclusive"]
@@ -136,7 +139,7 @@ def _host_warnings(history: History) -> Iterator[str]:
         yield f"The host's load reached {load:.1f} per core, so gaps are longer than on an idle host."
 
 
-def _unused_checks(history: History) -> set[str]:
+def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
     run = history.run
     assigned = Counter(
         (history.client(each.client).group, partition)
@@ -160,5 +163,7 @@ def _unused_checks(history: History) -> set[str]:
         "no-recovery": "no-recovery" in run.watches and is_complete,
         "downtime": run.scenario.guarantees.downtime_seconds is not None,
         "availability": run.scenario.guarantees.availability > 0,
+        "throughput": run.scenario.guarantees.acks_per_second > 0 and bool(rates),
+        "election": run.scenario.guarantees.stable_leaders,
     }
     return {name for name, is_used in used.items() if not is_used}

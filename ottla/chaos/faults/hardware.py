@@ -28,7 +28,7 @@ class HardwareFault(FaultKind):
         return ((node, 0) for node in injection.nodes)
 
     async def apply_fault(self, injection: Injection) -> str:
-        target, amount = injection.owned, injection.rng.choice(self._amounts)
+        target, amount = injection.owned, injection.amount or injection.rng.choice(self._amounts)
         places = sorted(set(self._places(injection)))
         target.impair(injection.number, [Impairment(self._kind, *each, amount) for each in places])
         try:

@@ -14,6 +14,7 @@ class Injection:
     """One fault on certain nodes.
 
     number: unique in the test. recovery_s: the scenario's limit. interrupted: set when all faults must end at once.
+    amount: the strength, if the scenario sets it.
     """
 
     number: int
@@ -24,6 +25,7 @@ class Injection:
     target: ChaosTarget
     observer: ClusterObserver
     interrupted: asyncio.Event
+    amount: float | None
 
     @property
     def owned(self) -> OwnedTarget:

@@ -63,7 +63,15 @@ class Nemesis:
                 break
             self._observer.faulty.update(dict.fromkeys(nodes, fault.kind))
             injection = Injection(
-                number, nodes, fault.seconds, self._recovery_s, rng, self._target, self._observer, self._interrupted
+                number,
+                nodes,
+                fault.seconds,
+                self._recovery_s,
+                rng,
+                self._target,
+                self._observer,
+                self._interrupted,
+                fault.amount,
             )
             self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))
         await self._wait_until(ends)

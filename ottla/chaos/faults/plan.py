@@ -21,10 +21,11 @@ class PlannedFault(NamedTuple):
     role: str
     seconds: float
     seed: int
+    amount: float | None
 
     def as_rule(self) -> FaultRule:
         """Return the rule that plans exactly this fault."""
-        return FaultRule((self.kind,), (self.role,), self.seconds, self.at, self.seed)
+        return FaultRule((self.kind,), (self.role,), self.seconds, self.at, self.seed, self.amount)
 
 
 def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
@@ -41,7 +42,8 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         if scenario.overlap and rule.at is None:
             seconds = max(0.001, round(seconds * rng.choice((0.1, 1, 2)) * rng.uniform(0.2, 1), 3))
         own_seed = rng.randrange(10**6) if rule.seed is None else rule.seed
-        return PlannedFault(round(at, 3), kind, "all" if kind.startswith("rolling-") else role, seconds, own_seed)
+        role = "all" if kind.startswith("rolling-") else role
+        return PlannedFault(round(at, 3), kind, role, seconds, own_seed, rule.amount)
 
     plan = [planned(rule.at, rule, kind, role) for rule, kind, role in choices if rule.at is not None]
     repeated = [each for each in choices if each[0].at is None]
@@ -50,7 +52,7 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         remaining = remaining or rng.sample(repeated, len(repeated))
         plan.append(planned(at, *remaining.pop()))
         at += rng.expovariate(1 / scenario.fault_every) if scenario.overlap else scenario.fault_every
-    return sorted(each for each in plan if each.at < scenario.seconds)
+    return sorted((each for each in plan if each.at < scenario.seconds), key=lambda each: each[:5])
 
 
 def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:

@@ -1,6 +1,7 @@
 """A cluster of real processes on this machine, which the test starts and removes."""
 
 import asyncio
+import os
 import random
 import shutil
 import signal
@@ -20,7 +21,7 @@ from ottla.chaos.history import ViolationObserved
 from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
-from ottla.chaos.targets import node_process
+from ottla.chaos.targets import busy_process, node_process
 from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
@@ -57,6 +58,7 @@ class ProcessTarget:
         self._folder: Path | None = None
         self._nodes: dict[int, LocalNode] = {}
         self._processes: dict[int, Process] = {}
+        self._busy: list[Process] = []
         self._started: asyncio.Queue[tuple[int, Process]] = asyncio.Queue()
         self._joined: set[Process] = set()
         self._ending: set[Process] = set()
@@ -76,8 +78,13 @@ class ProcessTarget:
                 making = asyncio.to_thread(self._disks[node].make, DISK_BYTES)
                 await to_the_end(asyncio.get_running_loop().create_task(making))
             await self._start_node(node)
+        command = sys.executable, "-P", busy_process.__file__, str(self._scenario.host_load)
+        for _ in range((os.cpu_count() or 1) if self._scenario.host_load else 0):
+            self._busy.append(await asyncio.create_subprocess_exec(*command, stdin=PIPE, process_group=0))
 
     async def close(self) -> None:
+        for process in self._busy:
+            await process.communicate(b"\n")
         self._admin.disconnect()
         for node, process in self._processes.items():
             await self.perform("kill", node)

@@ -2,15 +2,18 @@
 
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 import ottla
 from benchmarks.compare import TOOLS, kafka
+from ottla.client.group_facts import PartitionFacts
 from ottla.client.records import ConsumerRecord
 from ottla.lab.cluster import Cluster
 from ottla.lab.nodes import FaultUnavailableError
 from ottla.lab.outside.cluster import ExternalCluster
+from ottla.lab.outside.groups import Groups
 
 pytestmark = pytest.mark.extended
 
@@ -183,6 +186,13 @@ def test_in_a_program_a_fault_is_an_error_and_no_topic_stays(running: Cluster, t
         assert cluster.snapshot(topic, tmp_path / "kept") == 1
         assert _topics(running) == [topic]
     assert _topics(running) == []
+
+
+def test_the_lag_is_unknown_while_a_partition_has_no_leader(running: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    leaderless = PartitionFacts(ottla.TopicPartition("orders", 0), 5, -1, start=-1, end=-1, leader=-1)
+    monkeypatch.setattr(Groups, "facts", AsyncMock(return_value=Mock(partitions=[leaderless])))
+    with ExternalCluster(running.kafka) as cluster:
+        assert cluster.lag("billing") == -1
 
 
 def _topics(cluster: Cluster) -> list[str]:
