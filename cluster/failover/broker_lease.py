@@ -14,7 +14,7 @@ from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.replies import BrokerRegistered, HeartbeatReply
-from ottla.kraft.metadata.requests import BrokerHeartbeat
+from ottla.kraft.metadata.requests import BrokerHeartbeat, ReadIndex
 from ottla.kraft.metadata_cache import Metadata
 from ottla.node_log import get_logger
 
@@ -144,6 +144,16 @@ class BrokerLease:
                 continue
             return True
         return self.may_stop.is_set()
+
+    async def confirm_roles(self) -> None:
+        """Wait until this broker knows the leaders that were elected before the call, or has no lease.
+
+        A lease alone does not prove a leadership, because the controller also moves leaderships off live brokers.
+        """
+        if self.holds:
+            # After this timeout the lease has expired, or a later heartbeat has renewed it and brought the metadata.
+            with suppress(OttlaError):
+                await self._controller.ask(ReadIndex(), self._session_timeout_ms / 1000)
 
     def renew_soon(self) -> None:
         """Send the next heartbeat early because the controller should learn of a change."""

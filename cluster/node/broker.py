@@ -291,7 +291,9 @@ class Broker:
         self.delays = DelayService(
             self.delay_leader, self.publish, self.admin, self.rpc, self.clock, settings, self.partitions
         )
-        self.groups = GroupService(self.coordinators, self.metadata, self.group_settings, self.clock, self.authorizer)
+        self.groups = GroupService(
+            self.coordinators, self.metadata, self.group_settings, self.clock, self.authorizer, self.lease
+        )
         self.group_location = CoordinatorLocator(self.admin, self.told, self.leader_liveness, self.authorizer)
         self._make_deliveries()
         self.producer_ids = ProducerIdManager(self.controller_client, self.incarnation, self.authorizer)

@@ -14,6 +14,7 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotC
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.errors import (
@@ -77,12 +78,14 @@ class GroupService:
         settings: GroupSettingsSource,
         clock: Clock,
         authorizer: Authorizer,
+        lease: BrokerLease,
     ) -> None:
         self._coordinators = coordinators
         self._metadata = metadata
         self._settings = settings
         self._now_wall_ms = clock.wall_ms
         self._authorizer = authorizer
+        self._lease = lease
 
     async def join(self, caller: Caller, request: JoinGroupRequest, client: MemberClient) -> JoinGroupResponse:
         """Add a member. This waits until the group has its next generation."""
@@ -225,6 +228,10 @@ class GroupService:
             raise CoordinatorNotAvailableError(
                 f"the offsets of {request.group_id} were not committed within {COMMIT_TIMEOUT_S:g} s; they may still be"
             ) from None
+
+    async def confirm_coordinators(self) -> None:
+        """Make the following calls of `positions` linearizable: a replaced coordinator would return old offsets."""
+        await self._lease.confirm_roles()
 
     def positions(
         self,

@@ -148,6 +148,7 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
     async def FetchOffsets(self, request: pb.FetchOffsetsRequest, context: Context) -> pb.FetchOffsetsResponse:
         """Return the committed offsets of a group."""
         wanted = None if request.all else await map_in_pieces(request.partitions, _partition)
+        await self._groups.confirm_coordinators()
         try:
             found = self._groups.positions(self._caller(context), request.group_id, wanted)
         except OttlaError as error:

@@ -39,6 +39,7 @@ class ConsumerRegistry:
         self._tasks: asyncio.TaskGroup | None = None
         dependencies.service_epoch.on_begin.add(self._confirm_memberships)
         self._left = asyncio.Event()
+        self._has_given_up = False
         self.is_closing = False
         """Whether this node is stopping and accepts no new consumers."""
         self.on_close: Callbacks[()] = Callbacks()
@@ -103,12 +104,16 @@ class ConsumerRegistry:
         renews its lease soon, and then thousands of streams need not be reopened.
         """
         self._dependencies.service_epoch.service_changed(serves)
-        if not serves:
+        if serves:
+            self._has_given_up = False
+        else:
             asyncio.get_running_loop().call_later(GRACE_S, self._give_up)
 
     def _give_up(self) -> None:
         if self._dependencies.lease.in_service:
             return
+        self._has_given_up = True
+        self._left.set()
         for consumer in tuple(self._consumers.values()):
             consumer.give_up(NotServingError("this node has lost its cluster: open the stream on another node"))
 
@@ -137,6 +142,7 @@ class ConsumerRegistry:
         self.on_close.run()
         for consumer in tuple(self._consumers.values()):
             consumer.leave(max_wait_s)
-        while self._consumers:
+        # A node that has lost its cluster would wait for the timeouts of commits that cannot succeed.
+        while self._consumers and not self._has_given_up:
             self._left.clear()
             await self._left.wait()

@@ -78,6 +78,22 @@ def links_of(shape: LinkShape, node: int, others: list[int]) -> list[tuple[int, 
             return [link for each in (node, *others[: half - 1]) for link in both_ways(each, others[half - 1 :])]
 
 
+class FileLimit(HardwareFault):
+    """Lets a node open no files. One that is starting then ends with an error, and is started again afterwards."""
+
+    def __init__(self) -> None:
+        super().__init__("no-files", "files that could not be opened")
+
+    async def apply_fault(self, injection: Injection) -> str:
+        starting = [each for each in injection.nodes if not injection.target.has_joined(each)]
+        injection.owned.damaged.update(starting)
+        try:
+            return await super().apply_fault(injection)
+        finally:
+            await injection.perform("start")
+            injection.owned.damaged.difference_update(starting)
+
+
 class DiskFailure(HardwareFault):
     """Makes every fsync fail. Then it restarts the node, as docs/OPERATIONS.md tells an operator to."""
 

@@ -2,7 +2,7 @@
 
 from ottla.chaos.faults.administration import ReplicaMove, TopicChurn, VoterRemoval
 from ottla.chaos.faults.data import DataLoss, FileDamage
-from ottla.chaos.faults.hardware import DiskFailure, HardwareFault, LinkFault
+from ottla.chaos.faults.hardware import DiskFailure, FileLimit, HardwareFault, LinkFault
 from ottla.chaos.faults.injection import FaultKind
 from ottla.chaos.faults.processes import CpuThrottling, ProcessFault, RollingRestart
 
@@ -28,7 +28,7 @@ KINDS: dict[str, FaultKind] = {
     "throttle": LinkFault("all", "throttle", "messages limited to {:g} bytes/s", 2000, 20_000),
     "breaking-connections": LinkFault("all", "reset", "connections reset", 0.05, 0.3),
     "half-open": LinkFault("all", "half-open", "streams that went silent"),
-    "fd-limit": HardwareFault("no-files", "files that could not be opened"),
+    "fd-limit": FileLimit(),
     "full-disk": HardwareFault("full", "operations that found no space"),
     "slow-disk": HardwareFault("slow-sync", "fsyncs delayed by {:g} s", 0.1, 0.5),
     "hanging-disk": HardwareFault("slow-sync", "fsyncs that hung", DAY_S),

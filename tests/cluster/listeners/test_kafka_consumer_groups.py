@@ -1,6 +1,7 @@
 """KIP-848 groups at the Kafka listener: what members are answered, what tools see, and what ApiVersions announces."""
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -65,6 +66,7 @@ class ListenerUnderTest:
             GroupSettingsSource(self, {}),
             HarnessClock(self.harness),
             AllowAll(),
+            AsyncMock(),
         )
         self.groups = KafkaGroups(handler, HarnessClock(self.harness))
         self.describe = KafkaConsumerGroupDescribe(handler, self)

@@ -110,7 +110,7 @@ def _quorum(nobody: Nobody) -> QuorumService:
 
 def _groups(nobody: Nobody) -> GroupService:
     nothing: Any = None
-    return GroupService(nothing, nothing, nothing, SetClock(), nobody)
+    return GroupService(nothing, nothing, nothing, SetClock(), nobody, nothing)
 
 
 def _coordinator(nobody: Nobody) -> Awaitable[object]:

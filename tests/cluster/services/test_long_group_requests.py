@@ -1,6 +1,7 @@
 """What a group is asked for thousands of partitions or members is done in parts: others have their turns in between."""
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 from ottla.cluster.coordination.errors import NotCoordinatorError
 from ottla.cluster.coordination.state_machine import CoordinatorRequest
@@ -42,6 +43,7 @@ class Node:
             GroupSettingsSource(metadata, {}),
             SetClock(wall=self.harness.clock.wall_ms),
             AllowAll(),
+            AsyncMock(),
         )
 
     def shard(self, _group_id: str) -> "Node":

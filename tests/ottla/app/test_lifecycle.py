@@ -262,13 +262,18 @@ def test_a_blocked_event_loop_is_reported_with_its_line(
             while True:
                 time.sleep(LIMIT_S)
 
-    @app.listen("orders")
-    async def handle() -> None:
+    watch = BlockedLoop("billing", Ending(), every_s=0.01)
+
+    def block_the_loop() -> None:
+        # Not earlier: a busy host may also block the loop while the app starts.
+        watch.start()
         assert ended.wait(LIMIT_S)
 
+    @app.listen("orders")
+    async def handle() -> None:
+        block_the_loop()
+
     async def work() -> None:
-        watch = BlockedLoop("billing", Ending(), every_s=0.01)
-        watch.start()
         cluster = MemoryCluster()
         await app.serve(cluster)
         await cluster.publish("orders", NewRecord(None, b"", ()))
@@ -278,7 +283,7 @@ def test_a_blocked_event_loop_is_reported_with_its_line(
 
     logging.getLogger("ottla").setLevel(logging.INFO)
     asyncio.run(work())
-    assert "assert ended.wait(LIMIT_S)" in caplog.text
+    assert "block_the_loop()" in caplog.text
     assert "handle" in caplog.text
     assert "so this process ends" in caplog.text
 

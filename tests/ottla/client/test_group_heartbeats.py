@@ -2,10 +2,12 @@
 
 import asyncio
 import random
+import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -14,10 +16,12 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.group_member import GroupMembership
 from ottla.client.liveness.blocked_heartbeats import BlockedHeartbeats
+from ottla.client.liveness.loop_watch import LoopWatch
 from ottla.client.membership_state import MemberSettings
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2
 from ottla.v1 import groups_pb2 as pb
+from tests.timeouts import LIMIT_S
 
 
 class Coordinator:
@@ -79,10 +83,8 @@ def test_heartbeats_continue_while_the_event_loop_is_blocked(coordinator: Coordi
         with pytest.raises(grpc.aio.AioRpcError):
             # This chooses the network, as the start of a consumer does.
             await view.refresh([])
-        heartbeats.start()
-        await asyncio.sleep(0.1)
-        assert not coordinator.epochs, "the loop sends its own"
         began_s = time.perf_counter()
+        heartbeats.start()
         while -1 not in coordinator.epochs and time.perf_counter() < began_s + 60:
             time.sleep(0.01)  # noqa: ASYNC251 - as a careless program does
         heartbeats.stop()
@@ -93,3 +95,15 @@ def test_heartbeats_continue_while_the_event_loop_is_blocked(coordinator: Coordi
         assert coordinator.epochs[-1] == -1
 
     asyncio.run(work())
+
+
+def test_a_loop_that_responds_is_not_reported_as_blocked(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This loop responds at once. A real one may be late on a busy host, and would rightly be reported."""
+    observer, responses = Mock(), threading.Semaphore(0)
+    loop = Mock(call_soon_threadsafe=lambda respond: (respond(), responses.release()))
+    monkeypatch.setattr(asyncio, "get_running_loop", lambda: loop)
+    watch = LoopWatch("test", observer, every_s=0.001)
+    watch.start()
+    assert all(responses.acquire(timeout=LIMIT_S) for _ in range(3))
+    watch.stop()
+    observer.blocked.assert_not_called()

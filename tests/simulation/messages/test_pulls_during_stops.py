@@ -100,6 +100,23 @@ def test_each_node_stops_and_no_acknowledged_record_is_redelivered(seed: int) ->
     simulate(run())
 
 
+def test_a_node_with_consumers_stops_soon_after_it_has_lost_its_cluster() -> None:
+    async def run() -> None:
+        cluster = await small_cluster(1)
+        await Publisher(cluster, Journal(), "a").publish("a", 1)
+        broker, loop = cluster.brokers()[0], asyncio.get_running_loop()
+        wanted = pb.PullRequest(group=GROUP, topics=[TOPIC])
+        assert (await GrpcPull(broker.pulls, broker.admin, broker.authorizer).pull(ANYBODY, wanted, None)).records
+        (host,) = (each.node_id for each in cluster.brokers() if each.coordinators.has(GROUP))
+        await cluster.kill(*(each for each in cluster.ids if each != host))
+        began_s = loop.time()
+        await cluster.node(host).leave()
+        assert loop.time() - began_s < 4
+        await cluster.stop()
+
+    simulate(run())
+
+
 def test_a_stopping_node_redirects_waiting_pulls_at_once() -> None:
     """An empty answer would mean that no record is left."""
 

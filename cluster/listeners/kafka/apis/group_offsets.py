@@ -95,6 +95,7 @@ class KafkaGroupOffsets:
 
     async def fetch(self, client: Client, request: OffsetFetchRequest) -> OffsetFetchResponse:
         """Answer OffsetFetch, for several groups since version 8."""
+        await self._groups.confirm_coordinators()
         if client.api_version >= MANY_GROUPS:
             by_id = client.api_version >= TOPIC_IDS
             yield_budget = YieldBudget()
