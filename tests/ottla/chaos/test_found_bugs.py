@@ -1,9 +1,21 @@
 """Seeds with which the simulator has found bugs. Other changes alter a history, so each bug has a mutant."""
 
+import asyncio
+from typing import Any
+
 import pytest
 
+from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.scenario_files import load_scenario
 from ottla.chaos.simulation import simulate_scenario
+from ottla.chaos.targets.impairments import Impairment
+from ottla.chaos.targets.simulated import SimulatedTarget
+from ottla.client.cluster_view import ClusterView
+from ottla.errors import ErrorCode
+from ottla.lab.loop import simulate
+from ottla.lab.sim_cluster import until
+from ottla.v1.groups_pb2 import FetchOffsetsRequest
+from ottla.v1.groups_pb2_grpc import GroupServiceStub
 
 pytestmark = pytest.mark.extended
 
@@ -21,12 +33,19 @@ def test_a_leader_with_damaged_records_is_replaced(seed: int) -> None:
 
 def test_a_replaced_coordinator_does_not_return_old_offsets() -> None:
     """Reduced from seed 14 of `random`. With a full disk, a node does not learn that its leaderships have moved."""
-    verdict = simulate_scenario(
-        """
-        seconds = 40
-        fault_every = 3
-        faults = [{ kinds = ["full-disk"], roles = ["any"] }]
-        workload = { partitions = 1, rate = 2, producers = ["grpc"], consumers = [], groups = [], offset_clients = 5 }
-        """
-    ).verdict
-    assert verdict.result == "pass", verdict.explanation
+
+    async def run() -> None:
+        target = SimulatedTarget(ChaosScenario(), 14)
+        cluster = target.cluster
+        await cluster.found()
+        old = await target.admin.coordinator(1, "g")
+        stub: Any = GroupServiceStub(ClusterView(target.grpc).channel(cluster.address(old)))
+        request = FetchOffsetsRequest(group_id="g", all=True)
+        await asyncio.sleep(2)
+        assert not (await stub.FetchOffsets(request)).HasField("error")
+        target.impair(0, [Impairment("full", old)])
+        await until(lambda: sum(each.coordinators.has("g") for each in cluster.brokers()) == 2, 10, "two coordinators")
+        assert (await stub.FetchOffsets(request)).error.code == ErrorCode.NOT_COORDINATOR
+        await target.close()
+
+    simulate(run())
