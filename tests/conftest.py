@@ -12,6 +12,14 @@ settings.register_profile("busy", deadline=None, suppress_health_check=[HealthCh
 settings.load_profile("busy")
 
 
+@pytest.fixture
+def monkeypatch(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> pytest.MonkeyPatch:
+    """Stop the shared cluster of earlier tests first. It runs in a thread, and would call the patched classes, too."""
+    if "ottla_cluster" not in request.fixturenames:
+        request.getfixturevalue("_ottla_clusters").close()
+    return monkeypatch
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Two runs that share their work."""
     group = parser.getgroup("ottla's own tests")

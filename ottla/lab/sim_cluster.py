@@ -13,7 +13,6 @@ from ottla.cluster.node.lifecycle import Lifecycle
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.concurrency import run_until_first_ends
 from ottla.lab.disk import SimDisk
 from ottla.lab.interception import Interception
 from ottla.lab.known_state import state_of
@@ -98,9 +97,8 @@ class SimNode:
         self.life = Lifecycle(self.broker)
         if world.has_kafka:
             self._listener = SimKafkaListener(self.broker, told)
-            await run_until_first_ends(self.life.run(), self._listener.open_when_unfenced())
-        else:
-            await self.life.run()
+            network.spawn(self._listener.open_when_unfenced())
+        await self.life.run()
 
     def accept_kafka(self, socket: SimSocket, received: asyncio.StreamReader) -> None:
         """Serve a Kafka connection until it ends or the process dies. Raises ConnectionRefusedError."""

@@ -94,7 +94,8 @@ class Clusters:
         return Embedded(nodes=nodes, **settings)
 
     def close(self) -> None:
-        """Stop the shared cluster."""
+        """Stop the shared cluster. A later test would get a new one."""
+        self._shared = self._outside = None
         self._ending.close()
 
     def _of_others(self, item: pytest.Item) -> Cluster:
