@@ -105,6 +105,9 @@ class SimLoop(asyncio.BaseEventLoop):
         self, when: float, callback: Any, *args: Any, context: Any = None
     ) -> asyncio.TimerHandle:
         """Schedule a callback. Callbacks with equal times keep their order."""
+        if 0 < when - self._selector.now_s < self._clock_resolution:
+            # asyncio would run it without advancing the clock, and code that waits for the rest would loop forever.
+            self._selector.now_s = when
         self._timers_set += 1
         timer = _Timer(self._timers_set, when, callback, args, self, context)
         heappush(self._scheduled, timer)

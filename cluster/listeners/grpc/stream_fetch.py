@@ -193,8 +193,7 @@ class _FetchStream:
         if left_s <= 0:
             self._ask()
             left_s = KEEPALIVE_S
-        # A rounding error could leave a delay too small to advance the clock.
-        self._reminder = self._loop.call_later(max(left_s, 1e-6), self._remind)
+        self._reminder = self._loop.call_later(left_s, self._remind)
 
     async def _next_response(self) -> pb.StreamFetchResponse:
         """Return the next response. It contains each partition at most once: a second read would return a whole batch
