@@ -13,10 +13,16 @@ settings.load_profile("busy")
 
 
 @pytest.fixture
-def monkeypatch(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> pytest.MonkeyPatch:
-    """Stop the shared cluster of earlier tests first. It runs in a thread, and would call the patched classes, too."""
+def without_shared_cluster(request: pytest.FixtureRequest) -> None:
+    """Stop the shared cluster of earlier tests. It runs in a thread, so changes to the whole process affect it."""
     if "ottla_cluster" not in request.fixturenames:
         request.getfixturevalue("_ottla_clusters").close()
+
+
+@pytest.fixture
+def monkeypatch(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> pytest.MonkeyPatch:
+    """Keep the shared cluster from calling the patches of a test that does not use it."""
+    request.getfixturevalue("without_shared_cluster")
     return monkeypatch
 
 

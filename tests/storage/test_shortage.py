@@ -21,6 +21,8 @@ from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
 from tests.storage.batches import NOW_MS, batch
 
+pytestmark = pytest.mark.usefixtures("without_shared_cluster")
+
 SMALL = LogConfig(segment_bytes=64)
 
 

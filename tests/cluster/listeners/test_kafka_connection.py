@@ -4,10 +4,10 @@ import asyncio
 import random
 import socket
 import struct
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import uvloop
@@ -157,7 +157,7 @@ def test_a_producer_over_its_quota_is_answered_and_then_muted() -> None:
 
     async def use(listener: KafkaListener) -> None:
         async with connected(listener) as (reader, writer):
-            began_s = time.monotonic()
+            began_s = listener.now_s()
             requests = [produce(number) for number in range(free + 2)]
             writer.write(b"".join(requests) + heartbeat(99))
             told_ms = [
@@ -167,14 +167,22 @@ def test_a_producer_over_its_quota_is_answered_and_then_muted() -> None:
             assert set(told_ms[:free]) == {0}
             assert min(told_ms[free:]) > 0
             assert [number for number, _ in await answers(reader, 1)] == [99]
-            assert time.monotonic() - began_s > told_ms[-1] / 1000
+            assert listener.now_s() - began_s > told_ms[-1] / 1000
 
     quotas = {entity({CLIENT_ID: "me"}): {PRODUCER_BYTE_RATE: rate}}
     asyncio.run(with_listener(use, limits_of_clients=quotas, quota_clock=SetClock()))
 
 
+def stop_clock(listener: KafkaListener) -> Mock:
+    """Let connections become idle only when the test advances the clock, and not while the host is busy."""
+    clock = Mock(return_value=listener.now_s())
+    listener._clock = Mock(now_s=clock)
+    return clock
+
+
 def test_a_client_that_waits_holds_up_no_other_and_is_not_taken_for_idle() -> None:
     async def use(listener: KafkaListener) -> None:
+        clock = stop_clock(listener)
         async with connected(listener) as (reader, writer), connected(listener) as (other, speaks):
             writer.write(produce(1) + heartbeat(2))
             (_, body), *_ = await answers(reader, 1)
@@ -183,6 +191,7 @@ def test_a_client_that_waits_holds_up_no_other_and_is_not_taken_for_idle() -> No
             speaks.write(heartbeat(3))
             assert [number for number, _ in await answers(other, 1)] == [3]
             # Idle connections are closed after 50 ms here, but this client stays connected.
+            clock.return_value += 1
             assert await other.read() == b""
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0):
@@ -365,15 +374,19 @@ def test_acks_0_is_not_answered_and_an_error_of_it_ends_the_connection() -> None
 
 def test_an_idle_connection_is_closed_and_a_waiting_one_is_not() -> None:
     async def run() -> None:
-        released = asyncio.Event()
+        arrived, released = asyncio.Event(), asyncio.Event()
 
         async def slow(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
+            arrived.set()
             await released.wait()
             return HeartbeatResponse()
 
         async def use(listener: KafkaListener) -> None:
-            async with connected(listener) as (waiting, writer), connected(listener) as (idle, _):
+            clock = stop_clock(listener)
+            async with connected(listener) as (idle, _), connected(listener) as (waiting, writer):
                 writer.write(heartbeat(1))
+                await arrived.wait()
+                clock.return_value += 1
                 assert await idle.read() == b""
                 released.set()
                 assert [number for number, _ in await answers(waiting, 1)] == [1]

@@ -6,6 +6,7 @@ import random
 import socket
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import pytest
 
@@ -133,6 +134,8 @@ def _unconfirmed_ms(port: int) -> Iterator[int]:
     """How long each of this process's connections from or to a port may wait for the other end."""
     for descriptor in os.listdir("/proc/self/fd"):
         try:
+            if not Path(f"/proc/self/fd/{descriptor}").is_socket():
+                continue
             found = socket.socket(fileno=os.dup(int(descriptor)))
         except OSError:
             continue

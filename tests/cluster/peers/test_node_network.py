@@ -19,6 +19,13 @@ from tests.timeouts import LIMIT_S
 HOST = "127.0.0.1"
 
 
+@pytest.fixture(autouse=True)
+def _patient_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nodes try again after these timeouts, but the tests make one attempt."""
+    monkeypatch.setattr("ottla.cluster.peers.node_network.PORT_S", LIMIT_S)
+    monkeypatch.setattr("ottla.cluster.peers.tcp_streams.CONNECT_S", LIMIT_S)
+
+
 class Echo:
     """Sends everything back, and notes how it came."""
 
