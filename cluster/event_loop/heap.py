@@ -15,8 +15,10 @@ import time
 
 TRIM_THRESHOLD, TOP_PAD, MMAP_THRESHOLD, ARENA_MAX = -1, -2, -3, -8
 """Parameters of glibc's `mallopt`."""
-OWN_PAGES_BYTES = 64 << 10
-"""Blocks of at least this size get their own pages."""
+OWN_PAGES_BYTES = 4 << 20
+"""Blocks of at least this size get their own pages. Usual batches must stay below it: the page faults would double
+the processor time of a record.
+"""
 KEPT_BYTES = 32 << 20
 """Free memory that stays at the end of the heap until the next trim: a busy node soon needs it again."""
 PAD_BYTES = 1 << 20

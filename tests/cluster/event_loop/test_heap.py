@@ -26,6 +26,8 @@ blocks = [bytes(OWN_PAGES_BYTES) for _ in range(100)]
 assert own_pages() >= before + 100 * OWN_PAGES_BYTES
 del blocks
 assert own_pages() == before
+batches = [bytes(1 << 20) for _ in range(10)]
+assert own_pages() == before, "each batch causes page faults"
 """
 SHORT_BLOCKS = """
 import asyncio, resource
