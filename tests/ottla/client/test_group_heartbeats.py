@@ -100,7 +100,12 @@ def test_heartbeats_continue_while_the_event_loop_is_blocked(coordinator: Coordi
 def test_a_loop_that_responds_is_not_reported_as_blocked(monkeypatch: pytest.MonkeyPatch) -> None:
     """This loop responds at once. A real one may be late on a busy host, and would rightly be reported."""
     observer, responses = Mock(), threading.Semaphore(0)
-    loop = Mock(call_soon_threadsafe=lambda respond: (respond(), responses.release()))
+
+    def call_at_once(respond: Any) -> None:
+        respond()
+        responses.release()
+
+    loop = Mock(call_soon_threadsafe=call_at_once)
     monkeypatch.setattr(asyncio, "get_running_loop", lambda: loop)
     watch = LoopWatch("test", observer, every_s=0.001)
     watch.start()
