@@ -55,7 +55,7 @@ class ReplicaInvariants:
             if broker.image.offset > self._image.offset:
                 self._image = broker.image
             for identity, partition in broker.replicas.partitions.items():
-                if partition.offline is None and partition.log.offline is None:
+                if _is_online(partition):
                     replicas[identity, broker.node_id] = partition
                     self._note_committed(partition)
         for topic, number, found in self._image.partitions():
@@ -72,7 +72,7 @@ class ReplicaInvariants:
             if each.image.offset > self._image.offset:
                 self._image = each.image
             replica = each.replicas.partitions.get(identity)
-            if replica is not None and replica.offline is None and replica.log.offline is None:
+            if replica is not None and _is_online(replica):
                 replicas[each.node_id] = replica
         found = self._image.partition(*identity)
         if replicas.get(broker.node_id) is partition and found is not None:
@@ -107,7 +107,7 @@ class ReplicaInvariants:
         """Check the batches that were committed since the last call. Raises AssertionError."""
         for broker in self._brokers():
             for partition in broker.replicas.partitions.values():
-                if partition.offline is None and partition.log.offline is None:
+                if _is_online(partition):
                     self._check_replica(broker, partition)
                     self._check_leader(broker, partition)
 
@@ -175,3 +175,7 @@ class ReplicaInvariants:
             assert state.high_watermark <= safe, (
                 f"{partition.name}: {state.high_watermark} is committed, {state.effective_min_isr} disks hold {safe}"
             )
+
+
+def _is_online(replica: Partition) -> bool:
+    return replica.offline is None and replica.log.offline is None
