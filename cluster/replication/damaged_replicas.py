@@ -41,7 +41,7 @@ class DamagedReplicas:
             for partition, error in self._found.items():
                 self._lines.write(
                     logging.ERROR,
-                    "replica is damaged: start this node with an empty data directory",
+                    "replica is damaged: if other nodes have all its partitions, give this node an empty directory",
                     partition=partition.name,
                     error=error,
                 )
