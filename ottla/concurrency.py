@@ -31,6 +31,24 @@ async def run_until_first_ends(*work: Coroutine[Any, Any, None]) -> None:
             task.result()
 
 
+async def run_uncancelled(cleanup: Coroutine[Any, Any, None]) -> None:
+    """Run a cleanup to its end, even if this task is cancelled meanwhile; the cancellation is raised afterwards.
+
+    A `finally` block needs this after a task group: since Python 3.13, a group that fails while it is cancelled raises
+    its errors and cancels the next `await`.
+    """
+    task = asyncio.get_running_loop().create_task(cleanup)
+    cancellation: asyncio.CancelledError | None = None
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError as error:
+            cancellation = error
+    task.result()
+    if cancellation is not None:
+        raise cancellation
+
+
 def cancelled_by_us() -> bool:
     """Return whether this task itself was cancelled. Call it in the handler of a CancelledError.
 

@@ -5,6 +5,7 @@ import asyncio
 from ottla.cluster.membership.lineage import LeftBehindError
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.peer_service import BrokerPeerService
+from ottla.concurrency import run_uncancelled
 from ottla.kraft import recovery
 from ottla.kraft.metadata.effective_config import ignored_static
 from ottla.node_log import get_logger
@@ -24,8 +25,8 @@ class Lifecycle:
 
     async def run(self) -> None:
         """Run until `stop` and the controlled shutdown are complete. Raises errors that make the node unusable."""
-        broker, network = self._broker, self._broker.environment.network
-        await network.serve(BrokerPeerService(broker))
+        broker = self._broker
+        await broker.environment.network.serve(BrokerPeerService(broker))
         try:
             async with asyncio.TaskGroup() as tasks:
                 running = [
@@ -50,9 +51,13 @@ class Lifecycle:
                 for task in running:
                     task.cancel()
         finally:
-            await network.close()
-            await broker.replicas.save_high_watermarks()
-            await broker.directory.close()
+            await run_uncancelled(self._close())
+
+    async def _close(self) -> None:
+        broker = self._broker
+        await broker.environment.network.close()
+        await broker.replicas.save_high_watermarks()
+        await broker.directory.close()
 
     def stop(self) -> None:
         """Request a controlled shutdown: leaderships move first."""

@@ -36,6 +36,7 @@ from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, listeners, open_to_network
 from ottla.cluster.settings.memory_limit import memory_limit
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.concurrency import run_uncancelled
 from ottla.histogram import Durations
 from ottla.node_log import get_logger
 
@@ -119,10 +120,13 @@ class Node:
             services = kafka_services(broker, environment, told)
             await self._live(broker, node_listeners, services, watch.measures)
         finally:
-            # HTTP clients are disconnected while the gRPC listeners close.
-            await watch.close()
-            for listener in node_listeners.grpc:
-                await listener.close()
+            await run_uncancelled(self._end_calls(node_listeners, watch))
+
+    async def _end_calls(self, node_listeners: NodeListeners, watch: HttpEndpoints) -> None:
+        # HTTP clients are disconnected while the gRPC listeners close.
+        await watch.close()
+        for listener in node_listeners.grpc:
+            await listener.close()
 
     def stop(self) -> None:
         """Request a controlled shutdown."""

@@ -30,7 +30,7 @@ from ottla.cluster.peers.network import (
 )
 from ottla.cluster.peers.ports import bind_grpc
 from ottla.cluster.security.credentials import PLAINTEXT, Credentials
-from ottla.concurrency import cancelled_by_us
+from ottla.concurrency import cancelled_by_us, run_uncancelled
 from ottla.errors import OttlaError
 
 SERVICE = "ottla.peer.v1.PeerService"
@@ -112,8 +112,8 @@ class GrpcPeerNetwork:
         server = grpc.aio.server(options=SERVER_OPTIONS)
         server.add_generic_rpc_handlers((_Handlers(self, service),))
         bind_grpc(server, self._listen, "the peer listener", self._credentials)
-        await server.start()
         self._server = server
+        await run_uncancelled(server.start())
 
     async def call(
         self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: Traffic = Traffic.CONTROL

@@ -25,6 +25,7 @@ from ottla.cluster.peers.network import (
 from ottla.cluster.peers.request_stream import RequestStream
 from ottla.cluster.peers.tcp_streams import TcpStreams
 from ottla.cluster.security.credentials import PLAINTEXT, Credentials
+from ottla.concurrency import run_uncancelled
 from ottla.node_log import get_logger
 
 log = get_logger("peers")
@@ -85,8 +86,12 @@ class NodeNetwork:
     async def serve(self, service: PeerService) -> None:
         """Listen for TCP streams and for gRPC."""
         served = _Served(service, self._tcp)
-        await self._tcp.serve(self._host, served)
-        await self._grpc.serve(served)
+        try:
+            await self._tcp.serve(self._host, served)
+            await self._grpc.serve(served)
+        except BaseException:
+            await run_uncancelled(self.close())
+            raise
 
     async def call(
         self, peer: Peer, method: str, request: bytes, timeout_s: float, traffic: Traffic = Traffic.CONTROL
