@@ -40,6 +40,7 @@ class BlockedHeartbeats:
         self._channels: dict[str, grpc.Channel] = {}
         self._sent_s = float("-inf")
         self._left = ""
+        self._is_stopped = False
 
     def start(self) -> None:
         """Watch the running event loop. In simulations there is nothing to do, because their time does not pass."""
@@ -48,13 +49,27 @@ class BlockedHeartbeats:
 
     def stop(self) -> None:
         """Stop watching."""
+        self._is_stopped = True
         self._watch.stop()
+        self._close_channels()
+
+    def _close_channels(self) -> None:
         # The coordinator takes the end of a connection for the end of the member that has last used it.
-        for channel in self._channels.values():
+        for channel in list(self._channels.values()):
             channel.close()
 
     def blocked(self, blocked_s: float) -> None:
-        """Repeat the last heartbeat if it is due, or leave the group."""
+        """Repeat the last heartbeat if it is due, or leave the group. The event loop may call `stop` meanwhile."""
+        try:
+            self._send_if_due(blocked_s)
+        except ValueError:
+            # gRPC raises it for a closed channel.
+            if not self._is_stopped:
+                raise
+        if self._is_stopped:
+            self._close_channels()
+
+    def _send_if_due(self, blocked_s: float) -> None:
         request, settings = self._membership.last_request, self._membership.settings
         if request is None or request.member_id == self._left:
             return
