@@ -13,7 +13,7 @@ from contextlib import contextmanager
 
 import msgspec
 
-from ottla.kraft import snapshot_file
+from ottla.kraft import snapshot_file, synced_end
 from ottla.kraft.raft.messages import Entry, EntryKind, HardState, SnapshotMeta
 from ottla.kraft.raft.ready import ChunkReceived, ChunkToSend, Persist, Restored
 from ottla.kraft.snapshot_file import SnapshotFile
@@ -51,6 +51,7 @@ class RaftStore:
         self._disk = disk
         self._folder = folder
         self._log = log
+        self._synced_end = synced_end.SyncedEnd(disk, folder)
         self._hard_state = hard_state
         self._snapshot = snapshot
         self._receiving: tuple[SnapshotMeta, DiskFile] | None = None
@@ -87,6 +88,7 @@ class RaftStore:
         metadata_directory_id = await _read_or_write_id(disk, folder, new_id)
         store = cls(disk, folder, log, hard_state, snapshot, metadata_directory_id)
         store._reconcile()
+        store._require_synced_entries()
         await store._flush()
         await store._remove_leftovers(names)
         return store
@@ -97,6 +99,15 @@ class RaftStore:
             raise UnreadableFileError(
                 f"{self._folder}/{HARD_STATE_FILE} was removed by another program; start this node with an empty data "
                 "directory, and it copies the log from the others"
+            )
+
+    def _require_synced_entries(self) -> None:
+        end, synced = self._log.log_end_offset, self._synced_end.read_offset()
+        if end < synced:
+            raise LogDamagedError(
+                f"{self._log.segments[-1].path} ends at entry {end - 1}, but entry {synced - 1} had been synced; start "
+                "this node with an empty data directory, and it copies the log from the others. If it is the only "
+                f"node, delete {self._folder}/{synced_end.FILE_NAME} to continue without these entries"
             )
 
     def _reconcile(self) -> None:
@@ -180,6 +191,8 @@ class RaftStore:
             await self._flush()
 
     async def _write(self, persist: Persist) -> None:
+        if persist.snapshot is not None or persist.truncate_from is not None:
+            await self._synced_end.forget_offsets()
         if persist.snapshot is not None:
             await self._install(persist.snapshot)
         if persist.truncate_from is not None:
@@ -210,6 +223,7 @@ class RaftStore:
                 log.abandon_flush(ticket)
                 raise
             log.complete_flush(ticket)
+        self._synced_end.record_offset(log.synced_offset)
 
     # Snapshots.
 
@@ -277,6 +291,7 @@ class RaftStore:
         self._drop_receiving()
         if self._snapshot is not None:
             self._snapshot.close()
+        self._synced_end.close()
         await self._log.close()
 
     def _drop_receiving(self) -> None:

@@ -70,7 +70,11 @@ def begin(disk: Disk, folder: str, config: LogConfig, start_offset: int, *, now_
         short = shortage(f"create {folder}", error)
         raise short or LogOfflineError(f"{folder} cannot be created: {error}") from error
     if segment.file.size:
-        raise LogOfflineError(f"{segment.path} has {segment.file.size} bytes: it is not a new log")
+        segment.file.close()
+        raise LogOfflineError(
+            f"{segment.path} is not empty, but {folder}/partition.meta is missing; move this folder away, and the "
+            "node copies the records from the other replicas"
+        )
     state = LogState(
         files,
         config,

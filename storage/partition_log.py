@@ -5,7 +5,7 @@ Methods that are not awaited do not wait for the disk: data goes to the page cac
 `complete_flush` (called by GroupCommit) track how far it is on the disk.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from ottla.records.buffer import Buffer
 from ottla.storage import log_append, log_lookup, log_maintenance, log_truncation
@@ -21,6 +21,7 @@ from ottla.storage.log_lookup import TimestampedOffset
 from ottla.storage.log_recovery import RecoveredLog, begin, recover
 from ottla.storage.log_truncation import CutFacts
 from ottla.storage.producers.producer_state import ProducerEntry, ProducerStates
+from ottla.storage.segment import Segment
 from ottla.storage.validated_batches import ValidatedBatches
 
 
@@ -100,6 +101,11 @@ class PartitionLog:
         """Continue with other settings."""
         self.config = config
         self._state.reconfigure(config)
+
+    @property
+    def segments(self) -> Sequence[Segment]:
+        """The segments, oldest first, for diagnostics."""
+        return self._state.segments
 
     @property
     def size_bytes(self) -> int:

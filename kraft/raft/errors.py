@@ -34,6 +34,12 @@ class MembershipChangeError(OttlaError):
     code = ErrorCode.INVALID_REQUEST
 
 
+class DuplicateVoterError(MembershipChangeError):
+    """The node is a voter already (KIP-853). A client that repeats its request learns that it has succeeded."""
+
+    code = ErrorCode.DUPLICATE_VOTER
+
+
 class MembershipBusyError(OttlaError):
     """A membership change that must wait: another one is in progress, or the learner has not caught up."""
 

@@ -6,7 +6,7 @@ from enum import Enum
 import msgspec
 from msgspec import Struct
 
-from ottla.kraft.raft.errors import MembershipChangeError
+from ottla.kraft.raft.errors import DuplicateVoterError, MembershipChangeError
 
 
 class Member(Struct, frozen=True, array_like=True):
@@ -112,7 +112,7 @@ class MembershipChange(Struct, frozen=True):
                 kept_out.add(self.node_id)
             case ChangeKind.PROMOTE:
                 if member.voter:
-                    raise MembershipChangeError(f"node {self.node_id} is a voter already")
+                    raise DuplicateVoterError(f"node {self.node_id} is a voter already")
                 kept_out.discard(self.node_id)
                 others.append(msgspec.structs.replace(member, voter=True))
             case ChangeKind.UPDATE:

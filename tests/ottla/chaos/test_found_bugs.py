@@ -10,7 +10,9 @@ from ottla.chaos.scenario_files import load_scenario
 from ottla.chaos.simulation import simulate_scenario
 from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.simulated import SimulatedTarget
+from ottla.client.admin import Admin
 from ottla.client.cluster_view import ClusterView
+from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
@@ -31,6 +33,12 @@ def test_a_leader_with_damaged_records_is_replaced(seed: int) -> None:
     assert verdict.result == "pass", verdict.explanation
 
 
+@pytest.mark.parametrize("seed", [1050, 1085])
+def test_a_founder_whose_metadata_log_was_cut_does_not_elect_itself(seed: int) -> None:
+    verdict = simulate_scenario(load_scenario("corruption", seed=seed)).verdict
+    assert verdict.result == "pass", verdict.explanation
+
+
 def test_a_replaced_coordinator_does_not_return_old_offsets() -> None:
     """Reduced from seed 14 of `random`. With a full disk, a node does not learn that its leaderships have moved."""
 
@@ -46,6 +54,20 @@ def test_a_replaced_coordinator_does_not_return_old_offsets() -> None:
         target.impair(0, [Impairment("full", old)])
         await until(lambda: sum(each.coordinators.has("g") for each in cluster.brokers()) == 2, 10, "two coordinators")
         assert (await stub.FetchOffsets(request)).error.code == ErrorCode.NOT_COORDINATOR
+        await target.close()
+
+    simulate(run())
+
+
+def test_a_voter_that_is_added_twice_gets_kafkas_error() -> None:
+    """Reduced from seed 1050 of `random`, in which the first response is lost."""
+
+    async def run() -> None:
+        target = SimulatedTarget(ChaosScenario(), 1050)
+        await target.cluster.found()
+        await until(lambda: target.has_joined(2), 10, "node 2 to be a voter")
+        with pytest.raises(BrokerError, match="DUPLICATE_VOTER"):
+            await Admin(target.grpc).add_voter(2)
         await target.close()
 
     simulate(run())
