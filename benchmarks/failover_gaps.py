@@ -6,16 +6,12 @@ It runs `ottla chaos run` in rounds of a minute. Finished rounds stay in --out, 
 import argparse
 import itertools
 import math
-import subprocess
-import sys
 from collections import defaultdict
 from pathlib import Path
 from xml.etree.ElementTree import Element, tostring
 
-import msgspec
-
+from benchmarks.chaos_rounds import passed_rounds
 from ottla.chaos.checkers.downtime import GAP_MIN_S
-from ottla.chaos.checkers.verdict import Verdict
 from ottla.chaos.report.markup import add_element
 
 CHART = Path(__file__).parents[1] / "docs" / "reports" / "failover-gaps.svg"
@@ -33,22 +29,13 @@ def measure_gaps(kind: str, count: int, out: Path) -> dict[str, list[float]]:
     """Return the longest gap of each client that began during each fault, in ms. Shorter ones count as GAP_MIN_S."""
     scenario, found = out / f"{kind}.toml", defaultdict[str, list[float]](list)
     scenario.write_text(SCENARIO.format(kind=kind, seconds=FAULT_S[kind]), encoding="utf-8")
-    seeds = itertools.count()
+    rounds = passed_rounds(scenario)
     while min(map(len, found.values()), default=0) < count:
-        verdict = _passed_round(scenario, next(seeds))
+        verdict = next(rounds)
         for client, fault in itertools.product(verdict.downtime, verdict.faults):
             gaps = [each.seconds for each in client.gaps if each.end > fault.start and each.start < fault.time]
             found[f"{kind}, {CLIENTS[client.client]}"].append(1000 * max(gaps, default=GAP_MIN_S))
     return found
-
-
-def _passed_round(scenario: Path, seed: int) -> Verdict:
-    folder = scenario.with_name(f"{scenario.stem}-{seed}")
-    if not (folder / "passed").exists():
-        options = f"--seed={seed}", f"--out={folder}"
-        subprocess.run([sys.executable, "-m", "ottla", "chaos", "run", scenario, *options], check=True)
-        (folder / "passed").touch()
-    return msgspec.json.decode((folder / "verdict.json").read_bytes(), type=Verdict)
 
 
 def summary(gaps: list[float]) -> str:

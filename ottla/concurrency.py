@@ -7,7 +7,9 @@ TimeoutError. A loop that connects, fails and tries again must therefore not hol
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any
+from typing import Any, TypeVar
+
+T = TypeVar("T")
 
 
 async def run_until_first_ends(*work: Coroutine[Any, Any, None]) -> None:
@@ -31,22 +33,23 @@ async def run_until_first_ends(*work: Coroutine[Any, Any, None]) -> None:
             task.result()
 
 
-async def run_uncancelled(cleanup: Coroutine[Any, Any, None]) -> None:
-    """Run a cleanup to its end, even if this task is cancelled meanwhile; the cancellation is raised afterwards.
+async def run_uncancelled(work: asyncio.Future[T] | Coroutine[Any, Any, T]) -> T:
+    """Wait for a cleanup or a thread, however often this task is cancelled; the cancellation is raised afterwards.
 
     A `finally` block needs this after a task group: since Python 3.13, a group that fails while it is cancelled raises
     its errors and cancels the next `await`.
     """
-    task = asyncio.get_running_loop().create_task(cleanup)
-    cancellation: asyncio.CancelledError | None = None
-    while not task.done():
+    future = work if isinstance(work, asyncio.Future) else asyncio.get_running_loop().create_task(work)
+    cancelled: asyncio.CancelledError | None = None
+    while not future.done():
         try:
-            await asyncio.wait([task])
+            await asyncio.wait([future])
         except asyncio.CancelledError as error:
-            cancellation = error
-    task.result()
-    if cancellation is not None:
-        raise cancellation
+            cancelled = error
+    if cancelled is None:
+        return future.result()
+    # This also retrieves the error, which asyncio would otherwise log.
+    raise cancelled from future.exception()
 
 
 def cancelled_by_us() -> bool:

@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Generic, TypeVar
 
 from ottla.clock import real_time
+from ottla.concurrency import run_uncancelled
 from ottla.storage.work_steps import Steps
 
 T = TypeVar("T")
@@ -23,23 +24,6 @@ PER_WAITED = 10
 """The thread sleeps this many times as long as it had to wait."""
 PAUSE_MAX_S = 0.01
 """The longest sleep, so that compaction makes progress on a machine that is always busy."""
-
-
-async def to_the_end(work: asyncio.Future[T]) -> T:
-    """Wait for a thread's result. If the task is cancelled, however often, it still waits for the thread before it
-    ends. Raises the errors of the work.
-    """
-    cancelled: asyncio.CancelledError | None = None
-    while not work.done():
-        try:
-            await asyncio.wait([work])
-        except asyncio.CancelledError as error:
-            cancelled = error
-    if cancelled is None:
-        return work.result()
-    # Retrieve the error: the caller is gone, and asyncio would log it as never retrieved.
-    work.exception()
-    raise cancelled
 
 
 class BackgroundThread:
@@ -55,7 +39,7 @@ class BackgroundThread:
         slices = _Slices(steps)
         loop = asyncio.get_running_loop()
         while True:
-            if await to_the_end(loop.run_in_executor(self._thread, slices.next)):
+            if await run_uncancelled(loop.run_in_executor(self._thread, slices.next)):
                 return slices.result
             if not still_good():
                 steps.close()

@@ -13,8 +13,9 @@ from itertools import count
 from pathlib import Path
 from typing import TypeVar
 
+from ottla.concurrency import run_uncancelled
 from ottla.records.buffer import Buffer
-from ottla.storage.background import BackgroundThread, to_the_end
+from ottla.storage.background import BackgroundThread
 from ottla.storage.disk import NO_DESCRIPTORS, DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError
 from ottla.storage.file_sync import have_syncfs, sync_data, sync_file_system, sync_path, write_data
@@ -274,7 +275,7 @@ class RealDisk:
 
     async def work(self, job: Callable[[], T]) -> T:
         """Run long work in a thread."""
-        return await to_the_end(asyncio.get_running_loop().run_in_executor(self._threads, job))
+        return await run_uncancelled(asyncio.get_running_loop().run_in_executor(self._threads, job))
 
     async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
         """Run work that may take minutes in the background thread."""

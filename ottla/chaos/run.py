@@ -14,9 +14,9 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 from ottla.client.errors import ClientError
+from ottla.concurrency import run_uncancelled
 from ottla.errors import ErrorCode, OttlaError
 from ottla.retries import topic_names
-from ottla.storage.background import to_the_end
 
 START_TIMEOUT_S = 90.0
 REPLICAS = 3
@@ -59,7 +59,7 @@ class ChaosRun:
         except* OttlaError as errors:
             recorder.record(RunAborted(recorder.now(), str(errors.exceptions[0])))
         finally:
-            await to_the_end(asyncio.get_running_loop().create_task(self._clean_up()))
+            await run_uncancelled(self._clean_up())
 
     async def _clean_up(self) -> None:
         self.phase = "cleaning up"

@@ -1,9 +1,11 @@
 """A scenario: workload, faults, guarantees and seed. Its TOML file has the same structure (docs/chaos.md)."""
 
+import random
 from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta
+from msgspec.structs import replace
 
 RECORDS_MAX = 5_000_000
 """The checkers keep a whole history in memory, about a kilobyte for each record."""
@@ -25,7 +27,7 @@ class Workload(_Section, frozen=True):
     rate: records per second of each producer. consumers: read all partitions, without a group. groups: the members of
     each. rejoin_every: seconds after which the last member of each group is replaced, which causes a rebalance.
     offset_clients: commit and fetch the same offset concurrently, for the linearizability checker. metadata_clients:
-    change and describe settings of the topic, for the same checker.
+    change and describe settings of the topic, for the same checker. swarm: each seed runs only some of the clients.
     """
 
     partitions: Annotated[int, Meta(ge=1, le=100)] = 3
@@ -39,6 +41,25 @@ class Workload(_Section, frozen=True):
     offset_clients: Annotated[int, Meta(ge=0, le=5)] = 0
     metadata_clients: Annotated[int, Meta(ge=0, le=2)] = 0
     topic_config: dict[str, str] = {}
+    swarm: bool = False
+
+    def for_seed(self, seed: int) -> "Workload":
+        """Return the clients of a seed. With `swarm`, these are one producer and one other choice from the lists.
+
+        Clients that are always present can hide each other's bugs (Groce et al., Swarm Testing, 2012).
+        """
+        if not self.swarm:
+            return self
+        rng = random.Random(f"{seed} swarm")
+        producers = (rng.choice(self.producers),)
+        alone = replace(self, producers=producers, consumers=(), groups=(), offset_clients=0, metadata_clients=0)
+        return rng.choice(
+            [
+                *(replace(alone, consumers=(each,)) for each in self.consumers),
+                *(replace(alone, groups=(each,)) for each in self.groups),
+                replace(alone, offset_clients=self.offset_clients, metadata_clients=self.metadata_clients),
+            ]
+        )
 
 
 class AppWorkload(_Section, frozen=True):

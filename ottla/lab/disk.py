@@ -141,6 +141,10 @@ class SimDisk:
         node = self._file(path)
         node.replace(content)
 
+    def durable_size(self, path: str) -> int:
+        """Return how many bytes of a file are synced."""
+        return len(self._file(path).durable)
+
     def used_bytes(self) -> int:
         """Return the total size of all files."""
         return sum(len(node.content) for node in self._root.files())

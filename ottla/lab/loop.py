@@ -4,6 +4,7 @@ It has no selector and no threads. Code that waits for real I/O is a mistake in 
 """
 
 import asyncio
+import math
 import selectors
 from collections import deque
 from collections.abc import Coroutine
@@ -48,15 +49,14 @@ class _Task(asyncio.Task[Any]):
 class _Timer(asyncio.TimerHandle):
     """A timer. Timers with equal times fire in the order in which they were set; a heap alone does not ensure it."""
 
-    __slots__ = ("_number",)
+    __slots__ = ("_order",)
 
-    def __init__(self, number: int, *what: Any) -> None:
-        super().__init__(*what)
-        self._number = number
+    def __init__(self, number: int, when: float, *what: Any) -> None:
+        super().__init__(when, *what)
+        self._order = when, number
 
-    def __lt__(self, other: object) -> bool:
-        assert isinstance(other, _Timer)
-        return (self.when(), self._number) < (other.when(), other._number)
+    def __lt__(self, other: "_Timer") -> bool:  # type: ignore[override]  # the heap has no other timers
+        return self._order < other._order
 
 
 class SimLoop(asyncio.BaseEventLoop):
@@ -100,6 +100,14 @@ class SimLoop(asyncio.BaseEventLoop):
         """Resume every paused node."""
         while isinstance(self._ready, PausableCallbacks):
             self.resume(min(self._ready.held))
+
+    def call_later(  # type: ignore[override]  # typeshed wants to know the arguments
+        self, delay: float, callback: Any, *args: Any, context: Any = None
+    ) -> asyncio.TimerHandle:
+        """Schedule a callback. A positive delay advances the clock, even if rounding would swallow it."""
+        now_s = self._selector.now_s
+        when = max(now_s + delay, math.nextafter(now_s, math.inf)) if delay > 0 else now_s + delay
+        return self.call_at(when, callback, *args, context=context)
 
     def call_at(  # type: ignore[override]  # typeshed wants to know the arguments
         self, when: float, callback: Any, *args: Any, context: Any = None

@@ -16,7 +16,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from queue import SimpleQueue
@@ -27,13 +27,14 @@ from rich.markup import escape
 from rich.table import Table
 
 from tests.mutants.seeds import FailingSeed, first_failing_seed, known_seeds, record_seed
-from tests.mutants.table import ROOT, Mutant, load
+from tests.mutants.table import ROOT, Mutant, compatible_groups, load
 from tests.tracked import copy_tracked
 
 # Timeouts: for a condition within a test, for one test, and for all tests of a mutant.
 LIMIT_S = 20
 TEST_S = 60
 RUN_S = 240
+GROUP_SIZE = 8
 SEEDS_MAX = 1000
 """A change of the code alters the course of a seed, so the following ones are tried, too."""
 # An empty PYTHONDONTWRITEBYTECODE lets Python cache byte code. Without the cache, each run takes twice as long.
@@ -71,7 +72,9 @@ def main() -> int:
         trees = [Path(folder) / str(number) for number in range(options.jobs)]
         copy_tracked(trees[0])
         subprocess.run([sys.executable, "-m", "compileall", "-q", trees[0]], check=True)
-        if not options.search and not _tests_pass(mutants, trees[0], options.jobs, console):
+        if options.search:
+            return _search(mutants, trees[0], options, console)
+        if not _tests_pass(mutants, trees[0], options.jobs, console):
             return 2
         for other in trees[1:]:
             shutil.copytree(trees[0], other, symlinks=True)
@@ -88,6 +91,45 @@ def main() -> int:
     return 1 if survived else 0
 
 
+def _search(mutants: Sequence[Mutant], tree: Path, options: argparse.Namespace, console: Console) -> int:
+    """Record a failing seed for each mutant that has one. Returns 0 if all have."""
+    left = list(mutants)
+    for seed in range(options.first, options.first + options.seeds):
+        if _fails_without_bug(options.search, seed):
+            console.print(f"{options.search} seed {seed} fails without a mutant")
+            return 2
+        for group in compatible_groups(left, GROUP_SIZE):
+            for mutant, found in _failing(group, tree, options.search, seed):
+                left.remove(mutant)
+                console.print(f"{mutant.name}: {found or 'the simulator fails or loops'}", markup=False)
+                if found is not None:
+                    record_seed(mutant.name, found)
+        console.print(f"after seed {seed}, {len(left)} of {len(mutants)} mutants are left")
+        if not left:
+            break
+    return 0 if known_seeds().keys() >= {each.name for each in mutants} else 1
+
+
+def _failing(
+    group: Sequence[Mutant], tree: Path, scenario: str, seed: int
+) -> Iterator[tuple[Mutant, FailingSeed | None]]:
+    """Yield the mutants that fail a seed on their own. Few do, so all are tried at once, and then by bisection."""
+    try:
+        with ExitStack() as bugs:
+            for mutant in group:
+                bugs.enter_context(_applied(mutant, tree))
+            found = first_failing_seed(tree, scenario, seed, 1)
+        if found is None:
+            return
+    except subprocess.CalledProcessError:
+        found = None
+    if len(group) == 1:
+        yield group[0], found
+    else:
+        for half in (group[::2], group[1::2]):
+            yield from _failing(half, tree, scenario, seed)
+
+
 def _tests_pass(mutants: Sequence[Mutant], tree: Path, jobs: int, console: Console) -> bool:
     console.print(f"{len(mutants)} mutants; first running their tests without a bug ...")
     tests = sorted({test for each in mutants for test in each.tests})
@@ -102,6 +144,7 @@ def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="make mutants", description=__doc__)
     parser.add_argument("--only", default="", help="a regular expression for a name, file or row")
     parser.add_argument("--search", metavar="SCENARIO", help="instead of the tests, simulate mutants without a seed")
+    parser.add_argument("--first", type=int, default=0, help="the first seed of a search")
     parser.add_argument("--seeds", type=int, default=SEEDS_MAX, help="seeds to try for each mutant")
     parser.add_argument("--jobs", type=int, default=2, help="number of mutants to test in parallel")
     return parser.parse_args()
@@ -117,8 +160,6 @@ def _try_all(mutants: Sequence[Mutant], trees: Sequence[Path], options: argparse
     def attempt(mutant: Mutant) -> Verdict:
         tree = free.get()
         try:
-            if options.search:
-                return _simulate(mutant, tree, options.search, 0, options.seeds)
             tested, seed = _try(mutant, tree), known.get(mutant.name)
             if seed is None or not tested.caught:
                 return tested

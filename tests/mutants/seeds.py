@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 FILE = Path(__file__).with_name("seeds.json")
-SEED_S = 60
+SEED_S = 30
 """Processor time after which a seed counts as an endless loop."""
 
 

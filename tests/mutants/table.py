@@ -1,6 +1,7 @@
 """The mutants: bugs that are inserted on purpose, to check that a test detects them (docs/testing.md)."""
 
 import tomllib
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -43,3 +44,16 @@ def load() -> list[Mutant]:
         table = tomllib.loads(path.read_text(encoding="utf-8"))
         found += msgspec.convert(table, _Table).mutant
     return found
+
+
+def compatible_groups(mutants: Sequence[Mutant], size: int) -> list[list[Mutant]]:
+    """Divide mutants into groups of at most `size`, in which each changes another file."""
+    groups: list[list[Mutant]] = []
+    for mutant in mutants:
+        for group in groups:
+            if len(group) < size and all(each.file != mutant.file for each in group):
+                group.append(mutant)
+                break
+        else:
+            groups.append([mutant])
+    return groups

@@ -9,7 +9,7 @@ from typing import Any
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
-from ottla.lab.invariants import ReplicaInvariants
+from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.schedules import NORMAL_S, TOPIC, ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.stream import decode_batches

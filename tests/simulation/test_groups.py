@@ -7,7 +7,7 @@ import pytest
 
 from ottla.cluster.node.broker import Broker
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.invariants import ReplicaInvariants
+from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until

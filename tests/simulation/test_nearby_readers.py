@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from ottla.lab.invariants import ReplicaInvariants
+from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until

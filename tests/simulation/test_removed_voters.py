@@ -9,7 +9,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
-from ottla.lab.invariants import ReplicaInvariants
+from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimCluster, until

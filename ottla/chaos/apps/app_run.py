@@ -8,12 +8,14 @@ from string import Template
 
 from ottla.chaos.apps.app_file import AppFile
 from ottla.chaos.apps.call_recorder import NUMBER_HEADER, HandlerCallRecorder, numbers_in
+from ottla.chaos.apps.retry_invariant import RetryInvariant
 from ottla.chaos.clients.ports import POLL_S
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ERROR_MAX, AppFinished, AppRecordSent, ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import AppWorkload
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.client.batches import Delivery
 from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError
@@ -34,6 +36,9 @@ class AppUnderTest:
         self._file = AppFile(workload.file)
         self.watches = ("app-check",) if self._file.has_check else ()
         self._calls = HandlerCallRecorder(recorder, workload.redeliver, random.Random(f"{seed} app"))
+        self._invariant = RetryInvariant(self._file.app.group, workload.topics[0], self._calls.handled)
+        if isinstance(target, SimulatedTarget):
+            target.invariants.of_clients.append(self._invariant)
         self._sent: set[int] = set()
         self._faults_ended, self._finished = asyncio.Event(), asyncio.Event()
         self._sending: asyncio.Task[None]
@@ -59,7 +64,8 @@ class AppUnderTest:
     async def _record_ack(self, delivery: Delivery, number: int, key: str) -> None:
         # A record without an acknowledgement is promised nothing.
         with suppress(ClientError):
-            await delivery
+            stored = await delivery
+            self._invariant.record_sent(number, stored.partition, stored.offset)
             self._sent.add(number)
             self._recorder.record(AppRecordSent(self._recorder.now(), number, key))
 

@@ -23,7 +23,7 @@ class WorkloadClients:
     def __init__(
         self, workload: Workload, target: ChaosTarget, topic: str, seed: int, recorder: HistoryRecorder
     ) -> None:
-        self._workload = workload
+        self._workload = workload.for_seed(seed)
         self._target = target
         self._topic = topic
         self._seed = seed

@@ -15,6 +15,8 @@ RETRY_S = 0.25
 class ReplicaMove(FaultKind):
     """Moves a partition's replica off a node, and back."""
 
+    overlaps_itself = False
+
     async def apply_fault(self, injection: Injection) -> str:
         observer, admin, node = injection.observer, injection.target.admin, injection.nodes[0]
         layouts, loop = observer.layouts, asyncio.get_running_loop()

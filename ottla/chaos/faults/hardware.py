@@ -94,6 +94,15 @@ class FileLimit(HardwareFault):
             injection.owned.damaged.difference_update(starting)
 
 
+class MemoryPressure(HardwareFault):
+    """Takes a node's page cache and memory pages ten times a second."""
+
+    actions = ("reclaim",)
+
+    def __init__(self) -> None:
+        super().__init__("reclaim", "intervals in which it read pages from the disk again")
+
+
 class DiskFailure(HardwareFault):
     """Makes every fsync fail. Then it restarts the node, as docs/OPERATIONS.md tells an operator to."""
 

@@ -2,7 +2,7 @@
 
 from ottla.chaos.faults.administration import ReplicaMove, TopicChurn, VoterRemoval
 from ottla.chaos.faults.data import DataLoss, FileDamage
-from ottla.chaos.faults.hardware import DiskFailure, FileLimit, HardwareFault, LinkFault
+from ottla.chaos.faults.hardware import DiskFailure, FileLimit, HardwareFault, LinkFault, MemoryPressure
 from ottla.chaos.faults.injection import FaultKind
 from ottla.chaos.faults.processes import CpuThrottling, ProcessFault, RollingRestart
 
@@ -16,6 +16,7 @@ KINDS: dict[str, FaultKind] = {
     "rolling-restart": RollingRestart("stop", "start"),
     "rolling-upgrade": RollingRestart("stop", "upgrade"),
     "cpu-pressure": CpuThrottling(),
+    "memory-pressure": MemoryPressure(),
     "power-cut": ProcessFault("power-cut", "start"),
     "isolate": LinkFault("all", "cut", HELD),
     "mute": LinkFault("outgoing", "cut", HELD),

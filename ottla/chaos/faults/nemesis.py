@@ -53,6 +53,8 @@ class Nemesis:
             is_exclusive = KINDS[fault.kind].is_exclusive or not self._scenario.overlap
             if (is_exclusive or was_exclusive) and not await self._recovers():
                 return
+            if not KINDS[fault.kind].overlaps_itself and fault.kind in self._observer.faulty.values():
+                await self._wait_for_active()
             was_exclusive, rng = is_exclusive, random.Random(fault.seed)
             nodes = await self._choose_nodes(fault.role, rng)
             if not nodes:

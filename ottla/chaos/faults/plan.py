@@ -78,4 +78,6 @@ def check_supported(plan: Sequence[PlannedFault], target: ChaosTarget) -> None:
             advice = f"use --bootstrap with --hook '{missing[0]}=COMMAND'"
             if is_own and name == "power-cut":
                 advice = "run the test as root on Linux with e2fsprogs and loop devices, or use `ottla simulate`"
+            elif name == "memory-pressure":
+                advice = "use real processes on Linux, or cpu-pressure, which causes similar stalls"
             raise ChaosError(f"the fault {name} is not available on {target.description}: {advice}")

@@ -18,7 +18,18 @@ from ottla.records.buffer import Buffer
 from ottla.storage.disk import Disk, DiskFile
 
 ImpairmentKind = Literal[
-    "cut", "delay", "reset", "half-open", "throttle", "slow-sync", "failing-sync", "full", "no-files", "jump", "drift"
+    "cut",
+    "delay",
+    "reset",
+    "half-open",
+    "throttle",
+    "slow-sync",
+    "failing-sync",
+    "full",
+    "no-files",
+    "reclaim",
+    "jump",
+    "drift",
 ]
 HANG_POLL_S = 0.05
 

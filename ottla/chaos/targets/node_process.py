@@ -14,6 +14,7 @@ from typing import cast
 import msgspec
 
 from ottla.chaos.targets.impairments import ImpairedClock, ImpairedDisk, Impairment, Impairments
+from ottla.chaos.targets.page_reclaim import blocks_read, reclaim_pages
 from ottla.cluster.node.platform import HostPlatform, MountedDisk
 from ottla.cluster.node.process import run_node
 from ottla.cluster.peers.network import PeerNetwork
@@ -47,7 +48,17 @@ class ImpairedPlatform(HostPlatform):
 
     async def supervise(self, serving: asyncio.Event) -> None:
         """Exchange lines with the test."""
-        await run_until_first_ends(self._apply_commands(), self._report_progress(serving))
+        await run_until_first_ends(self._apply_commands(), self._report_progress(serving), self._reclaim_memory())
+
+    async def _reclaim_memory(self) -> None:
+        while True:
+            before = blocks_read()
+            await asyncio.sleep(REPORT_EVERY_S)
+            if self._impairments.amount("reclaim", self._node):
+                if blocks_read() > before:
+                    self._impairments.hit("reclaim", self._node)
+                # Not in a thread: a process that is short of memory waits for the reclaim, too.
+                reclaim_pages()
 
     async def _apply_commands(self) -> None:
         lines = asyncio.StreamReader()

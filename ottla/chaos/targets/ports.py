@@ -45,8 +45,9 @@ class TargetAdmin(Protocol):
 class ChaosTarget(Protocol):
     """A cluster under test.
 
-    grpc, kafka: bootstrap addresses; grpc may be empty. sockets: None for TCP. actions: those that `perform` supports.
-    watches: the violations that `watch` records. All but `actions` may be unknown before `open`.
+    grpc, kafka: bootstrap addresses; grpc may be empty. sockets: None for TCP. actions: those that `perform` supports,
+    and "reclaim" if that impairment exists. watches: the violations that `watch` records.
+    All but `actions` may be unknown before `open`.
     """
 
     description: str

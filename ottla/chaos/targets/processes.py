@@ -26,11 +26,11 @@ from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
 from ottla.chaos.targets.ports import TargetAdmin
+from ottla.concurrency import run_uncancelled
 from ottla.local.cluster import STOP_TIMEOUT_S
 from ottla.local.layout import LocalNode, write_configs
 from ottla.local.ports import free_base_port
 from ottla.local.processes import last_lines
-from ottla.storage.background import to_the_end
 
 SIGNALS = {"kill": signal.SIGKILL, "stop": signal.SIGTERM, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
 DISK_BYTES = 4 << 30
@@ -48,6 +48,8 @@ class ProcessTarget:
         self._scenario = scenario
         self._out = out
         self.actions = frozenset({*SIGNALS, "start", *(["power-cut"] if can_mount() else [])})
+        if sys.platform == "linux":
+            self.actions |= {"reclaim"}
         self._disks: dict[int, LossyFileSystem] = {}
         self.description = f"{scenario.nodes} Ottla processes"
         self.ids = tuple(range(1, scenario.nodes + 1))
@@ -75,8 +77,7 @@ class ProcessTarget:
         for node in self.ids:
             if "power-cut" in self.actions and any("power-cut" in each.kinds for each in self._scenario.faults):
                 self._disks[node] = LossyFileSystem(self._folder / f"node{node}.img", self._data(node))
-                making = asyncio.to_thread(self._disks[node].make, DISK_BYTES)
-                await to_the_end(asyncio.get_running_loop().create_task(making))
+                await run_uncancelled(asyncio.to_thread(self._disks[node].make, DISK_BYTES))
             await self._start_node(node)
         command = sys.executable, "-P", busy_process.__file__, str(self._scenario.host_load)
         for _ in range((os.cpu_count() or 1) if self._scenario.host_load else 0):

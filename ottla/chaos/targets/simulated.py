@@ -21,11 +21,14 @@ from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.errors import OttlaError
-from ottla.lab.invariant_watch import InvariantWatch
+from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, SimNode
 from ottla.local.layout import safe_defaults
+from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
+
+log = get_logger("simulator")
 
 CHECK_EVERY_S = 0.1
 
@@ -71,6 +74,7 @@ class SimulatedTarget:
         self.kafka = ",".join(each.kafka.address for each in self.cluster.nodes)
         self.admin: TargetAdmin = _SimulatedAdmin(self.cluster, Admin(self.grpc))
         self.damaged: set[int] = set()
+        self.invariants = InvariantWatch(self.cluster, self.damaged)
         self._crashes: list[str] = []
 
     async def open(self) -> None:
@@ -113,7 +117,7 @@ class SimulatedTarget:
     async def _watch_invariants(self, recorder: HistoryRecorder) -> None:
         """Record the first violation. Later ones would be its consequences."""
         try:
-            await InvariantWatch(self.cluster, self.damaged).run()
+            await self.invariants.run()
         except AssertionError as error:
             recorder.record(ViolationObserved(recorder.now(), "invariant", str(error)))
 
@@ -123,6 +127,7 @@ class SimulatedTarget:
                 node.take_outcome()
                 while isinstance(error, BaseExceptionGroup):
                     error = error.exceptions[0]
+                log.error("a node has ended", node=node.node_id, error=str(error))
                 if node.node_id not in self.damaged or not isinstance(error, OttlaError | OSError):
                     self._crashes.append(f"node {node.node_id} ended with {error!r}")
 

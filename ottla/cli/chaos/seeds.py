@@ -5,6 +5,7 @@ import multiprocessing
 import shlex
 import signal
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
@@ -26,13 +27,16 @@ LISTED_MAX = 20
 
 
 class SeedResult(msgspec.Struct):
-    """The verdict of one seed. key: identifies its scenario and versions. anomaly: the gravest one, if any."""
+    """The verdict of one seed. key: identifies its scenario and versions. anomaly: the gravest one, if any.
+
+    faults: how often each occurred, as in {"kill leader": 2}.
+    """
 
     seed: int
     result: str
     explanation: str
     anomaly: str
-    faults: int
+    faults: dict[str, int]
     virtual_seconds: float
     cpu_seconds: float
     trace: str
@@ -85,7 +89,7 @@ def _run_seed(scenario: ChaosScenario) -> SeedResult:
         result=verdict.result,
         explanation=verdict.explanation,
         anomaly=verdict.anomalies[0].name if verdict.anomalies else "",
-        faults=len(verdict.faults),
+        faults=dict(Counter(f"{each.kind} {each.role.partition(':')[0]}" for each in verdict.faults)),
         virtual_seconds=history.end,
         cpu_seconds=time.process_time() - began_s,
         trace=trace,
@@ -106,9 +110,10 @@ def report_seeds(
         for each in results if len(results) == 1 else bad[:LISTED_MAX]:
             typer.echo(f"seed {each.seed}: {each.explanation}")
         virtual_s, cpu_s = sum(each.virtual_seconds for each in results), sum(each.cpu_seconds for each in results)
+        faults = sum(sum(each.faults.values()) for each in results)
         typer.echo(
             f"{worst.result.upper()}: {len(results) - len(bad):,} of {len(results):,} seeds passed, with "
-            f"{sum(each.faults for each in results):,} faults in {virtual_s / 60:,.0f} min of cluster time "
+            f"{faults:,} faults in {virtual_s / 60:,.0f} min of cluster time "
             f"({virtual_s / cpu_s:.0f} times real time per core)."
         )
     lines = [f"Replay: {command}"] if bad else []

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.extended
 LIGHT = Workload(partitions=1, rate=4, producers=("grpc",), consumers=(), groups=(("grpc",),))
 
 
-@pytest.mark.parametrize("kind", [each for each in KINDS if each != "rolling-upgrade"])
+@pytest.mark.parametrize("kind", [each for each in KINDS if each not in ("rolling-upgrade", "memory-pressure")])
 def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
     for role in ("leader", "follower", "controller", "coordinator"):
         rule = FaultRule((kind,), (role,), at=0.5)
@@ -42,6 +42,19 @@ def test_all_guarantees_hold_under_random_faults(seed: int) -> None:
 def test_all_guarantees_hold_under_frequent_faults_of_leaders(seed: int) -> None:
     verdict = simulate_scenario(load_scenario("replication", seed=seed)).verdict
     assert verdict.result == "pass", verdict.explanation
+
+
+@pytest.mark.parametrize("seed", range(histories(16)))
+def test_a_damaged_file_is_repaired_or_named_in_an_error(seed: int) -> None:
+    verdict, _, _, log = simulate_scenario(load_scenario("corruption", seed=seed))
+    assert verdict.result == "pass", verdict.explanation
+    for fault in verdict.faults:
+        if fault.evidence.endswith("needed an empty directory"):
+            path = fault.evidence.split()[0]
+            # A node cannot know the name of a deleted segment.
+            name = path.split("/")[0] if ".log was deleted" in fault.evidence else path
+            errors = [each for each in log if " error: " in each and fault.start <= float(each[:9]) <= fault.time]
+            assert any(name in each for each in errors), (fault.evidence, errors[:2])
 
 
 def test_a_consumer_with_a_rack_reads_from_a_follower(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,7 @@ from ottla.cluster.messaging.delays.partition_delivery import PartitionDelivery
 from ottla.cluster.messaging.publishing.publish_service import PublishLeader, PublishService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import CreatePartitions, DeleteTopics
-from ottla.lab.invariants import ReplicaInvariants
+from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC, ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until

@@ -12,6 +12,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.kraft.metadata.image import EMPTY_IMAGE
+from ottla.lab.invariants.storage import check_storage
 from ottla.lab.sim_cluster import SimCluster
 from ottla.records.batch import iter_headers
 from ottla.storage.errors import LogDamagedError
@@ -50,7 +51,7 @@ class ReplicaInvariants:
     def check_roles(self) -> None:
         """Check that every replica that may be elected has all committed records (KIP-903). Raises AssertionError."""
         replicas: dict[tuple[TopicIdPartition, int], Partition] = {}
-        for broker in self._brokers():
+        for broker in self.intact_brokers():
             self._check_served(broker)
             if broker.image.offset > self._image.offset:
                 self._image = broker.image
@@ -68,7 +69,7 @@ class ReplicaInvariants:
     def check_commit(self, broker: Broker, partition: Partition) -> None:
         """Check a replica whose high watermark has moved, and those that may be elected. Raises AssertionError."""
         identity, replicas = partition.identity, dict[int, Partition]()
-        for each in self._brokers():
+        for each in self.intact_brokers():
             if each.image.offset > self._image.offset:
                 self._image = each.image
             replica = each.replicas.partitions.get(identity)
@@ -78,11 +79,14 @@ class ReplicaInvariants:
         if replicas.get(broker.node_id) is partition and found is not None:
             self._note_committed(partition)
             self._check_leader(broker, partition)
+            if broker.node_id not in self._ever_damaged:
+                check_storage(broker.node_id, partition.log, self._cluster.node(broker.node_id).disk)
             for node_id, candidate in replicas.items():
                 if node_id in found.isr or node_id in found.elr:
                     self._check_candidate(node_id, candidate)
 
-    def _brokers(self) -> list[Broker]:
+    def intact_brokers(self) -> list[Broker]:
+        """Return the running brokers whose data no fault is destroying."""
         self._ever_damaged.update(self._damaged)
         return [each for each in self._cluster.brokers() if each.node_id not in self._damaged]
 
@@ -105,7 +109,7 @@ class ReplicaInvariants:
 
     def check_logs(self) -> None:
         """Check the batches that were committed since the last call. Raises AssertionError."""
-        for broker in self._brokers():
+        for broker in self.intact_brokers():
             for partition in broker.replicas.partitions.values():
                 if _is_online(partition):
                     self._check_replica(broker, partition)
@@ -148,6 +152,9 @@ class ReplicaInvariants:
                 assert known == found, (
                     f"{where}: at {header.base_offset} is (epoch, CRC) {found}, committed was {known}"
                 )
+                assert log.epoch_at(header.last_offset) == found[0], (
+                    f"{where}: the leader epochs do not list epoch {found[0]} for offset {header.last_offset} (I1)"
+                )
                 offset = header.last_offset + 1
         self._checked_to[partition] = offset
 
@@ -166,7 +173,7 @@ class ReplicaInvariants:
         """Check that committed records are fsynced on `min.insync.replicas` nodes (S5), if all nodes are up."""
         holders = [
             found.log.synced_offset
-            for broker in self._brokers()
+            for broker in self.intact_brokers()
             if broker.node_id in state.replicas
             and (found := broker.replicas.partitions.get(partition.identity)) is not None
         ]

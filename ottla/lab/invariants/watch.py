@@ -1,58 +1,22 @@
 """Checks the invariants of a simulated cluster after the events that can break them."""
 
 import asyncio
-from collections import Counter
 from collections.abc import Collection
 from functools import partial
+from itertools import product
 
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
 from ottla.concurrency import run_until_first_ends
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.kraft.raft.messages import Entry
-from ottla.lab.invariants import ReplicaInvariants
+from ottla.lab.invariants.groups import OffsetInvariant, check_groups
+from ottla.lab.invariants.metadata import check_image
+from ottla.lab.invariants.raft import RaftInvariants
+from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.sim_cluster import SimCluster
 
 SWEEP_S = 0.5
 """Everything is also checked at this interval, which finds brokers that have started."""
-
-
-class RaftInvariants:
-    """Checks three properties of the Raft paper's figure 3 in the metadata quorum."""
-
-    def __init__(self) -> None:
-        self._leaders: dict[int, int] = {}
-        self._committed: dict[int, Entry] = {}
-        self._checked_to: dict[Broker, int] = {}
-        # The highest committed index, and a term in which it was already committed.
-        self._highest = self._highest_term = 0
-
-    def check_node(self, broker: Broker) -> None:
-        """Compare a node with everything seen so far. Raises AssertionError."""
-        node, raft = broker.node_id, broker.driver.node
-        if raft.leader_id == node:
-            other = self._leaders.setdefault(raft.term, node)
-            assert other == node, f"nodes {other} and {node} both led term {raft.term} (Election Safety)"
-            assert raft.term <= self._highest_term or raft.last_index >= self._highest, (
-                f"node {node} leads term {raft.term} without the committed entry {self._highest} (Leader Completeness)"
-            )
-        for index in range(max(raft.first_index, self._checked_to.get(broker, 0)), raft.commit_index + 1):
-            entry = raft.entry_at(index)
-            assert self._committed.setdefault(index, entry) == entry, (
-                f"node {node} has committed another entry at index {index} (State Machine Safety)"
-            )
-        self._checked_to[broker] = raft.commit_index + 1
-        if raft.commit_index > self._highest:
-            self._highest, self._highest_term = raft.commit_index, raft.term
-
-
-def check_groups(broker: Broker) -> None:
-    """Check that no partition belongs to two members of a KIP-848 group. Raises AssertionError."""
-    for shard in broker.coordinators.all_shards():
-        for name, group in shard.machine.groups.consumer.groups.items():
-            owners = Counter(each for one in group.committed.members.values() for each in one.assigned | one.revoking)
-            twice = sorted(each for each, count in owners.items() if count > 1)
-            assert not twice, f"two members of group {name} on node {broker.node_id} own {twice[0]}"
 
 
 class InvariantWatch:
@@ -63,6 +27,8 @@ class InvariantWatch:
         self._cluster = cluster
         self._replicas = ReplicaInvariants(cluster, damaged)
         self._raft = RaftInvariants()
+        self.of_clients: list[OffsetInvariant] = []
+        self._checked_image = -1
         self._changed = asyncio.Event()
         self._moved: dict[Partition, Broker] = {}
         self._subscribed: set[Partition] = set()
@@ -93,17 +59,28 @@ class InvariantWatch:
             for partition, broker in moved.items():
                 self._replicas.check_commit(broker, partition)
                 if partition.topic == OFFSETS_TOPIC:
-                    check_groups(broker)
+                    self._check_coordinators(broker)
             if self._needs_sweep:
                 self._needs_sweep = False
                 self._sweep()
+
+    def _check_coordinators(self, broker: Broker) -> None:
+        check_groups(broker)
+        brokers = self._replicas.intact_brokers() if self.of_clients else []
+        if broker in brokers:
+            for invariant, shard in product(self.of_clients, broker.coordinators.all_shards()):
+                invariant.check_offsets(shard.machine.offsets, brokers)
 
     def _sweep(self) -> None:
         self._replicas.check_roles()
         self._replicas.check_logs()
         for broker in self._cluster.brokers():
             self._raft.check_node(broker)
-            check_groups(broker)
+            self._check_coordinators(broker)
+            if broker.image.offset > self._checked_image:
+                self._checked_image = broker.image.offset
+                # The controller removes a fenced broker from many ISRs in several steps.
+                check_image(broker.image, unsettled=broker.image.brokers)
             broker.driver.on_leadership.add(self._request_sweep)
             broker.metadata.on_change.add(self._request_sweep)
             for partition in broker.replicas.partitions.values():

@@ -1,0 +1,1 @@
+"""Checks of the internal state of simulated brokers."""

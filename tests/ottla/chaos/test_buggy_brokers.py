@@ -1,0 +1,202 @@
+"""Each checker reports a bug that is put into the real broker, or into the SDK where no broker could cause it."""
+
+import asyncio
+import itertools
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from ottla.chaos.checkers.anomaly import CHECKS
+from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, Workload
+from ottla.chaos.simulation import simulate_scenario
+from ottla.client.errors import ClientError
+from ottla.client.producer import Producer
+from ottla.cluster.errors import NotEnoughReplicasError
+from ottla.cluster.groups.consumer import reconciliation
+from ottla.cluster.groups.offsets import CommittedOffsets
+from ottla.cluster.replication.housekeeping import Housekeeping
+from ottla.cluster.replication.partition import LogRead, Partition
+from ottla.cluster.replication.partition_state import LeaderState
+from ottla.lab.disk import SimDisk
+from ottla.records.record import BatchBuilder, Record
+from ottla.records.stream import decode_batches
+from ottla.retries.core.retry_log_state import RetryLogState
+from ottla.retries.core.source_progress import SourceProgress
+from ottla.storage.errors import OffsetOutOfRangeError
+from ottla.storage.partition_log import PartitionLog
+
+pytestmark = pytest.mark.extended
+
+CLIENTS = Workload(partitions=1, rate=8, producers=("kafka",), consumers=("kafka",), groups=())
+QUIET = ChaosScenario(
+    seconds=5,
+    workload=CLIENTS,
+    guarantees=Guarantees(5, downtime_seconds=1, availability=0.95, acks_per_second=5, stable_leaders=True),
+)
+FAILOVER = ChaosScenario(seconds=6, workload=CLIENTS, faults=(FaultRule(("isolate",), ("leader",), 3, at=1),))
+SDK = replace(QUIET, workload=replace(CLIENTS, producers=("grpc",)))
+GROUP = ChaosScenario(
+    seconds=12, workload=replace(CLIENTS, partitions=2, groups=(("kafka-848",) * 2,), rejoin_every=4, offset_clients=2)
+)
+APP = ChaosScenario(
+    seconds=15, workload=replace(CLIENTS, rate=1), app=AppWorkload(keys=2, restart_every=2), guarantees=Guarantees(15)
+)
+
+Bug = Callable[[pytest.MonkeyPatch], None]
+BUGS: dict[Bug, tuple[ChaosScenario, set[str]]] = {}
+
+
+def found_by(scenario: ChaosScenario, *checks: str) -> Callable[[Bug], None]:
+    """Register a bug with the checks that must report it."""
+    return lambda bug: BUGS.update({bug: (scenario, set(checks))})
+
+
+def wrap(patch: pytest.MonkeyPatch, owner: object, name: str, wrapper: Callable[..., Any]) -> None:
+    """Replace a function. The wrapper gets the original as its first argument."""
+    original = getattr(owner, name)
+    patch.setattr(owner, name, lambda *args, **kwargs: wrapper(original, *args, **kwargs))
+
+
+def change_one_fetch(patch: pytest.MonkeyPatch, change: Callable[[list[Record]], list[Record]]) -> None:
+    """Hold back the records from offset 10 on until there are three, and change them in the first response."""
+    responses = itertools.count()
+
+    def read(original: Any, partition: Partition, offset: int, *args: Any, **kwargs: Any) -> Any:
+        found = original(partition, offset, *args, **kwargs)
+        if offset == 10 and found.next_offset < 13:
+            return LogRead(memoryview(b""), offset)
+        if offset != 10 or next(responses):
+            return found
+        return found._replace(batches=memoryview(b"".join(map(batch_of, change([*decode_batches(found.batches)])))))
+
+    wrap(patch, Partition, "read_to_high_watermark", read)
+
+
+def batch_of(record: Record) -> bytes:
+    builder = BatchBuilder()
+    builder.append(record.timestamp_ms, record.key, record.value)
+    return builder.build(base_offset=record.offset)
+
+
+@found_by(FAILOVER, "lost-write", "inconsistent-offsets", "nonmonotonic-send")
+def the_leader_acknowledges_alone(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Partition, "committed", lambda *_: None)
+
+
+@found_by(QUIET, "duplicate")
+def a_batch_is_appended_twice(patch: pytest.MonkeyPatch) -> None:
+    def append(original: Any, log: PartitionLog, batches: bytes, *args: Any) -> Any:
+        original(log, batch_of(next(decode_batches(batches))), *args)
+        return original(log, batches, *args)
+
+    wrap(patch, PartitionLog, "append_as_leader", append)
+
+
+@found_by(SDK, "G1a")
+def the_sdk_sends_a_record_that_it_has_refused(patch: pytest.MonkeyPatch) -> None:
+    async def send(original: Any, producer: Producer, topic: str, value: bytes, **kwargs: Any) -> Any:
+        delivery = await original(producer, topic, value, **kwargs)
+        if value.endswith(b"/10"):
+            raise ClientError("the buffer is full")
+        return delivery
+
+    wrap(patch, Producer, "send", send)
+
+
+@found_by(QUIET, "unexpected-read")
+def a_fetch_returns_other_bytes(patch: pytest.MonkeyPatch) -> None:
+    change_one_fetch(patch, lambda records: [each._replace(value=b"garbage") for each in records])
+
+
+@found_by(QUIET, "poll-skip", "unseen")
+def a_fetch_omits_its_first_batch(patch: pytest.MonkeyPatch) -> None:
+    change_one_fetch(patch, lambda records: records[1:])
+
+
+@found_by(QUIET, "int-poll-skip", "int-nonmonotonic-poll")
+def a_fetch_swaps_two_batches(patch: pytest.MonkeyPatch) -> None:
+    change_one_fetch(patch, lambda records: [records[0], records[2], records[1]])
+
+
+@found_by(QUIET, "nonmonotonic-poll")
+def a_valid_offset_is_out_of_range(patch: pytest.MonkeyPatch) -> None:
+    def refuse(_: list[Record]) -> list[Record]:
+        raise OffsetOutOfRangeError("offset 10 is out of range")
+
+    change_one_fetch(patch, refuse)
+
+
+@found_by(GROUP, "lost-commit", "nonlinearizable")
+def the_coordinator_forgets_offsets(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(CommittedOffsets, "put", lambda *_: None)
+
+
+@found_by(GROUP, "overlapping-owners", "invariant")
+def partitions_are_assigned_without_being_revoked(patch: pytest.MonkeyPatch) -> None:
+    def move(original: Any, member: Any, epoch: int, target: Any, _is_free: object, owned: object) -> Any:
+        return original(member, epoch, target | member.assigned, lambda _: True, owned)
+
+    wrap(patch, reconciliation, "_next", move)
+
+
+@found_by(APP, "unhandled")
+def a_worker_forgets_the_retry_log(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(RetryLogState, "waiting", lambda _: iter(()))
+
+
+@found_by(APP, "effect-order")
+def a_worker_restores_the_retry_log_backwards(patch: pytest.MonkeyPatch) -> None:
+    wrap(patch, RetryLogState, "waiting", lambda original, state: reversed([*original(state)]))
+
+
+@found_by(replace(APP, app=AppWorkload()), "invariant")
+def a_worker_commits_records_that_it_retries_in_memory(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(SourceProgress, "position", lambda progress, _: (progress._next, ""))
+
+
+@found_by(QUIET, "invariant")
+def fsync_does_nothing(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(SimDisk, "sync", lambda *_: asyncio.sleep(0.001))
+
+
+@found_by(QUIET, "crash", "no-recovery", "election")
+def a_background_task_of_a_leader_fails(patch: pytest.MonkeyPatch) -> None:
+    async def run(housekeeping: Housekeeping) -> None:
+        await asyncio.sleep(4)
+        assert not any(
+            each.leader_epoch == 0 and isinstance(each.role, LeaderState)
+            for each in housekeeping._replicas.partitions.values()
+        )
+
+    patch.setattr(Housekeeping, "run", run)
+
+
+@found_by(QUIET, "slow-recovery", "downtime", "availability", "throughput")
+def the_leader_refuses_records_for_eight_seconds(patch: pytest.MonkeyPatch) -> None:
+    refusals: list[int] = []
+
+    def append(original: Any, partition: Partition, *args: Any, **kwargs: Any) -> Any:
+        if partition.log.log_end_offset >= 10:
+            refusals.append(kwargs["now_ms"])
+            if refusals[-1] < refusals[0] + 8000:
+                raise NotEnoughReplicasError("too few replicas are in sync")
+        return original(partition, *args, **kwargs)
+
+    wrap(patch, Partition, "append_as_leader", append)
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_bug_is_reported(bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
+    scenario, expected = BUGS[bug]
+    verdict = simulate_scenario(scenario).verdict
+    assert verdict.result == "pass", verdict.explanation
+    bug(monkeypatch)
+    verdict = simulate_scenario(scenario).verdict
+    assert {name for name, count in verdict.checks.items() if count} >= expected, verdict.explanation
+
+
+def test_every_checker_has_a_bug() -> None:
+    """`app-check` reports bugs of users: see test_apps.py."""
+    assert CHECKS.keys() - {name for _, names in BUGS.values() for name in names} == {"app-check"}
