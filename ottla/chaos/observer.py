@@ -29,6 +29,8 @@ class ClusterObserver:
         self.faulty: dict[int, str] = {}
         """The kind of the current fault of each node that has one. Their metadata may be old."""
         self.expects_topic = False
+        self.other_topics: list[str] = []
+        """Topics that clients use, and that must be in sync if they exist."""
         self._sources: list[int] = []
 
     async def run(self) -> None:
@@ -98,7 +100,7 @@ class ClusterObserver:
         for node in self._target.ids:
             if not self._target.has_joined(node):
                 return f"node {node} has not joined the cluster"
-            for topic in (self.topic, OFFSETS_TOPIC):
+            for topic in (self.topic, OFFSETS_TOPIC, *self.other_topics):
                 try:
                     found = await self._target.admin.layouts(node, topic)
                 except ClientError as error:

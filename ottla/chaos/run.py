@@ -75,6 +75,7 @@ class ChaosRun:
             if self._app is not None:
                 await self._app.start_app(tasks, self.scenario.workload.partitions, REPLICAS)
             await self.clients.start_clients(tasks, START_TIMEOUT_S)
+            self.observer.other_topics = [*self._retry_logs(), *(self._app.topics if self._app else ())]
             self.phase, self.ready_at = "injecting faults", self.recorder.now()
             self.recorder.record(ClientsReady(self.ready_at))
             if not await Nemesis(self.scenario, self._target, self.observer, self.recorder).inject_faults(self._plan):
@@ -85,6 +86,9 @@ class ChaosRun:
                 await self._app.finish_app(self.scenario.guarantees.recovery_seconds)
             for task in watching:
                 task.cancel()
+
+    def _retry_logs(self) -> list[str]:
+        return [topic_names.retry_log(each, self._topic) for each in sorted(self.clients.groups)]
 
     async def _create_topic(self) -> None:
         await self._require_health()
@@ -102,7 +106,7 @@ class ChaosRun:
     async def _delete_topics_and_groups(self) -> None:
         admin, groups = self._target.admin, sorted(self.clients.groups)
         await self.observer.wait_until_healthy(self.scenario.guarantees.recovery_seconds)
-        topics = [self._topic, *(topic_names.retry_log(each, self._topic) for each in groups)]
+        topics = [self._topic, *self._retry_logs()]
         for delete, names in ((admin.delete_group, groups), (admin.delete_topic, topics)):
             for name in names:
                 try:

@@ -36,7 +36,10 @@ class AppUnderTest:
         self._file = AppFile(workload.file)
         self.watches = ("app-check",) if self._file.has_check else ()
         self._calls = HandlerCallRecorder(recorder, workload.redeliver, random.Random(f"{seed} app"))
-        self._invariant = RetryInvariant(self._file.app.group, workload.topics[0], self._calls.handled)
+        group = self._file.app.group
+        self._dead_letters = workload.dead_letters or topic_names.dead_letters(group)
+        self.topics = (*workload.topics, topic_names.retry_log(group, workload.topics[0]), self._dead_letters)
+        self._invariant = RetryInvariant(group, workload.topics[0], self._calls.handled)
         if isinstance(target, SimulatedTarget):
             target.invariants.of_clients.append(self._invariant)
         self._sent: set[int] = set()
@@ -89,7 +92,7 @@ class AppUnderTest:
             return
         now, dead_letters = self._recorder.now, set[int]()
         async with Consumer(self._target.grpc, group_id="ottla-chaos-dead-letters") as consumer:
-            await consumer.subscribe(self._workload.dead_letters or topic_names.dead_letters(self._file.app.group))
+            await consumer.subscribe(self._dead_letters)
             left, deadline = len(self._sent), now() + timeout_s
             while left and now() < deadline:
                 for record in await consumer.poll(POLL_S):

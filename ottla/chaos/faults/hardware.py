@@ -30,12 +30,16 @@ class HardwareFault(FaultKind):
     async def apply_fault(self, injection: Injection) -> str:
         target, amount = injection.owned, injection.amount or injection.rng.choice(self._amounts)
         places = sorted(set(self._places(injection)))
-        target.impair(injection.number, [Impairment(self._kind, *each, amount) for each in places])
+        impairments = [Impairment(self._kind, *each, amount) for each in places]
+        target.impair(injection.number, impairments)
         try:
             await injection.hold()
             for _ in range(EFFECT_POLLS):
                 if target.hits(injection.number):
                     break
+                if self._kind == "half-open":
+                    # It affects only streams that are open when it begins, and a starting node has none.
+                    target.impair(injection.number, impairments)
                 await injection.hold(EFFECT_POLL_S)
         finally:
             target.impair(injection.number, [])
