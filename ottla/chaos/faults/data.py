@@ -59,6 +59,10 @@ class FileDamage(DataLoss):
         if await injection.observer.wait_until_healthy(REPAIR_S):
             await super()._destroy(injection, node)
             outcome = "the node needed an empty directory"
+        elif injection.overlap and self._damage in ("flip", "zero") and path.endswith(".log"):
+            # The node may find the damage during any later fault, when an empty directory would not be safe.
+            await super()._destroy(injection, node)
+            outcome += ", and then got an empty directory"
         what = "was deleted" if after is None else f"was changed at byte {position} of {len(before)}"
         return f"{path} {what}; {outcome}" if after != before else ""
 

@@ -74,6 +74,7 @@ class Nemesis:
                 self._observer,
                 self._interrupted,
                 fault.amount,
+                self._scenario.overlap,
             )
             self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))
         await self._wait_until(ends)

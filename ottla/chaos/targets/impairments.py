@@ -165,7 +165,8 @@ class ImpairedDisk:
 
     async def _impair_sync(self) -> None:
         left_s = self._impairments.hit("slow-sync", self._node)
-        while left_s > 0 and self._impairments.amount("slow-sync", self._node):
+        # The fault may end, or be followed by a weaker one.
+        while (left_s := min(left_s, self._impairments.amount("slow-sync", self._node))) > 0:
             await asyncio.sleep(min(left_s, HANG_POLL_S))
             left_s -= HANG_POLL_S
         if self._impairments.hit("failing-sync", self._node):
