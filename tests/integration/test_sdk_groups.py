@@ -131,7 +131,8 @@ def test_members_of_both_listeners_share_a_group_and_read_every_record_once(clus
         read = places(ours.read) + theirs.read
         assert twice(read) == []
         assert len(read) == 120
-        assert {each.value[:1] for each in ours.read if each.value} >= {b"k", b"0"}
+        # It has records of both producers, whichever partitions it got.
+        assert {each.value.startswith(b"k") for each in ours.read if each.value} == {True, False}
 
     asyncio.run(run())
 
