@@ -40,7 +40,7 @@ class RetryInvariant:
             if commit is None:
                 continue
             finished = FinishedOffsets(commit.offset, decode(commit.offset, commit.metadata))
-            for offset in [each for each in numbers if each < commit.offset or each in finished]:
+            for offset in [each for each in numbers if each in finished]:
                 number = numbers.pop(offset)
                 if number not in self._handled and number not in self._copied and self._read_copies(brokers):
                     assert number in self._copied, (

@@ -20,6 +20,6 @@ def check_groups(broker: Broker) -> None:
     """Check that no partition belongs to two members of a KIP-848 group. Raises AssertionError."""
     for shard in broker.coordinators.all_shards():
         for name, group in shard.machine.groups.consumer.groups.items():
-            owners = Counter(each for one in group.committed.members.values() for each in one.assigned | one.revoking)
+            owners = Counter(each for one in group.committed.members.values() for each in one.has)
             twice = sorted(each for each, count in owners.items() if count > 1)
             assert not twice, f"two members of group {name} on node {broker.node_id} own {twice[0]}"
