@@ -4,7 +4,7 @@ A voter that forgets entries can elect a leader that lacks committed ones. If it
 itself (Alagappan et al., FAST 2018, section 3.3).
 
 The file is a sequence of end offsets with checksums. It is written after each sync of the log and is not synced itself,
-so it adds no latency. After a power loss it may be older than the log, which only makes the check weaker.
+except before a truncation. After a power loss it may be older than the log, which only makes the check weaker.
 """
 
 import struct

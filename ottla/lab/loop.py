@@ -55,7 +55,8 @@ class _Timer(asyncio.TimerHandle):
         super().__init__(when, *what)
         self._order = when, number
 
-    def __lt__(self, other: "_Timer") -> bool:  # type: ignore[override]  # the heap has no other timers
+    def __lt__(self, other: object) -> bool:
+        assert isinstance(other, _Timer)
         return self._order < other._order
 
 

@@ -128,11 +128,12 @@ def test_members_of_both_listeners_share_a_group_and_read_every_record_once(clus
                 over_kafka.produce(topic, b"k%d" % number, partition=number % 6)
             assert await asyncio.to_thread(over_kafka.flush, LIMIT_S) == 0
             await until(lambda: len(ours.read) + len(theirs.read) >= 120, "all is read")
+            owned = set(ours.partitions)
         read = places(ours.read) + theirs.read
         assert twice(read) == []
         assert len(read) == 120
-        # It has records of both producers, whichever partitions it got.
-        assert {each.value.startswith(b"k") for each in ours.read if each.value} == {True, False}
+        values = {form % number for form in (b"%d", b"k%d") for number in range(60) if number % 6 in owned}
+        assert {each.value for each in ours.read} == values
 
     asyncio.run(run())
 
