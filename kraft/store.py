@@ -26,6 +26,10 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 
 FOLDER = "__cluster_metadata-0"
+REPLACE_DIRECTORY = (
+    "If other nodes have the metadata and all partitions of this node, move its data directory aside and start it with "
+    "an empty one"
+)
 HARD_STATE_FILE = "quorum-state"
 HARD_STATE_VERSION = 1
 ID_FILE = "directory.id"
@@ -79,8 +83,7 @@ class RaftStore:
         elif hard_state.term:
             # The log is durable before the first term is. A voter without it could elect a leader that lacks entries.
             raise LogDamagedError(
-                f"{folder} has a vote but no log: its files were removed by another program; start this node with an "
-                "empty data directory, and it copies the log from the others"
+                f"{folder} has a vote but no log: its files were removed by another program. {REPLACE_DIRECTORY}"
             )
         else:
             start = snapshot.meta.index + 1 if snapshot else FIRST_INDEX
@@ -97,17 +100,16 @@ class RaftStore:
         """Raise UnreadableFileError if there are entries but no term. The node could vote twice in one term."""
         if not self._hard_state.term and self._log.log_end_offset > FIRST_INDEX:
             raise UnreadableFileError(
-                f"{self._folder}/{HARD_STATE_FILE} was removed by another program; start this node with an empty data "
-                "directory, and it copies the log from the others"
+                f"{self._folder}/{HARD_STATE_FILE} was removed by another program. {REPLACE_DIRECTORY}"
             )
 
     def _require_synced_entries(self) -> None:
         end, synced = self._log.log_end_offset, self._synced_end.read_offset()
         if end < synced:
             raise LogDamagedError(
-                f"{self._log.segments[-1].path} ends at entry {end - 1}, but entry {synced - 1} had been synced; start "
-                "this node with an empty data directory, and it copies the log from the others. If it is the only "
-                f"node, delete {self._folder}/{synced_end.FILE_NAME} to continue without these entries"
+                f"{self._log.segments[-1].path} ends at entry {end - 1}, but entry {synced - 1} had been synced. "
+                f"{REPLACE_DIRECTORY}. If it is the only remaining node, delete {self._folder}/{synced_end.FILE_NAME} "
+                "to continue without these entries"
             )
 
     def _reconcile(self) -> None:

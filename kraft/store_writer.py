@@ -84,7 +84,8 @@ class StoreWriter:
             try:
                 await self._store.persist(taken)
             except DiskFullError as error:
-                log.warning("metadata log waits for room on the disk", reason=str(error))
+                if not self.shortages:
+                    log.warning("metadata log cannot grow: disk full", reason=str(error))
                 if self._stopping:
                     raise
                 self.shortages += 1

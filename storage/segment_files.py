@@ -76,7 +76,8 @@ class SegmentFiles:
 
     async def remove_void(self) -> None:
         """Remove void segments, once the segment name that made them void is durable. Raises OSError."""
-        while self._void:
+        # Segments that become void meanwhile must stay, because the name that makes them void is not durable yet.
+        for _ in range(len(self._void)):
             await self.remove(self._void[0])
             del self._void[0]
 

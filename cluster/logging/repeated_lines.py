@@ -1,31 +1,38 @@
-"""Limits repeated log lines when thousands of similar events happen at once."""
+"""Limits repeated log lines: thousands of similar events at once, or one failure that is retried for a long time."""
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 
 from structlog.typing import FilteringBoundLogger
 
 LINES_MAX = 10
-WHILE_S = 1.0
+BURST_S = 1.0
+LASTING_S = 60.0
+"""The window for failures that last until an operator acts, such as a full disk."""
 
 
 class RepeatedLines:
-    """Writes the first lines of an event at once, and a second later the total count if there were more."""
+    """Writes the first different lines of an event at once, and the total count after `window_s` if there were more."""
 
-    def __init__(self, log: FilteringBoundLogger) -> None:
+    def __init__(self, log: FilteringBoundLogger, window_s: float = BURST_S) -> None:
         self._log = log
-        self._lately: Counter[tuple[int, str]] = Counter()
+        self._window_s = window_s
+        self._counts: Counter[tuple[int, str]] = Counter()
+        self._written = defaultdict[tuple[int, str], list[dict[str, object]]](list)
 
     def write(self, level: int, event: str, **facts: object) -> None:
-        """Write a line, unless the event has just occurred too often. `level` is as in `logging`."""
-        if not self._lately:
-            asyncio.get_running_loop().call_later(WHILE_S, self._sum_up)
-        self._lately[level, event] += 1
-        if self._lately[level, event] <= LINES_MAX:
+        """Write a line, unless it is a repetition or its event has occurred too often. `level` is as in `logging`."""
+        if not self._counts:
+            asyncio.get_running_loop().call_later(self._window_s, self._sum_up)
+        self._counts[level, event] += 1
+        written = self._written[level, event]
+        if len(written) < LINES_MAX and facts not in written:
+            written.append(facts)
             self._log.log(level, event, **facts)
 
     def _sum_up(self) -> None:
-        for (level, event), count in self._lately.items():
-            if count > LINES_MAX:
-                self._log.log(level, f"{event}: {count} in all", more=count - LINES_MAX)
-        self._lately.clear()
+        for (level, event), count in self._counts.items():
+            if more := count - len(self._written[level, event]):
+                self._log.log(level, f"{event}: {count} in all", more=more)
+        self._counts.clear()
+        self._written.clear()

@@ -231,7 +231,7 @@ class QuorumService:
         if member is not None:
             return msgspec.structs.replace(request, address=member.address)
         raise InvalidRequestError(
-            f"node {self._node_id}, the quorum's leader, does not find node {peer.node_id} at {peer.address}: let its "
+            f"node {self._node_id}, the quorum's leader, does not find {peer}: let its "
             f"advertised.listeners name a PEER address that the other nodes reach"
         )
 

@@ -23,7 +23,7 @@ from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.settings_source import GroupSettingsSource
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.cluster.membership import directory_id
 from ottla.cluster.membership.cluster_joiner import ClusterJoiner, Identity
 from ottla.cluster.membership.foreign_voter_check import ForeignVoterCheck
@@ -315,7 +315,7 @@ class Broker:
             JoinLimiter(),
             ServiceEpoch(self.admin),
             CoarseTimers(),
-            RepeatedLines(get_logger("deliveries")),
+            RepeatedLines(get_logger("deliveries"), LASTING_S),
         )
         self.deliveries = ConsumerRegistry(dependencies, memory_limit())
         self.pulls = PullService(

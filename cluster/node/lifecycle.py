@@ -83,7 +83,7 @@ class Lifecycle:
                 "setting ignored: the cluster has its own value, set when it was created or later",
                 key=key,
                 here=static[key],
-                to_change_it=f"ottla cluster configs --set {key}={static[key]}",
+                to_change_it=f"`ottla cluster configs --set {key}={static[key]}`",
             )
 
     async def _look_for_foreign_voters(self) -> None:

@@ -217,7 +217,7 @@ async def _connected(peer: Peer, call: "grpc.aio.StreamStreamCall[bytes, bytes]"
         async with asyncio.timeout(CONNECT_S):
             await call.wait_for_connection()
     except TimeoutError:
-        raise PeerGoneError(f"node {peer.node_id} at {peer.address} did not accept the stream in time") from None
+        raise PeerGoneError(f"{peer} did not accept the stream in time") from None
     except grpc.aio.AioRpcError as error:
         raise _translate(peer, error) from None
     except asyncio.CancelledError:
@@ -241,7 +241,7 @@ class _ClientStream:
         except grpc.aio.AioRpcError as error:
             raise _translate(self._peer, error) from None
         except asyncio.InvalidStateError:
-            raise PeerGoneError(f"the stream to node {self._peer.node_id} has ended") from None
+            raise PeerGoneError(f"the stream to {self._peer} has ended") from None
         except asyncio.CancelledError:
             if cancelled_by_us():
                 raise
@@ -257,37 +257,36 @@ class _ClientStream:
                 raise
             raise _closed(self._peer) from None
         if not isinstance(frame, bytes):
-            raise PeerGoneError(f"node {self._peer.node_id} ended the stream")
+            raise PeerGoneError(f"{self._peer} ended the stream")
         return frame
 
 
 class _ServerStream:
     def __init__(self, caller: Greeting, context: "grpc.aio.ServicerContext[bytes, bytes]") -> None:
-        self._source = caller.source
-        self._address = caller.address
+        self._peer = Peer(caller.source, caller.address)
         self._context = context
 
     @property
     def peer_id(self) -> int:
-        return self._source
+        return self._peer.node_id
 
     @property
     def peer_address(self) -> str:
-        return self._address
+        return self._peer.address
 
     async def send(self, frame: bytes) -> None:
         try:
             await self._context.write(frame)
         except (grpc.RpcError, grpc.aio.InternalError, asyncio.InvalidStateError) as error:
-            raise PeerGoneError(f"node {self._source} left the stream: {error}") from None
+            raise PeerGoneError(f"{self._peer} left the stream: {error}") from None
 
     async def receive(self) -> bytes:
         try:
             frame = await self._context.read()
         except (grpc.RpcError, grpc.aio.InternalError, asyncio.InvalidStateError) as error:
-            raise PeerGoneError(f"node {self._source} left the stream: {error}") from None
+            raise PeerGoneError(f"{self._peer} left the stream: {error}") from None
         if not isinstance(frame, bytes):
-            raise PeerGoneError(f"node {self._source} ended the stream")
+            raise PeerGoneError(f"{self._peer} ended the stream")
         return frame
 
 
@@ -352,12 +351,12 @@ class _Handlers(grpc.GenericRpcHandler):
 def _translate(peer: Peer, error: grpc.aio.AioRpcError) -> PeerGoneError | PeerRefusedError:
     if error.code() == grpc.StatusCode.FAILED_PRECONDITION:
         return PeerRefusedError(error.details() or "refused")
-    return PeerGoneError(f"node {peer.node_id} at {peer.address}: {error.code().name} {error.details()}")
+    return PeerGoneError(f"{peer}: {error.code().name} {error.details()}")
 
 
 def _closed(peer: Peer) -> PeerGoneError:
     """Return the error for a closed channel: a failure of one call closes it and ends all other calls to that peer."""
-    return PeerGoneError(f"the connection to node {peer.node_id} at {peer.address} was closed")
+    return PeerGoneError(f"the connection to {peer} was closed")
 
 
 def _has_descriptor() -> bool:

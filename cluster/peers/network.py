@@ -62,6 +62,10 @@ class Peer(msgspec.Struct, frozen=True):
     node_id: int
     address: str
 
+    def __str__(self) -> str:
+        """Name the node in error messages."""
+        return f"node {self.node_id} at {self.address}"
+
 
 class PeerStream(Protocol):
     """One side of a bidirectional stream of frames."""

@@ -113,9 +113,7 @@ class RequestStream:
 
         def expired() -> None:
             if not answer.done():
-                peer = self._peer
-                reason = f"node {peer.node_id} at {peer.address} did not answer in {timeout_s:.3g} s"
-                answer.set_exception(PeerGoneError(reason))
+                answer.set_exception(PeerGoneError(f"{self._peer} did not answer in {timeout_s:.3g} s"))
 
         timer = loop.call_later(timeout_s, expired)
         self._outbox.put(StreamRequest(number, method, request))
@@ -129,7 +127,7 @@ class RequestStream:
             self._outbox.discard(number)
 
     async def _run(self) -> None:
-        reason: OttlaError = PeerGoneError(f"the stream to node {self._peer.node_id} has ended")
+        reason: OttlaError = PeerGoneError(f"the stream to {self._peer} has ended")
         try:
             async with self._network.open_stream(self._peer, self._stream) as stream:
                 await run_until_first_ends(self._outbox.send(stream), self._receive(stream))

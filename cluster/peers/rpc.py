@@ -152,7 +152,8 @@ class RpcEndpoint(Generic[RequestT, ReplyT]):
             if found.refusal is None:
                 return self._method.replies.decode(found.reply)
         except msgspec.MsgspecError as error:
-            raise PeerGoneError(f"node {node} sent an invalid reply: {error}") from error
+            node_id = node.node_id if isinstance(node, Peer) else node
+            raise PeerGoneError(f"node {node_id} sent an invalid reply: {error}") from error
         raise found.refusal.to_error()
 
     async def serve(self, data: bytes) -> bytes:

@@ -57,35 +57,32 @@ _openings = msgspec.msgpack.Decoder(_Opening)
 class TcpStream:
     """One side of a stream over a TCP connection."""
 
-    def __init__(
-        self, peer_id: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, peer_address: str = ""
-    ) -> None:
-        self._peer_id = peer_id
-        self._peer_address = peer_address
+    def __init__(self, peer: Peer, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._peer = peer
         self._reader = reader
         self._writer = writer
 
     @property
     def peer_id(self) -> int:
         """The id of the node at the other end."""
-        return self._peer_id
+        return self._peer.node_id
 
     @property
     def peer_address(self) -> str:
-        """The address that the other node advertises to its peers, if it has opened the stream."""
-        return self._peer_address
+        """The address that the other node advertises to its peers."""
+        return self._peer.address
 
     async def send(self, frame: bytes) -> None:
         """Send one frame. This waits while the peer cannot accept more. Raises PeerGoneError."""
         if self._writer.is_closing():
-            raise PeerGoneError(f"the connection to node {self._peer_id} has ended")
+            raise PeerGoneError(f"the connection to {self._peer} has ended")
         # Two writes would be two system calls, and the peer would wake up twice.
         # `writelines` of CPython 3.12 and later tries forever to send an empty frame, and may not report a full buffer.
         self._writer.write(_LENGTH.pack(len(frame)) + frame)
         try:
             await self._writer.drain()
         except OSError as error:
-            raise PeerGoneError(f"the connection to node {self._peer_id} broke: {error}") from None
+            raise PeerGoneError(f"the connection to {self._peer} broke: {error}") from None
 
     async def receive(self, max_bytes: int = FRAME_BYTES_MAX) -> bytes:
         """Return the next frame. Raises PeerGoneError at the end of the stream, and if the frame is longer than
@@ -94,14 +91,12 @@ class TcpStream:
         try:
             (length,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))
             if length > max_bytes:
-                raise PeerGoneError(
-                    f"node {self._peer_id} sent a frame of {length} bytes; at most {max_bytes} are allowed"
-                )
+                raise PeerGoneError(f"{self._peer} sent a frame of {length} bytes; at most {max_bytes} are allowed")
             return await self._reader.readexactly(length)
         except asyncio.IncompleteReadError:
-            raise PeerGoneError(f"node {self._peer_id} ended the stream") from None
+            raise PeerGoneError(f"{self._peer} ended the stream") from None
         except OSError as error:
-            raise PeerGoneError(f"the connection to node {self._peer_id} broke: {error}") from None
+            raise PeerGoneError(f"the connection to {self._peer} broke: {error}") from None
 
 
 class TcpStreams:
@@ -148,7 +143,7 @@ class TcpStreams:
 
     async def _accepted(self, service: PeerService, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         _watch(writer)
-        unidentified = TcpStream(-1, reader, writer)
+        unidentified = TcpStream(Peer(-1, str(writer.get_extra_info("peername"))), reader, writer)
         try:
             async with asyncio.timeout(CONNECT_S):
                 opening = _openings.decode(await unidentified.receive(GREETING_BYTES_MAX))
@@ -159,7 +154,7 @@ class TcpStreams:
         await unidentified.send((refusal or "").encode())
         if refusal is None:
             caller = opening.greeting
-            stream = TcpStream(caller.source, reader, writer, caller.address)
+            stream = TcpStream(Peer(caller.source, caller.address), reader, writer)
             await service.stream(opening.method, stream)
 
     @asynccontextmanager
@@ -171,7 +166,7 @@ class TcpStreams:
         try:
             async with asyncio.timeout(CONNECT_S):
                 reader, writer = await self._connected(peer, port)
-                stream = TcpStream(peer.node_id, reader, writer)
+                stream = TcpStream(peer, reader, writer)
                 greeting = Greeting(self._node_id, peer.node_id, self._cluster_id(), self._advertised)
                 await stream.send(msgspec.msgpack.encode(_Opening(greeting, method)))
                 refusal = await stream.receive(GREETING_BYTES_MAX)

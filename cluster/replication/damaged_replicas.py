@@ -7,7 +7,7 @@ other records, and nothing is deleted, because the other replicas may be damaged
 import asyncio
 import logging
 
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.cluster.replication.isr_proposals import IsrProposals
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -25,28 +25,32 @@ class DamagedReplicas:
 
     def __init__(self, proposals: IsrProposals) -> None:
         self._proposals = proposals
-        self._found: dict[Partition, str] = {}
+        # The offset of the latest failed read of each partition.
+        self._found: dict[Partition, int] = {}
         self._has_found = asyncio.Event()
-        self._lines = RepeatedLines(log)
+        self._lines = RepeatedLines(log, LASTING_S)
 
-    def add_damage(self, partition: Partition, error: LogDamagedError) -> None:
-        """Note that a read has failed."""
-        self._found[partition] = str(error)
+    def add_damage(self, partition: Partition, offset: int, error: LogDamagedError) -> None:
+        """Report that a read from this offset has failed."""
+        self._lines.write(
+            logging.ERROR,
+            "replica is damaged: if other nodes have all its partitions, give this node an empty directory",
+            partition=partition.name,
+            error=str(error),
+        )
+        self._found[partition] = offset
         self._has_found.set()
 
     async def run(self) -> None:
         """Run until cancelled."""
         while True:
             await self._has_found.wait()
-            for partition, error in self._found.items():
-                self._lines.write(
-                    logging.ERROR,
-                    "replica is damaged: if other nodes have all its partitions, give this node an empty directory",
-                    partition=partition.name,
-                    error=error,
-                )
             # Leaders stay for the next round: the request may fail, and a coordinator does not read its log again.
-            led = {each: each.role for each in self._found if isinstance(each.role, LeaderState)}
+            led = {
+                each: each.role
+                for each, offset in self._found.items()
+                if isinstance(each.role, LeaderState) and offset >= each.log.log_start_offset
+            }
             self._found = {each: self._found[each] for each in led}
             if not led:
                 self._has_found.clear()

@@ -6,8 +6,10 @@ appends resume as soon as space is free.
 """
 
 import asyncio
+import logging
 
 from ottla.callbacks import Callbacks
+from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.storage.errors import DiskFullError
@@ -31,6 +33,7 @@ class DiskGuard:
         self.on_change: Callbacks[bool] = Callbacks()
         self._disk = disk
         self._reserve_bytes = reserve_bytes
+        self._lines = RepeatedLines(log, LASTING_S)
         self.full = False
 
     def require_room(self, what: str) -> None:
@@ -53,7 +56,7 @@ class DiskGuard:
         try:
             free_bytes = self._disk.free_bytes()
         except OSError as error:
-            log.warning("free disk space is unknown", error=str(error))
+            self._lines.write(logging.WARNING, "free disk space is unknown", error=str(error))
             return POLL_S
         self._now(full=free_bytes < self._reserve_bytes)
         lasts_s = (free_bytes - self._reserve_bytes) / FILLED_BYTES_S
@@ -67,9 +70,9 @@ class DiskGuard:
 
     def _now(self, *, full: bool) -> None:
         if full and not self.full:
-            log.error("disk full: partitions take no records", reserve_bytes=self._reserve_bytes)
+            log.error("disk full: partitions accept no records", reserve_bytes=self._reserve_bytes)
         elif self.full and not full:
-            log.info("room on the disk again: partitions take records")
+            log.info("disk space is available again: partitions accept records")
         news, self.full = full is not self.full, full
         if news:
             self.on_change.run(full)

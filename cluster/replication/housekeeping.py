@@ -1,12 +1,14 @@
 """Periodic retention and compaction of partition logs, a few logs at a time."""
 
 import asyncio
+import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ottla.clock import Clock
 from ottla.cluster.clocks.recorded_times import RecordedTimes
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
@@ -35,6 +37,7 @@ class Housekeeping:
         loaded_ms: int | None = None,
     ) -> None:
         self._config = config
+        self._lines = RepeatedLines(log, LASTING_S)
         self._replicas = replicas
         self._clock = clock
         self._interval_s = interval_ms / 1000
@@ -107,7 +110,7 @@ class Housekeeping:
             yield
         except OttlaError as error:
             if self._is_here(partition):
-                log.error("housekeeping failed", partition=partition.name, error=str(error))
+                self._lines.write(logging.ERROR, "housekeeping failed", partition=partition.name, error=str(error))
 
     def _is_here(self, partition: Partition) -> bool:
         """Return whether the replica is still on this node; otherwise its log is closed."""

@@ -83,7 +83,7 @@ class Partition:
         self.on_append: Callbacks[()] = Callbacks()
         self.on_commit: Callbacks[()] = Callbacks()
         self.on_offline: Callbacks[()] = Callbacks()
-        self.on_damage: Callbacks[Partition, LogDamagedError] = Callbacks()
+        self.on_damage: Callbacks[Partition, int, LogDamagedError] = Callbacks()
         self.offline: Exception | None = None
         self._node_id = node_id
         self._guard = guard if guard is not None else DiskGuard(log.disk)
@@ -257,7 +257,7 @@ class Partition:
         try:
             batches = self.log.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch)
         except LogDamagedError as error:
-            self.on_damage.run(self, error)
+            self.on_damage.run(self, offset, error)
             raise
         return LogRead(batches, stream.end_offset(batches) if len(batches) else offset)
 

@@ -1,6 +1,7 @@
 """The follower's side of replication: one fetcher per leader broker, with many partitions on its stream."""
 
 import asyncio
+import logging
 import random
 from collections.abc import Container, Iterator
 from contextlib import contextmanager
@@ -11,6 +12,7 @@ from uuid import UUID
 import msgspec
 
 from ottla.clock import Clock
+from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, PeerStream
 from ottla.cluster.replication.frames import (
@@ -87,6 +89,7 @@ class ReplicaFetcher:
     ) -> None:
         self._network = network
         self._peer = peer
+        self._lines = RepeatedLines(log, LASTING_S)
         self._incarnation = incarnation
         self._request_flush = commits.request_flush
         self._now_wall_ms = clock.wall_ms
@@ -327,7 +330,7 @@ class ReplicaFetcher:
         try:
             yield
         except DiskFullError as error:
-            log.warning("replica waits for room", partition=partition.name, reason=str(error))
+            self._lines.write(logging.WARNING, "replica: disk full", partition=partition.name, reason=str(error))
             if following.number:
                 self._no_room.append(following.number)
             following.waits_for_room = True

@@ -11,7 +11,7 @@ from ottla.callbacks import Callbacks
 from ottla.clock import Clock
 from ottla.cluster.counters import IsrChanges
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork, PeerStream
@@ -79,6 +79,7 @@ class ReplicaManager:
         self._damaged = DamagedReplicas(self._proposals)
         self.consider_join = self._proposals.consider_join
         self._lines = RepeatedLines(log)
+        self._disk_lines = RepeatedLines(log, LASTING_S)
         self._fetchers: dict[Peer, ReplicaFetcher] = {}
         self._following: dict[TopicIdPartition, ReplicaFetcher] = {}
         self._by_log: dict[PartitionLog, Partition] = {}
@@ -306,7 +307,7 @@ class ReplicaManager:
                 await applied_metadata.write(self._directory.disk, position)
             except OSError as error:
                 reason = shortage(f"write {applied_metadata.FILE}", error) or error
-                self._lines.write(logging.WARNING, "no replica can be created for now", error=str(reason))
+                self._disk_lines.write(logging.WARNING, "no replica can be created for now", error=str(reason))
                 return False
             self.applied = position
         return True
@@ -430,7 +431,7 @@ class ReplicaManager:
             self._high_watermarks = known
         except OSError as error:
             reason = shortage("write high-watermarks", error) or error
-            log.warning("high watermarks not saved", error=str(reason))
+            self._disk_lines.write(logging.WARNING, "high watermarks not saved", error=str(reason))
 
     async def _keep_high_watermarks(self) -> None:
         while True:

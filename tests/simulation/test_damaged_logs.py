@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from ottla.cluster.replication.damaged_replicas import AGAIN_S
 from ottla.cluster.services.produce import ACKS_ALL
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC, leader_id
@@ -11,6 +12,7 @@ from ottla.lab.sim_cluster import SimNode, until
 from ottla.storage.errors import LogDamagedError
 from tests.simulation.one_partition import leading, produce, start
 from tests.soak import histories
+from tests.storage.batches import state_of
 
 
 def damage(node: SimNode, position: int = 80) -> None:
@@ -83,6 +85,24 @@ def test_a_voter_whose_vote_was_deleted_does_not_start() -> None:
         node.start()
         await until(lambda: not node.alive, 5.0, "the node to end")
         assert "quorum-state was removed" in node.take_outcome()
+        await cluster.stop()
+
+    simulate(run())
+
+
+def test_a_leader_stays_when_its_damaged_records_were_deleted() -> None:
+    async def run() -> None:
+        cluster = await start(0)
+        await produce(await leading(cluster), ACKS_ALL, 5.0)
+        broker = await leading(cluster)
+        partition = broker.partitions.serve(TOPIC, 0)
+        damage(cluster.node(broker.node_id), position=0)
+        with pytest.raises(LogDamagedError):
+            partition.read(0, 1000, end_offset=partition.high_watermark)
+        state_of(partition.log).advance_log_start(partition.high_watermark)
+        epoch = partition.leader_epoch
+        await asyncio.sleep(2 * AGAIN_S)
+        assert (leader_id(cluster), partition.leader_epoch) == (broker.node_id, epoch)
         await cluster.stop()
 
     simulate(run())

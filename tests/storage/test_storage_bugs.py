@@ -1,5 +1,6 @@
 """The storage bugs S1 to S7 of other systems (docs/bugs.md), each with a test that would find it in Ottla."""
 
+import asyncio
 import contextlib
 import errno
 import random
@@ -197,6 +198,31 @@ def test_s2_a_log_without_its_first_segment_is_rejected(has_checkpoint: bool) ->
     run(disk.remove(state_of(log).segments[0].path))
     with pytest.raises(LogDamagedError, match="orders-0 should begin at offset 0"):
         reopen(disk)
+
+
+def test_s2_a_log_that_is_reset_while_old_segments_are_removed_opens_after_a_crash() -> None:
+    """The name of the segment that the reset created is the only record of the new start."""
+    disk = SimDisk(random.Random(0), sync_seconds=(0.001, 0.001))
+
+    async def reset_during_a_checkpoint() -> None:
+        log = await with_log(disk, 12)
+        log.truncate_to(1)
+        await flush(log)
+        removing = asyncio.Event()
+        disk.on_step = lambda step: removing.set() if step.startswith("remove") else None
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(log.checkpoint())
+            await removing.wait()
+            log.truncate_fully_and_start_at(100)
+            log.append_as_leader(batch(b"truncated"), 1, NOW_MS)
+            log.truncate_to(100)
+            log.append_as_leader(batch(b"kept"), 2, NOW_MS)
+            await flush(log)
+
+    run(reset_during_a_checkpoint())
+    disk.kill()
+    log = reopen(disk)
+    assert (log.log_start_offset, log.log_end_offset) == (100, 101)
 
 
 def test_s2_a_log_that_lacks_synced_records_is_rejected() -> None:

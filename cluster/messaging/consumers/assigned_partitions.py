@@ -1,6 +1,7 @@
 """The partitions that the group has assigned to one consumer of this node."""
 
 import asyncio
+import logging
 from collections.abc import Iterable, Sequence
 from uuid import UUID
 
@@ -13,11 +14,8 @@ from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.messaging.consumers.partition_owner import NodePartitionOwner
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.partition_worker import PartitionWorker
-
-log = get_logger("consumers")
 
 REVOKED_MAX_WAIT_S = 30.0
 """How long a client may take to acknowledge its records of a partition that the group assigns to another consumer."""
@@ -121,7 +119,9 @@ class AssignedPartitions:
                 await self._node.side_topics.make_retry_log(worker.source.group, worker.source.topic)
                 break
             except OttlaError as error:
-                log.warning("a partition cannot be read yet", partition=str(worker.source), reason=str(error))
+                self._node.lines.write(
+                    logging.WARNING, "a partition cannot be read yet", partition=str(worker.source), reason=str(error)
+                )
                 await asyncio.sleep(RETRY_S)
         await worker.run()
 

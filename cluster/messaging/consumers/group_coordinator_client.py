@@ -141,6 +141,8 @@ class GroupCoordinatorClient:
     def _positions(
         self, caller: Caller, who: MemberRef, partitions: Sequence[tuple[str, int]]
     ) -> list[PartitionOffset]:
+        # This needs no `confirm_coordinators`: the member's node has just got the partitions from this coordinator or
+        # an earlier one, and its metadata never goes back to a replaced one.
         found = self._groups.positions(
             caller,
             who.group,

@@ -1,6 +1,12 @@
 """Full collections that take long do so once."""
 
-from ottla.cluster.event_loop.garbage import FORGIVE_OBJECTS, FULL, LONG_S, UNFREEZE_S, CollectionPauses
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+from ottla.cluster.event_loop.garbage import FORGIVE_OBJECTS, FULL, LONG_S, UNFREEZE_S, CollectionPauses, collect_often
+from ottla.lab.loop import simulate
 
 
 class Process:
@@ -76,3 +82,18 @@ def test_freed_objects_do_not_count_as_frozen() -> None:
         process.collect(0.1)
         process.frozen = 80_000
     assert set(process.did) == {"freeze"}
+
+
+def test_an_idle_node_collects_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
+    collections: list[float] = []
+
+    async def run() -> None:
+        monkeypatch.setattr("gc.get_count", lambda: (5, 0, 0))
+        monkeypatch.setattr("gc.collect", lambda: collections.append(asyncio.get_running_loop().time()))
+        with suppress(TimeoutError):
+            async with asyncio.timeout(10):
+                await collect_often()
+        monkeypatch.undo()
+
+    simulate(run())
+    assert len(collections) == 10

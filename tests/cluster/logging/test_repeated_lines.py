@@ -5,7 +5,7 @@ import logging
 
 import structlog
 
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.lab.loop import simulate
 
 
@@ -23,5 +23,20 @@ def test_the_first_of_many_are_written_at_once_and_the_others_counted() -> None:
             assert said[12]["number"] == 25
             await asyncio.sleep(1.5)
             assert len(said) == 13
+
+    simulate(run())
+
+
+def test_a_repeated_line_is_written_once_in_its_window() -> None:
+    async def run() -> None:
+        lines = RepeatedLines(structlog.get_logger(), LASTING_S)
+        with structlog.testing.capture_logs() as said:
+            for _ in range(20):
+                for partition in ("a-0", "a-1"):
+                    lines.write(logging.WARNING, "disk full", partition=partition)
+                await asyncio.sleep(1)
+            assert [each["partition"] for each in said] == ["a-0", "a-1"]
+            await asyncio.sleep(LASTING_S)
+            assert said[2:] == [{"event": "disk full: 40 in all", "log_level": "warning", "more": 38}]
 
     simulate(run())

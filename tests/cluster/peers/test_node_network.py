@@ -174,3 +174,18 @@ def test_a_node_that_has_stopped_asks_nobody() -> None:
             assert not [each for each in asyncio.all_tasks() if "Exchange" in repr(each)]
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("method", ["Raft", "Replicate"])
+def test_the_error_of_an_ended_stream_names_the_address(method: str) -> None:
+    class Silent(Echo):
+        async def stream(self, method: str, stream: AcceptedStream) -> None:
+            self.kinds[method] = type(stream)
+            await stream.receive()
+
+    async def run() -> None:
+        async with two_nodes(Silent()) as (here, peer):
+            with pytest.raises(PeerGoneError, match=f"node 2 at {peer.address}"):
+                await echoed(here, peer, method)
+
+    asyncio.run(run())

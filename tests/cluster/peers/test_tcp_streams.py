@@ -5,6 +5,7 @@ from collections.abc import Iterable
 
 import pytest
 
+from ottla.cluster.peers.network import Peer
 from ottla.cluster.peers.tcp_streams import TcpStream
 
 
@@ -39,7 +40,7 @@ def test_a_frame_is_sent_with_one_write(frame: bytes) -> None:
         reader, transport = asyncio.StreamReader(), RecordingTransport()
         protocol = asyncio.StreamReaderProtocol(reader)
         writer = asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
-        await TcpStream(1, reader, writer).send(frame)
+        await TcpStream(Peer(1, "node1:9190"), reader, writer).send(frame)
         writer.close()
         return transport.written
 

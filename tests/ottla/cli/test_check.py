@@ -1,8 +1,12 @@
 """`ottla cluster check`: what scripts ask."""
 
+import asyncio
+
 import pytest
 
-from ottla.client.cluster_check import missing
+from ottla.client import cluster_check
+from ottla.client.cluster_check import Finding, missing
+from ottla.lab.loop import simulate
 from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2 as pb
 from tests.ottla.cli.conftest import Ottla
@@ -26,6 +30,9 @@ def test_check_covers_healthy_degraded_and_recovering_clusters(ottla: Ottla, clu
     assert broken.code == 1
     assert broken.facts["ok"] is False
     assert any("node 3 does not serve" in each for each in broken.facts["problems"])
+    waited = ottla("cluster check --wait 2s")
+    assert waited.code == 1
+    assert "node 3 does not serve" in waited.err
     cluster.start(3)
     again = ottla("cluster check --wait 150s --json")
     assert (again.code, again.facts["ok"], again.facts["problems"]) == (0, True, [])
@@ -55,3 +62,12 @@ def test_all_problems_are_listed_by_severity() -> None:
         "there is no leader for t-1 (`ottla topics describe --unavailable` names the node to start)",
         "a replica is missing in t-0",
     ]
+
+
+def test_the_cause_is_reported_although_the_last_check_was_cut_short(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def slow_check(_: object) -> Finding:
+        await asyncio.sleep(3)
+        return Finding(["node 3 does not serve"])
+
+    monkeypatch.setattr("ottla.client.cluster_check._Look.run", slow_check)
+    assert simulate(cluster_check.check_cluster("node1:9090", wait_s=5)).problems == ["node 3 does not serve"]

@@ -31,6 +31,8 @@ OPERATIONS = "tests/ottla/cli/test_operations.py::test_every_command_does_what_t
 REFUSALS = f"{UNREGISTER}::test_each_refusal_names_the_next_command"
 
 STATES = "tests/ottla/cli/test_recommended_states.py"
+MISSING_TOPIC = f"{STATES}::test_a_missing_topic_can_be_created"
+HANGING_NODE = f"{STATES}::test_a_node_that_does_not_stop_can_be_killed_and_started"
 
 COMMANDS = {
     "ottla chaos scenarios": Recommended("ottla chaos scenarios"),
@@ -42,12 +44,15 @@ COMMANDS = {
         "ottla cluster configs --set default.replication.factor=3 --set min.insync.replicas=2",
         f"{STATES}::test_commands_recommended_for_a_grown_cluster_work",
     ),
+    "ottla cluster configs --set {}={}": Recommended(
+        "ottla cluster configs --set num.partitions=7", f"{STATES}::test_an_ignored_setting_can_be_given_to_the_cluster"
+    ),
     "ottla quorum describe": Recommended("ottla quorum describe", f"{STATES}::_looks_at_a_quorum_without_a_majority"),
     "ottla quorum recover": Recommended("ottla quorum recover", OPERATIONS),
     "ottla quorum remove {}": Recommended("ottla quorum remove 3", REFUSALS),
     # Of topics.
-    "ottla topics create {}": Recommended("ottla topics create orders"),
-    "ottla topics create %s": Recommended("ottla topics create orders"),
+    "ottla topics create {}": Recommended("ottla topics create orders", MISSING_TOPIC),
+    "ottla topics create %s": Recommended("ottla topics create orders", MISSING_TOPIC),
     "ottla topics list": Recommended("ottla topics list"),
     "ottla topics alter {} --partitions {}": Recommended(
         "ottla topics alter orders --partitions 3",
@@ -81,7 +86,9 @@ COMMANDS = {
     ),
     "ottla run --http": Recommended("ottla run --http 127.0.0.1:8081 billing:app"),
     "ottla retries list {}": Recommended("ottla retries list billing"),
-    "ottla retries give-up {}": Recommended("ottla retries give-up billing"),
+    "ottla retries give-up {}": Recommended(
+        "ottla retries give-up billing", "tests/ottla/cli/handlers/test_retries.py::test_an_outage_is_shown_and_ended"
+    ),
     "ottla dead-letters list {}": Recommended("ottla dead-letters list billing"),
     "ottla dead-letters redrive {} {}": Recommended("ottla dead-letters redrive billing 12", OPERATIONS),
     # Of stray logs.
@@ -93,8 +100,8 @@ COMMANDS = {
     "ottla local up": Recommended("ottla local up"),
     "ottla local up{}": Recommended("ottla local up --dir here"),
     "ottla local up --dir {}": Recommended("ottla local up --dir here"),
-    "ottla local start {} --dir {}": Recommended("ottla local start 1 --dir here"),
-    "ottla local kill {} --dir {}": Recommended("ottla local kill 1 --dir here"),
+    "ottla local start {} --dir {}": Recommended("ottla local start 1 --dir here", HANGING_NODE),
+    "ottla local kill {} --dir {}": Recommended("ottla local kill 1 --dir here", HANGING_NODE),
     "ottla local status": Recommended("ottla local status"),
     "ottla local kill 1": Recommended("ottla local kill 1"),
 }

@@ -90,6 +90,37 @@ def test_commands_recommended_by_a_group_diagnosis_work(ottla: Ottla) -> None:
     assert [(each["topic"], each["committed"]) for each in left["partitions"]] == [("shorter", 0)]
 
 
+def test_a_missing_topic_can_be_created(ottla: Ottla) -> None:
+    refused = ottla("topics describe missing")
+    assert follow(ottla, refused.err) == ["topics create missing", "topics list"]
+    assert ottla("topics describe missing").code == 0
+
+
+def test_a_node_that_does_not_stop_can_be_killed_and_started(
+    ottla: Ottla, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patched:
+        patched.setattr("ottla.local.processes.wait_gone", lambda *_: False)
+        patched.setattr("ottla.local.processes.send", lambda *_: 0)
+        hanging = ottla("local stop 4")
+    assert follow(ottla, hanging.err) == [f"local kill 4 --dir {cluster.folder}"]
+    assert follow(ottla, ottla("local pause 4").err) == [f"local start 4 --dir {cluster.folder}"]
+    assert ottla("cluster check --wait 150s").code == 0
+
+
+def test_an_ignored_setting_can_be_given_to_the_cluster(ottla: Ottla, cluster: LocalCluster) -> None:
+    node = cluster.node(4)
+    ottla("cluster configs --set num.partitions=5")
+    cluster.stop(4)
+    node.config.write_text('"num.partitions" = 7\n' + node.config.read_text("utf-8"), "utf-8")
+    cluster.start(4)
+    assert ottla("cluster check --wait 150s").code == 0
+    (warning,) = (line for line in node.log.read_text("utf-8").splitlines() if "key=num.partitions" in line)
+    assert follow(ottla, warning) == ["cluster configs --set num.partitions=7"]
+    assert ottla("topics create seven --json").facts["partitions"] == 7
+    ottla("cluster configs --set num.partitions=1")
+
+
 @pytest.fixture
 def five(tmp_path: Path) -> Iterator[LocalCluster]:
     """Enough to lose two."""

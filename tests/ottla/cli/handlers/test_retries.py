@@ -49,7 +49,7 @@ def test_an_outage_is_shown_and_ended(ottla_cluster: Cluster) -> None:
             before = len(calls)
             await run(f"retries retry-now {group} 0")
             await ottla_cluster.until(lambda: len(calls) > before, timeout=LIMIT_S)
-            await run(f"retries give-up {group} 0")
+            await run(f"retries give-up {group} --yes")
             (letter,) = await asyncio.to_thread(ottla_cluster.read, f"{group}.dead-letters", 1, timeout=LIMIT_S)
             assert letter.value == b"one"
 
