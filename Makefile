@@ -16,12 +16,12 @@ PURE := tests/wire tests/records tests/paper tests/kraft tests/cluster/coordinat
 JOBS ?= $(shell expr $$(nproc) + 1)
 # More of pytest's options for `make test` and `make test-all`.
 MORE ?=
-# Byte code is written even where the environment forbids it: else each worker compiles all tests anew.
+# Byte code is written even where the environment forbids it: else each worker recompiles all tests.
 PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
 TEST = $(PYTEST) -n $(JOBS) --dist worksteal
 
 .PHONY: help setup demo day chaos simulate test test-all test-compat test-suites test-slow soak fuzz mutants lock lowest check proto wire docs bench bench-against compare clean
-help:            ## what the verbs do
+help:            ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /  make \1\t/' | expand -t 20
 
 setup: $(STAMP)  ## a virtual environment with Ottla (editable) and the development tools
@@ -50,7 +50,7 @@ simulate: setup  ## simulated nodes under random faults; SEEDS=... for how many,
 test: setup      ## a sample of all tests: 5 minutes on two cores, less on more
 	OTTLA_SOAK=0.1 $(TEST) -m "not slow and not extended" --ignore=tests/tidy $(MORE) tests
 
-test-all: setup  ## all tests: more than half an hour on two cores; what needs root, Docker or others skips without
+test-all: setup  ## all tests: more than half an hour on two cores; tests skip without root or Docker
 	$(TEST) -m "not slow" $(MORE) tests
 	$(MAKE) test-compat
 
@@ -72,10 +72,10 @@ fuzz: setup      ## random input for the Kafka and gRPC listeners; COUNT=... for
 	@$(INSTALL) --group fuzz
 	@$(BIN)/python -m tests.fuzz.run --count $(COUNT) $(if $(ONLY),--only "$(ONLY)")
 
-mutants: setup   ## bring known bugs back one by one, see the tests notice; ONLY=... for some of them
+mutants: setup   ## reintroduce known bugs and check that tests fail; ONLY=... for some of them
 	@$(BIN)/python -m tests.mutants.run --jobs $(JOBS) $(if $(ONLY),--only "$(ONLY)")
 
-lock: setup      ## write constraints.txt anew: the newest versions, for setup and the image
+lock: setup      ## update constraints.txt to the newest versions, for setup and the image
 	@$(BIN)/python -m tests.versions.lock
 
 lowest: setup    ## a few tests with the lowest versions that the wheel takes

@@ -75,7 +75,7 @@ class MetadataCache:
             log.warning(
                 "unclean election: acknowledged records may be lost",
                 elections=image.unclean_elections - old.unclean_elections,
-                since_the_cluster_began=image.unclean_elections,
+                total=image.unclean_elections,
             )
         self.on_change.run(old, image)
         still = []

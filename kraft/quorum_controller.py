@@ -217,7 +217,7 @@ class QuorumController:
             except OttlaError as error:
                 # Leadership was lost, or the outcome of a proposal is unknown: the pending image may never become
                 # committed.
-                log.info("controller steps back", reason=str(error))
+                log.info("controller steps down", reason=str(error))
                 self._pending = None
                 await asyncio.sleep(0.01)
 
@@ -232,7 +232,7 @@ class QuorumController:
         self._settling.clear()
         if not self._metadata.image.cluster_id:
             await self._handle(Bootstrap())
-            log.info("cluster founded", cluster_id=self._metadata.image.cluster_id)
+            log.info("cluster formed", cluster_id=self._metadata.image.cluster_id)
         log.info("controller is active", node=self._node_id, offset=self._metadata.image.offset)
 
     async def _watch(self) -> None:
@@ -288,7 +288,7 @@ class QuorumController:
             if self._leases.watches(node_id) and node_id in expired:
                 # Its heartbeat arrived while another broker was being fenced.
                 continue
-            cause = "its lease ran out" if node_id in expired else "its process is gone"
+            cause = "its lease expired" if node_id in expired else "its process is gone"
             await self._fence(broker, cause)
             self._leases.forget(node_id)
 
@@ -301,8 +301,8 @@ class QuorumController:
                 log.warning("leaderships move: disk full", brokers=list(full), moved=answer.reply.moved)
 
     async def _fence_former_self(self, request: RegisterBrokerRequest) -> None:
-        """Fence the previous process of a restarted broker: the new one holds the lock of the data folder, so the old
-        one is dead.
+        """Fence the previous process of a restarted broker: the new one holds the lock of the data directory, so the
+        old one is dead.
         """
         old = self._pending.brokers.get(request.node_id) if self._pending is not None else None
         if old is None or old.incarnation == request.incarnation:

@@ -77,7 +77,7 @@ class SnapshotFile:
         if len(data) != self.meta.size_bytes or crc32(data) != self.meta.checksum:
             raise UnreadableFileError(
                 f"{self.path} is damaged: its checksum does not match. Remove this node from the quorum, "
-                f"empty its metadata folder and add it again; the other nodes have the same state"
+                f"empty its metadata directory and add it again; the other nodes have the same state"
             )
         return data
 

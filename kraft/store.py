@@ -134,7 +134,7 @@ class RaftStore:
 
     @property
     def notes(self) -> Sequence[str]:
-        """What was repaired when the log was opened, for the operator, such as a truncated torn tail."""
+        """The repairs that were made when the log was opened, such as a truncated torn tail."""
         return self._log.notes
 
     @property

@@ -48,7 +48,7 @@ class DiskFile(Protocol):
 
 
 class DiskLock(Protocol):
-    """A lock on a data folder, held until it is closed or the process ends."""
+    """A lock on a data directory, held until it is closed or the process ends."""
 
     def close(self) -> None:
         """Release the lock."""
@@ -56,7 +56,7 @@ class DiskLock(Protocol):
 
 
 class Disk(Protocol):
-    """The disk of one data folder."""
+    """The disk of one data directory."""
 
     def open(self, path: str, *, create: bool = False) -> DiskFile:
         """Open a file; `create` creates it, but not its folders. Raises FileNotFoundError, OSError."""

@@ -84,6 +84,6 @@ class UnreadableFileError(OttlaError):
 
 
 class DataDirectoryError(OttlaError):
-    """The data folder cannot be used: it is locked, not writable, or belongs to another node or cluster."""
+    """The data directory cannot be used: it is locked, not writable, or belongs to another node or cluster."""
 
     code = ErrorCode.KAFKA_STORAGE_ERROR

@@ -1,4 +1,4 @@
-"""One node's data folder: its owner, its lock, and the partition logs in it.
+"""One node's data directory: its owner, its lock, and the partition logs in it.
 
     .lock                         held while a process uses the folder
     node.meta                     node id and cluster id
@@ -52,7 +52,7 @@ class LogIdentity(msgspec.Struct, frozen=True):
 
 
 class NodeMeta(msgspec.Struct, frozen=True):
-    """The owner of a data folder; the cluster is None until the first election has chosen its id."""
+    """The owner of a data directory; the cluster is None until the first election has chosen its id."""
 
     node_id: int
     cluster_id: str | None
@@ -96,7 +96,7 @@ class LogDirectory:
             lock = disk.lock(LOCK_FILE)
         except OSError as error:
             raise DataDirectoryError(
-                f"the data folder is not writable: {error}; give this user write permission there, or set another "
+                f"the data directory is not writable: {error}; give this user write permission there, or set another "
                 "folder"
             ) from error
         try:
@@ -107,7 +107,7 @@ class LogDirectory:
             await disk.remove(CLEAN_FILE)
         except OSError as error:
             lock.close()
-            raise DataDirectoryError(f"the data folder is not writable: {error}") from error
+            raise DataDirectoryError(f"the data directory is not writable: {error}") from error
         except BaseException:
             lock.close()
             raise
@@ -396,13 +396,13 @@ async def _claim(disk: Disk, node_id: int, cluster_id: str | None) -> NodeMeta:
             raise UnreadableFileError(f"{META_FILE} is damaged: {error}") from error
         if meta.node_id != node_id:
             raise DataDirectoryError(
-                f"the data folder belongs to node {meta.node_id}, this is node {node_id}; check node.id and the folder"
+                f"the data directory belongs to node {meta.node_id}, this is node {node_id}; check node.id and log.dir"
             )
         if cluster_id is None or meta.cluster_id == cluster_id:
             return meta
         if meta.cluster_id is not None:
             raise DataDirectoryError(
-                f"the data folder belongs to cluster {meta.cluster_id}, this is cluster {cluster_id}; "
+                f"the data directory belongs to cluster {meta.cluster_id}, this is cluster {cluster_id}; "
                 "nothing was changed"
             )
         meta = NodeMeta(node_id, cluster_id)

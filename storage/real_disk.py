@@ -151,7 +151,7 @@ class RealDisk:
             self._root_fd = os.open(self.root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
             raise DataDirectoryError(
-                f"data folder {self.root} can't be used: {error.strerror}; name a folder that user {os.getuid()} "
+                f"data directory {self.root} can't be used: {error.strerror}; name a folder that user {os.getuid()} "
                 "can write to"
             ) from error
         self._threads = ThreadPoolExecutor(sync_threads, thread_name_prefix="disk")
@@ -333,7 +333,7 @@ class RealDisk:
             holder = os.pread(fd, 32, 0).decode(errors="replace").strip() or "unknown"
             os.close(fd)
             raise DataDirectoryError(
-                f"data folder {self.root} is in use by the process with pid {holder}; stop it, or give this node a "
+                f"data directory {self.root} is in use by the process with pid {holder}; stop it, or give this node a "
                 "folder of its own"
             ) from None
         except OSError:

@@ -33,7 +33,7 @@ class StrayLog(NamedTuple):
 
 
 class StrayLogs:
-    """The stray logs of one data folder."""
+    """The stray logs of one data directory."""
 
     def __init__(self, directory: LogDirectory) -> None:
         self._directory = directory

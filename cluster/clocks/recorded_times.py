@@ -1,6 +1,6 @@
 """Corrects timestamps that a wall clock recorded while it was behind. Pure.
 
-A machine may start in 1970 and receive the correct time a minute later. What it recorded in between must not expire.
+A machine may start in 1970 and receive the correct time a minute later. Records from that minute must not expire.
 """
 
 from typing import NamedTuple

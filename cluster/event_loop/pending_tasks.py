@@ -21,7 +21,7 @@ def log_pending_tasks() -> None:
     for places, names in list(waiting.items())[:PLACES_MAX]:
         log.error("not stopped yet", task=names[0], tasks=len(names), waits_at=places)
     if len(waiting) > PLACES_MAX:
-        log.error("not stopped yet: more places", more=len(waiting) - PLACES_MAX)
+        log.error("not stopped yet: more pending tasks", more=len(waiting) - PLACES_MAX)
 
 
 def _places(task: asyncio.Task[Any]) -> Iterator[str]:

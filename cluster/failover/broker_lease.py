@@ -111,7 +111,7 @@ class BrokerLease:
     def give_up(self) -> None:
         """Ask to be fenced until a restart, because this broker can no longer serve all its replicas."""
         if not self._gave_up:
-            log.error("asking to be fenced: a log is lost; restart this node once its disk works")
+            log.error("asking to be fenced: a log has failed; restart this node once its disk works")
         self._gave_up = True
         self._wish_changed()
 

@@ -21,8 +21,8 @@ class NodeIdTakenError(OttlaError):
 class JoinQuorum(Struct, frozen=True, tag="join"):
     """A request to join the quorum and receive the metadata log.
 
-    address: must be reachable by the leader. folder: the id of the node's metadata folder. votes: its settings list it
-    as a voter. is_new: its metadata log is empty. returns: it has already been a member since it was started.
+    address: must be reachable by the leader. folder: the id of the node's metadata directory. votes: its settings list
+    it as a voter. is_new: its metadata log is empty. returns: it has already been a member since it was started.
     """
 
     node_id: int

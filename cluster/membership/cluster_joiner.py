@@ -184,7 +184,7 @@ class ClusterJoiner:
             return await self._join({node: self._found_at.get(node, "") for node in heard})
         match next_step(self.introduction(), heard):
             case FormCluster():
-                log.info("founding a cluster", node=self._me.node_id, voters=sorted(self._me.listed))
+                log.info("forming a cluster", node=self._me.node_id, voters=sorted(self._me.listed))
                 self._driver.create_cluster(self._me.address)
                 self._controller.waits_for = ""
                 return True

@@ -1,4 +1,4 @@
-"""The data folder's own id, generated with the folder.
+"""The data directory's own id, generated with the folder.
 
 It distinguishes a broker that lost its disk from one that was only down.
 """

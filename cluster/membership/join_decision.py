@@ -97,8 +97,8 @@ def _none_of_ours(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]
     others = sorted({each.cluster_id for each in answers.values() if each.cluster_id})
     there = f"; those that answer belong to {', '.join(others)}" if others else ""
     return (
-        f"the data folder of node {own.node_id} belongs to cluster {own.cluster_id}, and no node of it answers{there}. "
-        f"Start one of its voters, correct controller.quorum.voters, or give this node an empty folder"
+        f"the data directory of node {own.node_id} belongs to cluster {own.cluster_id}, and no node of it answers"
+        f"{there}. Start one of its voters, correct controller.quorum.voters, or give this node an empty directory"
     )
 
 

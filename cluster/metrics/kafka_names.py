@@ -74,8 +74,8 @@ def _process(facts: NodeFacts) -> Iterator[Family]:
         "How far this node's clock is ahead of the other nodes' clocks; 0 within a minute.",
         facts.clock_off_s,
     )
-    yield _gauge("ottla_disk_free_bytes", "Free space on the data folder's disk.", facts.disk_free_bytes)
-    yield _gauge("ottla_disk_size_bytes", "Size of the data folder's disk.", facts.disk_total_bytes)
+    yield _gauge("ottla_disk_free_bytes", "Free space on the data directory's disk.", facts.disk_free_bytes)
+    yield _gauge("ottla_disk_size_bytes", "Size of the data directory's disk.", facts.disk_total_bytes)
     count, size_bytes = facts.stray_logs
     yield _gauge("ottla_stray_logs", "Logs kept although the metadata does not name them.", count)
     yield _gauge("ottla_stray_log_bytes", "Disk space used by stray logs.", size_bytes)

@@ -45,8 +45,8 @@ def _cluster(node: NodeFacts) -> Iterator[Family]:
 
 def _process(node: NodeFacts) -> Iterator[Family]:
     for name, meaning, value in (
-        ("storage_disk_free_bytes", "Free space on the data folder's disk.", node.disk_free_bytes),
-        ("storage_disk_total_bytes", "Size of the data folder's disk.", node.disk_total_bytes),
+        ("storage_disk_free_bytes", "Free space on the data directory's disk.", node.disk_free_bytes),
+        ("storage_disk_total_bytes", "Size of the data directory's disk.", node.disk_total_bytes),
         ("rpc_active_connections", "Client connections.", sum(node.connections.values())),
     ):
         yield one(f"redpanda_{name}", MetricKind.GAUGE, meaning, value)

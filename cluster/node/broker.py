@@ -131,7 +131,7 @@ class Broker:
     async def open(
         cls, config: NodeConfig, environment: BrokerEnvironment, advertised: dict[str, Endpoint]
     ) -> "Broker":
-        """Lock and load the data folder. Raises DataDirectoryError and the storage's errors for unreadable files."""
+        """Lock and load the data directory. Raises DataDirectoryError and the storage's errors for unreadable files."""
         disk = environment.disk
         directory = await LogDirectory.open(disk, node_id=config.node_id)
         data_directory_id = await directory_id.read_or_draw(disk, environment.rng)

@@ -1,4 +1,4 @@
-"""The pages and calls of a node's HTTP listeners. Until the data folder is open, they serve only the health pages."""
+"""The pages and calls of a node's HTTP listeners. Until the data directory is open, they serve only health pages."""
 
 import asyncio
 from collections.abc import Iterable, Mapping
@@ -46,7 +46,7 @@ class HttpEndpoints:
                 tasks.create_task(listener.run(site))
 
     def opened(self, broker: Broker, disk: Disk, listeners: Iterable[KafkaListener]) -> None:
-        """Add the pages and calls that need a broker, once the data folder is open."""
+        """Add the pages and calls that need a broker, once the data directory is open."""
         kafka = list(listeners)
 
         def connections() -> dict[str, int]:

@@ -62,14 +62,14 @@ class Node:
         self._config = config
         self._machine = machine or HostPlatform()
         self.broker: Broker | None = None
-        """The broker behind the listeners, once the data folder is open."""
+        """The broker behind the listeners, once the data directory is open."""
         self._request_memory = RequestMemory(memory_limit())
         self._stop_asked = asyncio.Event()
         self.serving = asyncio.Event()
         """Set once the broker is unfenced and its listeners are open."""
 
     async def run(self) -> None:
-        """Open the data folder, join the cluster and serve. Raises OttlaError when the node cannot run."""
+        """Open the data directory, join the cluster and serve. Raises OttlaError when the node cannot run."""
         config = self._config
         memory = memory_limit()
         disk = self._machine.mount(config.log_dir)

@@ -27,7 +27,7 @@ class Platform(Protocol):
     wall_clock: SystemClock
 
     def mount(self, log_dir: str) -> MountedDisk:
-        """Return the disk with the data folder. Raises DataDirectoryError."""
+        """Return the disk with the data directory. Raises DataDirectoryError."""
         ...
 
     def wired(self, network: PeerNetwork) -> PeerNetwork:
@@ -54,7 +54,7 @@ class HostPlatform:
         self.wall_clock: SystemClock = LocalSystemClock()
 
     def mount(self, log_dir: str) -> MountedDisk:
-        """Open the data folder and raise the limit of open files, because every log segment is an open file."""
+        """Open the data directory and raise the limit of open files, because every log segment is an open file."""
         # Imported here because not every node uses a real disk.
         from ottla.storage.real_disk import RealDisk
 

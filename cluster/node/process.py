@@ -90,7 +90,7 @@ def report(error: BaseException, log_format: str) -> None:
     expected = isinstance(error, OttlaError | OSError)
     reason = str(error) or type(error).__name__
     if log_format == "json":
-        log.error("the node ends", reason=reason, exc_info=None if expected else error)
+        log.error("node exits", reason=reason, exc_info=None if expected else error)
     elif expected:
         print(f"ottla: {reason}", file=sys.stderr)
     else:

@@ -114,7 +114,7 @@ class IsrProposals:
         if behind:
             self._tell(logging.WARNING, "replicas fell behind", partition, replicas=sorted(behind))
         if full:
-            self._tell(logging.WARNING, "replicas have no room", partition, replicas=sorted(full))
+            self._tell(logging.WARNING, "replicas have full disks", partition, replicas=sorted(full))
         if behind or full:
             self._send(partition, state, state.propose_leave(behind | full))
 

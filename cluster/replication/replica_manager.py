@@ -289,7 +289,7 @@ class ReplicaManager:
                 )
 
     def logs(self) -> list[TopicIdPartition]:
-        """Return all logs in the data folder except stray and unreadable ones (bugs.md S6)."""
+        """Return all logs in the data directory except stray and unreadable ones (bugs.md S6)."""
         return [TopicIdPartition(UUID(key.topic_id), key.partition) for key in self._directory.logs]
 
     @property

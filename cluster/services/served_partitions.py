@@ -40,8 +40,7 @@ class ServedPartitions:
         """
         if not self._lease.holds:
             raise NotLeaderOrFollowerError(
-                f"node {self._node_id} has not heard from the controller for a session: another node may lead "
-                f"{topic}-{index} by now"
+                f"node {self._node_id} has an expired lease: another node may lead {topic}-{index} by now"
             )
         found = self._metadata.image.topics_by_name.get(topic)
         if found is None:

@@ -11,7 +11,7 @@ new_session = async_sessionmaker(engine)
 
 
 class Base(DeclarativeBase):
-    """What all tables have in common."""
+    """The base class of all tables."""
 
 
 class Customer(Base):

@@ -60,8 +60,8 @@ def _check_fit(draft: Draft, request: RegisterBrokerRequest) -> None:
         raise InvalidRequestError(f"node id {request.node_id} is negative")
     if request.cluster_id and request.cluster_id != image.cluster_id:
         raise InconsistentClusterIdError(
-            f"the data folder of broker {request.node_id} belongs to cluster {request.cluster_id}, but this is "
-            f"cluster {image.cluster_id}: start it with the right quorum voters or with an empty data folder"
+            f"the data directory of broker {request.node_id} belongs to cluster {request.cluster_id}, but this is "
+            f"cluster {image.cluster_id}: start it with the right quorum voters or with an empty data directory"
         )
     level = image.metadata_level
     if not request.min_metadata_level <= level <= request.max_metadata_level:
@@ -107,7 +107,7 @@ def _refresh(draft: Draft, old: BrokerRegistration, request: RegisterBrokerReque
 def _forget_lost(draft: Draft, old: BrokerRegistration, request: RegisterBrokerRequest) -> None:
     """Remove a broker from the ELRs for which it may have lost data.
 
-    With another data folder, it is removed from all of them, and any replica that has data is preferred in elections.
+    With another data directory, it is removed from all of them, and elections prefer any replica that has data.
     After a crash with the same folder, it is removed from those whose records were acknowledged from the page cache;
     fsynced records are still there (KIP-966, "unclean shutdown").
     """

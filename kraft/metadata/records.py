@@ -96,7 +96,7 @@ class ClusterId(_Record, frozen=True, tag="cluster"):
 class RegisterBroker(_Record, frozen=True, tag="register_broker"):
     """A new incarnation of a broker, or the same one with changed properties.
 
-    broker_epoch: the log offset of this incarnation's first registration. directory_id: identifies the data folder;
+    broker_epoch: the log offset of this incarnation's first registration. directory_id: identifies the data directory;
     if it differs from before, the broker has lost the records that it had acknowledged.
     """
 
@@ -260,7 +260,7 @@ def _explain(data: bytes | bytearray | memoryview, error: Exception) -> Unreadab
     except msgspec.MsgspecError:
         return UnreadableMetadataError(
             f"{len(data)} bytes of metadata are not a batch of records ({error}): the log or snapshot is damaged; "
-            "remove this node from the quorum, move its metadata folder away and add it again"
+            "remove this node from the quorum, move its metadata directory away and add it again"
         )
     for number, raw in enumerate(raws):
         try:

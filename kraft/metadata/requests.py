@@ -17,8 +17,8 @@ class _Request(Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field=
 class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
     """Registers a broker process. Reply: BrokerRegistered.
 
-    cluster_id: that of its data folder, empty for a new folder. incarnation: random for each start of the process.
-    directory_id: random for each data folder. clean_shutdown: whether the last process on this folder ended with
+    cluster_id: that of its data directory, empty for a new folder. incarnation: random for each start of the process.
+    directory_id: random for each data directory. clean_shutdown: whether the last process on this folder ended with
     everything flushed.
     """
 

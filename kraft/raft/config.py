@@ -17,7 +17,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     node_id: int
     """The id of this node, zero or above."""
     directory_id: bytes = b""
-    """The id of this node's data folder; empty if unknown."""
+    """The id of this node's data directory; empty if unknown."""
     election_timeout_ms: int = 1000
     """A voter starts an election when it has not heard from a leader for this long plus a random time of at most the
     same length. This is also the duration of the leader's lease: after hearing from the leader, a voter denies its vote

@@ -119,8 +119,8 @@ def has_lease(core: Core, now_ms: int) -> bool:
 
 
 def may_vote(core: Core) -> bool:
-    """Whether this node may vote. A node without a membership may not: it is new, or has lost its data folder with its
-    votes and acknowledged entries.
+    """Whether this node may vote. A node without a membership may not: it is new, or has lost its data directory with
+    its votes and acknowledged entries.
     """
     return bool(core.membership.members)
 

@@ -12,8 +12,8 @@ from ottla.kraft.raft.errors import DuplicateVoterError, MembershipChangeError
 class Member(Struct, frozen=True, array_like=True):
     """One node. `address` is its peer listener as host:port.
 
-    `directory_id` identifies its metadata folder. It is part of the node's identity (KIP-853), because a node that has
-    lost its folder does not know its earlier votes and acknowledged entries. An empty id matches any folder.
+    `directory_id` identifies its metadata directory. It is part of the node's identity (KIP-853), because a node that
+    has lost its directory does not know its earlier votes and acknowledged entries. An empty id matches any directory.
     """
 
     node_id: int

@@ -61,7 +61,7 @@ class SnapshotMeta(Struct, frozen=True, array_like=True):
 
 
 class DirectoryIds(Struct, frozen=True, array_like=True):
-    """The data folders of sender and target (KIP-853). An empty id is unknown and matches any folder."""
+    """The data directorys of sender and target (KIP-853). An empty id is unknown and matches any folder."""
 
     source: bytes = b""
     target: bytes = b""

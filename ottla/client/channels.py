@@ -81,7 +81,7 @@ class RecordSender(Protocol):
 
     @property
     def channels(self) -> BrokerChannels | None:
-        """What the client is connected with."""
+        """The client's transport."""
         ...
 
     @property
@@ -91,7 +91,7 @@ class RecordSender(Protocol):
 
 
 class ProcessChannels:
-    """What the clients of this process use, in all threads: brokers, unless a `TestApp` is open."""
+    """The target of all clients of this process: brokers, unless a `TestApp` is open."""
 
     def __init__(self) -> None:
         self.current: BrokerChannels = BROKERS

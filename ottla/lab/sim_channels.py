@@ -1,6 +1,6 @@
 """Connects SDK clients to the brokers of a simulated cluster. Messages take the simulated network instead of gRPC.
 
-The clients and the services of the brokers are the real ones. What connects them behaves as gRPC over TCP does: the
+The clients and the services of the brokers are the real ones. Their connection behaves as gRPC over TCP does: the
 messages of a call arrive in order, and a broken connection ends its calls. When a client cancels a call, the broker
 learns of it only after everything that was sent before. By then the client may have sent the same request to another
 broker.

@@ -229,7 +229,7 @@ class Subscription(_message.Message):
     """Kafka's group.instance.id: a member that rejoins with it before its session expires keeps its partitions."""
     max_deliveries: _builtins.int
     """After so many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. Records in flight when the
-    stream ends count as delivered. The last delivery of such a record contains no others; only that one can make it a
+    stream ends count as delivered. Such a record is alone in its last delivery; only that one can make it a
     dead letter. Deliveries during an outage of the client's database count, too: nack with a delay, or use 0.
     """
     text: _builtins.bool

@@ -234,7 +234,7 @@ def test_moved_nodes_find_each_other_in_any_start_order(seed: int) -> None:
         for node in restarted:
             node.start()
             await asyncio.sleep(rng.choice((0, 0.05, 0.3, 1.0, 3.0)) * rng.random())
-        await until(lambda: len(cluster.brokers()) == 3, 10, "open data folders")
+        await until(lambda: len(cluster.brokers()) == 3, 10, "open data directorys")
         roles: list[LeadershipFact] = []
         for broker in cluster.brokers():
             broker.driver.on_leadership.add(roles.append)

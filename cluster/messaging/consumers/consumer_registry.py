@@ -53,21 +53,21 @@ class ConsumerRegistry:
             finally:
                 self._tasks = None
 
-    def supervise(self, work: Coroutine[Any, Any, None], whose: str) -> None:
+    def supervise(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Run a background task for consumers. Raises NotServingError.
 
-        An unexpected exception ends only this task. whose: a member or a group, for the log.
+        An unexpected exception ends only this task. name: a member or a group, for the log.
         """
         if self._tasks is None:
             work.close()
             raise NotServingError("this node is not ready for consumers: try another one")
-        self._tasks.create_task(self._alone(work, whose))
+        self._tasks.create_task(self._alone(work, name))
 
-    async def _alone(self, work: Coroutine[Any, Any, None], whose: str) -> None:
+    async def _alone(self, work: Coroutine[Any, Any, None], name: str) -> None:
         try:
             await work
         except Exception:
-            log.exception("a consumer failed", whose=whose)
+            log.exception("a consumer failed", consumer=name)
 
     def new_id(self) -> str:
         """Return an id that is unique over all nodes and restarts."""

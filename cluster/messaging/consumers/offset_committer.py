@@ -107,7 +107,7 @@ class OffsetCommitter:
             try:
                 await self._commit_changes(workers)
             except OttlaError as error:
-                log.info("positions are not committed yet", group=self._group, reason=str(error))
+                log.info("offsets are not committed yet", group=self._group, reason=str(error))
                 self._changed.set()
             else:
                 self._news.set()

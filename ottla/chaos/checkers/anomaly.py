@@ -31,7 +31,7 @@ CHECKS = {
     "throughput": "Between faults, every second has at least acks_per_second acknowledgements.",
     "election": "No leader changes, if the scenario has stable_leaders.",
 }
-"""What holds if an anomaly is not found."""
+"""The guarantee that each anomaly violates."""
 TIMING = frozenset({"slow-recovery", "downtime", "availability", "throughput"})
 """Anomalies that an overloaded host can cause."""
 

@@ -13,7 +13,7 @@ RETRIED_AFTER_S = 1.0
 
 @dataclass
 class _Ownership:
-    """What a member did with a partition after one assignment."""
+    """A member's operations on a partition after one assignment."""
 
     assign: AssignOp
     first_poll: PollOp | None = None

@@ -1,4 +1,4 @@
-"""What the workload needs from a client library. All methods raise ClientError when an operation fails."""
+"""The workload's interface to a client library. All methods raise ClientError when an operation fails."""
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol, runtime_checkable

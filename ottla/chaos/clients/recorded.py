@@ -24,7 +24,7 @@ ERROR_PAUSE_S = 0.1
 
 
 class ClientProgress:
-    """What a client has achieved so far. values: acknowledged or received. last: the latest success by partition."""
+    """A client's progress. values: acknowledged or received. last: the latest success by partition."""
 
     def __init__(self) -> None:
         self.values: set[str] = set()

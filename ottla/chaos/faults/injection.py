@@ -1,4 +1,4 @@
-"""What all kinds of faults have in common."""
+"""The base class of all kinds of faults."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""What a chaos test needs from a cluster. The interfaces after ChaosTarget are optional: each allows more faults."""
+"""A chaos test's interface to a cluster. The interfaces after ChaosTarget are optional: each allows more faults."""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable

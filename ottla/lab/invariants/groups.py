@@ -9,7 +9,7 @@ from ottla.cluster.node.broker import Broker
 
 
 class OffsetInvariant(Protocol):
-    """What a client promises about the offsets that it commits."""
+    """A client's guarantee about the offsets that it commits."""
 
     def check_offsets(self, offsets: CommittedOffsets, brokers: Sequence[Broker]) -> None:
         """Check the offsets of one coordinator. brokers: all that run. Raises AssertionError."""

@@ -82,5 +82,5 @@ def test_a_fatal_node_error_is_logged_as_json(tmp_path: Path) -> None:
     )
     assert done.returncode == 1
     *_, last = map(json.loads, done.stderr.splitlines())
-    assert last["event"] == "the node ends"
+    assert last["event"] == "node exits"
     assert "log.dir" in last["reason"]

@@ -69,7 +69,7 @@ def test_a_partition_is_served_under_the_lease_only() -> None:
         broker = broker_of(cluster, leader_id(cluster))
         assert broker.partitions.serve(TOPIC, 0).leader().in_flight is False
         broker.lease._end_ms = 0
-        with pytest.raises(NotLeaderOrFollowerError, match="has not heard from the controller"):
+        with pytest.raises(NotLeaderOrFollowerError, match="has an expired lease"):
             broker.partitions.serve(TOPIC, 0)
 
     run(work)

@@ -1,4 +1,4 @@
-"""Records for later, sent by the SDK."""
+"""Delayed records, sent by the SDK."""
 
 import asyncio
 from datetime import UTC, datetime, timedelta

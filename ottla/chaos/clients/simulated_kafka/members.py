@@ -40,7 +40,7 @@ class AssignmentOwner(Protocol):
 
 
 class SimGroupMember:
-    """What both protocols share. All methods but `leave_group` raise ClientError."""
+    """The base class for both protocols. All methods but `leave_group` raise ClientError."""
 
     def __init__(self, setup: ClientSetup, router: KafkaRouter, owner: AssignmentOwner) -> None:
         self._setup = setup
