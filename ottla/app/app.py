@@ -113,7 +113,7 @@ class App:
         concurrency: int = 16,
         batch: int = 0,
         ack: Ack | None = None,
-        wanted: Filter | None = None,
+        filter: Filter | None = None,  # noqa: A002 - the name in Spring Kafka
         to: str = "",
         timeout: Duration | None = None,
     ) -> Callable[[F], F]:
@@ -122,7 +122,7 @@ class App:
 
         topics: names, or compiled patterns that match whole names. concurrency: how many records of a partition are
         processed at a time, each with a different key. batch: the maximum number of records per call; the handler then
-        gets lists. wanted: a filter; if several handlers listen to a topic, the first one whose filter accepts the
+        gets lists. filter: if several handlers listen to a topic, the first one whose filter accepts the
         message gets it. to: a topic for the return value. timeout: how long a call may take, as "30s"; then an async
         function is cancelled, which counts as a failed attempt, and a plain function, which cannot be cancelled, is
         reported in the log. Raises AppError if the function cannot be used as a handler.
@@ -140,7 +140,7 @@ class App:
                 if batch
                 else Handler(called, self._schemas, manual=settings.ack.manual)
             )
-            listening = check_subscriptions(HandlerSubscription(topics, handler, settings, wanted, to))
+            listening = check_subscriptions(HandlerSubscription(topics, handler, settings, filter, to))
             new = with_retry_topics(listening, retry) if isinstance(retry, RetryTopics) else [listening]
             for topic in (each for one in new for each in one.topics if isinstance(each, str)):
                 subscriptions_of(topic, [*self._subscriptions, *new])
@@ -218,13 +218,19 @@ class App:
         await self._running().answers.publish(topic, value, key, headers, due=due)
 
     async def request(
-        self, topic: str, value: Any, answer: Any = bytes, *, key: bytes | str | None = None, timeout: Duration = 10.0
+        self,
+        topic: str,
+        value: Any,
+        reply_type: Any = bytes,
+        *,
+        key: bytes | str | None = None,
+        timeout: Duration = 10.0,
     ) -> Any:
         """Send a record and return the reply of its handler, which may be in another program. The app must be running.
 
-        answer: the type of the reply, like that of a handler's parameter. Raises NoAnswerError after `timeout`.
+        reply_type: like the annotation of a handler's parameter. Raises NoReplyError after `timeout`.
         """
-        decoder = Decoder(answer, self._schemas)
+        decoder = Decoder(reply_type, self._schemas)
         return await self._running().questions.ask(topic, value, key, decoder, seconds(timeout, "request(timeout)"))
 
     def run(self) -> None:

@@ -13,7 +13,7 @@ class AppError(OttlaError):
     code = ErrorCode.INVALID_REQUEST
 
 
-class NoAnswerError(OttlaError, TimeoutError):
+class NoReplyError(OttlaError, TimeoutError):
     """No reply arrived in time."""
 
     code = ErrorCode.REQUEST_TIMED_OUT

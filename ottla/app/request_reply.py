@@ -4,7 +4,7 @@ import asyncio
 import uuid
 from typing import Any
 
-from ottla.app.errors import NoAnswerError
+from ottla.app.errors import NoReplyError
 from ottla.app.ports import ClusterPort
 from ottla.app.value_publisher import CORRELATION, REPLY_PARTITION, REPLY_TOPIC, ValuePublisher
 from ottla.payloads.decoding import Decoder
@@ -29,7 +29,7 @@ class RequestReply:
         self._reading: asyncio.Task[None] | None = None
 
     async def ask(self, topic: str, value: Any, key: bytes | str | None, answer: Decoder, timeout_s: float) -> Any:
-        """Send a request and return the decoded reply. Raises NoAnswerError, or PayloadError for an invalid reply."""
+        """Send a request and return the decoded reply. Raises NoReplyError, or PayloadError for an invalid reply."""
         async with self._beginning:
             if self._reading is None:
                 await self._open_reply_topic()
@@ -41,7 +41,7 @@ class RequestReply:
                 await self._answers.publish(topic, value, key, headers)
                 return await answer.decode(await found)
         except TimeoutError:
-            raise NoAnswerError(
+            raise NoReplyError(
                 f"no reply to the request to {topic} within {timeout_s:g} s; handlers reply with their return value"
             ) from None
         finally:

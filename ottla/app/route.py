@@ -142,7 +142,7 @@ class Route:
 
     async def _handle(self, message: Message) -> Any:
         for each in self._subscriptions:
-            if each.wanted is None or each.wanted(message):
+            if each.filter is None or each.filter(message):
                 assert isinstance(each.handler, Handler)
                 result = await each.handler.call(message, self._await_acknowledgment)
                 if result is not None:

@@ -46,7 +46,7 @@ class HandlerSubscription(NamedTuple):
     topics: Sequence[str | re.Pattern[str]]
     handler: Handler | BatchHandler
     settings: HandlerSettings
-    wanted: Filter | None
+    filter: Filter | None
     answers_to: str
     suffix: str = ""
     """The suffix of the group id: each retry topic has its own group."""
@@ -96,8 +96,8 @@ def check_subscriptions(listening: HandlerSubscription) -> HandlerSubscription:
         raise AppError(
             f"{name}: ack=Ack(manual=True) does not work with batches, which are acknowledged when the handler returns"
         )
-    if settings.batch and (listening.wanted is not None or listening.answers_to):
-        raise AppError(f"{name}: wanted= and to= do not work with batches")
+    if settings.batch and (listening.filter is not None or listening.answers_to):
+        raise AppError(f"{name}: filter= and to= do not work with batches")
     return listening
 
 

@@ -74,7 +74,7 @@ def test_a_handler_can_ask_for_a_retry_after_a_timedelta() -> None:
 
 def test_every_duration_of_the_public_api_accepts_the_same_types() -> None:
     """Parameters whose names end with a unit, `_ms` or `_s`, are numbers of that unit."""
-    names = {"after", "delay", "duration", "every", "first", "in_memory_for", "keep", "limit", "most", "timeout"}
+    names = {"after", "delay", "duration", "every", "initial", "in_memory_for", "keep", "limit", "maximum", "timeout"}
     classes = [Acknowledgment, TestApp, Inbox, ottla.sync.Producer, ottla.sync.Consumer, ottla.sync.Admin]
     classes += [each for name in dir(ottla) if inspect.isclass(each := getattr(ottla, name))]
     found = 0

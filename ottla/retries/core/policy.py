@@ -27,16 +27,16 @@ class AfterExhaustion(StrEnum):
 class Exponential:
     """Exponential backoff with a limit: `Exponential("200ms", "1m")`."""
 
-    def __init__(self, first: Duration = "1s", most: Duration = "1m", factor: float = 2.0) -> None:
+    def __init__(self, initial: Duration = "1s", maximum: Duration = "1m", multiplier: float = 2.0) -> None:
         """Raises DurationError, and RetryError if the delays would decrease."""
-        self.first_ms = milliseconds(first, "Exponential(first)")
-        self.most_ms = milliseconds(most, "Exponential(most)")
-        self.factor = factor
-        if factor < 1 or self.most_ms < self.first_ms:
-            raise RetryError(f"Exponential({first!r}, {most!r}, {factor:g}) would have decreasing delays")
+        self.initial_ms = milliseconds(initial, "Exponential(initial)")
+        self.maximum_ms = milliseconds(maximum, "Exponential(maximum)")
+        self.multiplier = multiplier
+        if multiplier < 1 or self.maximum_ms < self.initial_ms:
+            raise RetryError(f"Exponential({initial!r}, {maximum!r}, {multiplier:g}) would have decreasing delays")
 
     def __repr__(self) -> str:
-        return f"Exponential({self.first_ms}ms, {self.most_ms}ms, {self.factor:g})"
+        return f"Exponential({self.initial_ms}ms, {self.maximum_ms}ms, {self.multiplier:g})"
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Exponential) and vars(self) == vars(other)
@@ -47,7 +47,7 @@ class Exponential:
         """Return the delay in milliseconds after this many failures."""
         # Larger exponents overflow a float.
         steps = min(attempts - 1, 64)
-        return int(min(self.first_ms * self.factor**steps, self.most_ms))
+        return int(min(self.initial_ms * self.multiplier**steps, self.maximum_ms))
 
 
 class Retry:

@@ -26,18 +26,18 @@ class RetryTopics:
         attempts: int = 3,
         backoff: Exponential | None = None,
         *,
-        by_delay: bool = False,
+        suffix_with_delay: bool = False,
         non_retryable: type[BaseException] | tuple[type[BaseException], ...] = (),
     ) -> None:
-        """attempts: the total number. by_delay: topic names end with their delay in milliseconds, as in
+        """attempts: the total number. suffix_with_delay: topic names end with their delay in milliseconds, as in
         `orders-retry-1000`, instead of a number. non_retryable: exceptions after which a record goes to `-dlt` at
-        once. Raises RetryError.
+        once. backoff: as for Retry. Raises RetryError and DurationError.
         """
         if attempts < 1:
             raise RetryError(f"RetryTopics(attempts={attempts}): at least one attempt is required")
         self.attempts = attempts
         self.backoff = backoff or Exponential("1s", "1s", 1)
-        self.by_delay = by_delay
+        self.suffix_with_delay = suffix_with_delay
         self.non_retryable = non_retryable if isinstance(non_retryable, tuple) else (non_retryable,)
 
     def __eq__(self, other: object) -> bool:
@@ -49,7 +49,7 @@ class RetryTopics:
     def suffixes(self) -> Sequence[str]:
         """The suffixes of the topic names and of the group's name: empty for the first attempt."""
         delays = [self.backoff.after(attempt) for attempt in range(1, self.attempts)]
-        ends = delays if self.by_delay and len(set(delays)) == len(delays) else range(len(delays))
+        ends = delays if self.suffix_with_delay and len(set(delays)) == len(delays) else range(len(delays))
         return ["", *(f"-retry-{end}" for end in ends)]
 
 

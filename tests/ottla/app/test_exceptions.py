@@ -140,11 +140,11 @@ def through_dependencies(app: App, check: Raising, handled: Callable[[Message], 
 
 
 def in_filter(app: App, check: Raising, handled: Callable[[Message], None]) -> None:
-    def wanted(message: Message) -> bool:
+    def accepts(message: Message) -> bool:
         check(message.value)
         return True
 
-    @app.listen("orders", retry=RETRY, wanted=wanted)
+    @app.listen("orders", retry=RETRY, filter=accepts)
     async def handle(message: Message) -> None:
         handled(message)
 

@@ -26,7 +26,7 @@ from ottla import (
     RetryLater,
     RetryTopics,
 )
-from ottla.app.errors import NoAnswerError
+from ottla.app.errors import NoReplyError
 from ottla.testing import TestApp
 
 
@@ -122,11 +122,11 @@ def test_a_key_follows_its_policy_after_a_record_is_given_up(after: str) -> None
 def test_the_first_handler_that_wants_a_record_gets_it() -> None:
     app, seen = App("billing"), list[str]()
 
-    @app.listen("orders", wanted=lambda message: message.header("kind") == b"gift")
+    @app.listen("orders", filter=lambda message: message.header("kind") == b"gift")
     async def gift() -> None:
         seen.append("gift")
 
-    @app.listen("orders", wanted=lambda message: message.key != b"bob")
+    @app.listen("orders", filter=lambda message: message.key != b"bob")
     async def plain(value: str) -> None:
         seen.append(value)
 
@@ -336,7 +336,7 @@ def unasked(acknowledgment: Acknowledgment) -> None: ...
         (_nothing, {"concurrency": 0}, "must be at least 1"),
         (two_payloads, {"batch": 5}, "parameter first must be a list"),
         (_nothing, {"batch": 5, "to": "receipts"}, "do not work with batches"),
-        (_nothing, {"batch": 5, "wanted": bool}, "do not work with batches"),
+        (_nothing, {"batch": 5, "filter": bool}, "do not work with batches"),
     ],
 )
 def test_a_function_that_cannot_be_served_is_refused_at_once(
@@ -414,7 +414,7 @@ def test_an_unanswered_request_raises_an_error() -> None:
     async def charge(order: Order) -> None:
         try:
             await app.request("nobody", order, timeout=0.01)
-        except NoAnswerError as error:
+        except NoReplyError as error:
             told.append(str(error))
 
     with TestApp(app) as test:
