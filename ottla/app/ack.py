@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from ottla.app.errors import check_option
 from ottla.durations import Duration, seconds
 
 
@@ -12,7 +13,7 @@ class Ack:
     Ack() commits twice a second, Ack(records=1) after each record, Ack(records=100) after a hundred, Ack(every="5s") at
     that interval. With Ack(manual=True) a record is processed when the handler settles its Acknowledgment. Offsets are
     always committed when a partition is revoked. After a crash, records that were processed since the last commit are
-    processed again. Raises DurationError.
+    processed again. Raises AppError and DurationError.
     """
 
     records: int = 0
@@ -20,8 +21,10 @@ class Ack:
     manual: bool = False
 
     def __post_init__(self) -> None:
-        """Check the duration where it is written."""
-        seconds(self.every, "Ack(every)")
+        """Check the options where they are written."""
+        is_count = isinstance(self.records, int) and self.records >= 0
+        check_option("Ack(records)", self.records, "a whole number, such as 100", is_valid=is_count)
+        check_option("Ack(every)", self.every, 'at least "1ms", or Ack(records=1)', is_valid=self.every_s > 0)
 
     @property
     def every_s(self) -> float:

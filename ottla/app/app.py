@@ -21,6 +21,7 @@ from ottla.app.lifecycle.process_end import OwnProcess
 from ottla.app.message import Message
 from ottla.app.monitoring.metrics import AppReport
 from ottla.app.monitoring.metrics_text import metrics_text
+from ottla.app.options import check_app, check_filter, check_topics, check_type
 from ottla.app.ports import ClusterPort
 from ottla.app.record_memory import fetch_bytes
 from ottla.app.route import Middleware
@@ -102,6 +103,8 @@ class App:
         self._bootstrap = bootstrap
         self._reset: Literal["earliest", "latest"] = auto_offset_reset
         self._drain_s = seconds(drain_timeout, "App(drain_timeout)")
+        check_app(auto_offset_reset, self._drain_s, middleware, lifespan)
+        check_type("App(max_buffer_bytes)", max_buffer_bytes, int, "a whole number of bytes")
         self._serving: AppRunner | None = None
         self._blocked_loop: BlockedLoop | None = None
         self._program: InterruptedProgram | None = None
@@ -129,6 +132,13 @@ class App:
         """
         if not topics:
             raise AppError("listen() needs a topic: @app.listen('orders')")
+        check_topics(topics)
+        check_filter(filter)
+        check_type("listen(retry)", retry, Retry | RetryTopics | None, "Retry(attempts=5) or RetryTopics(attempts=5)")
+        check_type("listen(ack)", ack, Ack | None, "an Ack, such as Ack(manual=True)")
+        check_type("listen(concurrency)", concurrency, int, "a whole number")
+        check_type("listen(batch)", batch, int, "a whole number")
+        check_type("listen(to)", to, str, "the name of one topic")
         own = retry if isinstance(retry, Retry) else Retry()
         limit_s = None if timeout is None else seconds(timeout, "listen(timeout)")
         settings = HandlerSettings(own, concurrency, ack or Ack(), batch)
@@ -181,6 +191,7 @@ class App:
     def _schedule(
         self, times: Interval | Cron, name: str, retry: Retry | None, timeout: Duration | None
     ) -> Callable[[F], F]:
+        check_type("retry", retry, Retry | None, "a Retry, such as Retry(attempts=5)")
         limit_s = None if timeout is None else seconds(timeout, "timeout")
 
         def add(function: F) -> F:

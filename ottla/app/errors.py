@@ -3,14 +3,21 @@
 from collections.abc import Sequence
 from operator import index
 
-from ottla.durations import Duration, milliseconds
+from ottla.durations import Duration
 from ottla.errors import ErrorCode, OttlaError
+from ottla.retries.core.policy import delay_ms
 
 
 class AppError(OttlaError):
     """The app is not defined correctly."""
 
     code = ErrorCode.INVALID_REQUEST
+
+
+def check_option(what: str, value: object, solution: str, *, is_valid: bool) -> None:
+    """Raise AppError for an invalid option. what: its name. solution: the valid values."""
+    if not is_valid:
+        raise AppError(f"{what}={value!r} is invalid: use {solution}")
 
 
 class NoReplyError(OttlaError, TimeoutError):
@@ -24,10 +31,13 @@ class RetryLater(Exception):  # noqa: N818 - it is a request, not an error
     applies.
     """
 
+    after_ms: int | None = None
+    """The default is for subclasses that do not call `__init__`."""
+
     def __init__(self, after: Duration | None = None) -> None:
-        """after: seconds, a timedelta, or "200ms", "30s", "5m", "1h". Raises DurationError."""
+        """after: seconds, a timedelta, or "200ms", "30s", "5m", "1h"; at most 366 days. Raises DurationError."""
         super().__init__("" if after is None else f"after {after}")
-        self.after_ms = None if after is None else milliseconds(after, "RetryLater(after)")
+        self.after_ms = None if after is None else delay_ms(after, "RetryLater(after)")
 
 
 class Drop(Exception):  # noqa: N818 - as above

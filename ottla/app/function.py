@@ -2,12 +2,14 @@
 
 import inspect
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 
 from ottla.app.dependencies import Dependencies
-from ottla.app.errors import Drop
+from ottla.app.errors import AppError, Drop
 from ottla.app.handler_threads import run_in_handler_thread
 from ottla.app.lifecycle.time_limit import limited
+from ottla.app.options import is_generator
 from ottla.app.parameters import parameters
 
 
@@ -24,6 +26,8 @@ class Function:
         self._function = function
         self._is_async = inspect.iscoroutinefunction(function)
         self.name = getattr(function, "__qualname__", repr(function))
+        if is_generator(function):
+            raise self._generator_error()
         wanted = parameters(function, self.name)
         self._dependencies = Dependencies(wanted, provided)
         self.parameters = [
@@ -48,6 +52,16 @@ class Function:
         try:
             if self._is_async:
                 return await self._function(**given)
-            return await run_in_handler_thread(self._function, **given)
+            result = await run_in_handler_thread(self._function, **given)
         except Drop:
             return None
+        if result is not None and isinstance(result, GeneratorType | AsyncGeneratorType):
+            # A decorator has hidden the kind of the function.
+            raise self._generator_error()
+        return result
+
+    def _generator_error(self) -> AppError:
+        return AppError(
+            f"{self.name} is a generator, so a call does not run its code: remove `yield`, and return a value or call "
+            "app.send"
+        )

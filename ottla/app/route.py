@@ -1,5 +1,6 @@
 """Routes records to handlers, and results to topics."""
 
+import inspect
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from time import perf_counter_ns
@@ -7,12 +8,13 @@ from typing import Any
 
 from ottla.app.batch_handler import BatchHandler
 from ottla.app.commit_schedule import CommitSchedule
+from ottla.app.errors import AppError
 from ottla.app.handler import Handler
 from ottla.app.lifecycle.lease import PartitionLease, UnacknowledgedError
 from ottla.app.message import Message
 from ottla.app.monitoring.handler_state import HandlerState
 from ottla.app.outcome import drops, failure, is_shutdown, reason
-from ottla.app.subscriptions import HandlerSubscription
+from ottla.app.subscriptions import Filter, HandlerSubscription
 from ottla.app.value_publisher import ValuePublisher
 from ottla.client.tracing.context import tracing
 from ottla.records.record import Record
@@ -142,13 +144,23 @@ class Route:
 
     async def _handle(self, message: Message) -> Any:
         for each in self._subscriptions:
-            if each.filter is None or each.filter(message):
+            if each.filter is None or _accepts(each.filter, message):
                 assert isinstance(each.handler, Handler)
                 result = await each.handler.call(message, self._await_acknowledgment)
                 if result is not None:
                     await self._answers.send(message, result, each.answers_to)
                 return result
         return None
+
+
+def _accepts(accepts: Filter, message: Message) -> bool:
+    """Call a filter. Raises AppError if it wraps an async function, whose coroutine would accept every record."""
+    result: object = accepts(message)
+    if result and result is not True and inspect.isawaitable(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise AppError(f"the filter {accepts!r} has returned {result!r}: use a function that returns True or False")
+    return bool(result)
 
 
 class _Around:

@@ -1,16 +1,45 @@
 """The retry policy: when a record is tried again, and when it is given up."""
 
+from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
-from ottla.durations import Duration, milliseconds
+from ottla.durations import Duration, DurationError, milliseconds
 from ottla.errors import ErrorCode, OttlaError
+
+DELAY_MAX_MS = 366 * 86_400_000
+MULTIPLIER_MAX = 1000
+
+ExceptionTypes = type[BaseException] | Iterable[type[BaseException]]
 
 
 class RetryError(OttlaError, ValueError):
     """Invalid retry settings."""
 
     code = ErrorCode.INVALID_CONFIG
+
+
+def delay_ms(delay: Duration, what: str) -> int:
+    """Convert the delay before a retry to milliseconds. what: the name of the parameter. Raises DurationError."""
+    found_ms = milliseconds(delay, what)
+    if found_ms > DELAY_MAX_MS:
+        raise DurationError(f"{what}={delay!r} is too long: use a delay of at most 366 days, not a point in time")
+    return found_ms
+
+
+def attempt_count(count: object, what: str) -> int:
+    """Check a number of attempts. what: the name of the parameter. Raises RetryError."""
+    if not isinstance(count, int) or count < 1:
+        raise RetryError(f"{what}={count!r} is invalid: at least one attempt is required, so use a whole number from 1")
+    return count
+
+
+def exception_types(given: object, what: str) -> tuple[type[BaseException], ...]:
+    """Convert one exception class or several to a tuple. what: the name of the parameter. Raises RetryError."""
+    found = tuple(given) if isinstance(given, Iterable) else (given,)
+    if not all(isinstance(each, type) and issubclass(each, BaseException) for each in found):
+        raise RetryError(f"{what}={given!r} is invalid: use exception classes, such as KeyError or [KeyError, OSError]")
+    return found
 
 
 class AfterExhaustion(StrEnum):
@@ -29,11 +58,16 @@ class Exponential:
 
     def __init__(self, initial: Duration = "1s", maximum: Duration = "1m", multiplier: float = 2.0) -> None:
         """Raises DurationError, and RetryError if the delays would decrease."""
-        self.initial_ms = milliseconds(initial, "Exponential(initial)")
-        self.maximum_ms = milliseconds(maximum, "Exponential(maximum)")
+        self.initial_ms = delay_ms(initial, "Exponential(initial)")
+        self.maximum_ms = delay_ms(maximum, "Exponential(maximum)")
         self.multiplier = multiplier
+        if not multiplier <= MULTIPLIER_MAX:
+            raise RetryError(f"Exponential(multiplier)={multiplier!r} is invalid: use 1 to {MULTIPLIER_MAX}")
         if multiplier < 1 or self.maximum_ms < self.initial_ms:
-            raise RetryError(f"Exponential({initial!r}, {maximum!r}, {multiplier:g}) would have decreasing delays")
+            raise RetryError(
+                f"Exponential({initial!r}, {maximum!r}, {multiplier:g}) would have decreasing delays: "
+                "use a maximum of at least the initial delay, and a multiplier of at least 1"
+            )
 
     def __repr__(self) -> str:
         return f"Exponential({self.initial_ms}ms, {self.maximum_ms}ms, {self.multiplier:g})"
@@ -50,16 +84,24 @@ class Exponential:
         return int(min(self.initial_ms * self.multiplier**steps, self.maximum_ms))
 
 
+def as_backoff(backoff: Exponential | Duration, what: str) -> Exponential:
+    """Convert a duration to a fixed backoff. what: the name of the parameter. Raises DurationError."""
+    if isinstance(backoff, Exponential):
+        return backoff
+    fixed_s = delay_ms(backoff, what) / 1000
+    return Exponential(fixed_s, fixed_s, 1)
+
+
 class Retry:
     """Configures how often a record is tried, how long to wait between attempts, and what happens after the last."""
 
     def __init__(
         self,
         attempts: int = 10,
-        backoff: Exponential | None = None,
+        backoff: Exponential | Duration | None = None,
         *,
         after_exhaustion: AfterExhaustion | str = AfterExhaustion.SKIP,
-        non_retryable: type[BaseException] | tuple[type[BaseException], ...] = (),
+        non_retryable: ExceptionTypes = (),
         outage_timeout: Duration = "24h",
         in_memory: int = 3,
         in_memory_for: Duration = "5s",
@@ -70,15 +112,15 @@ class Retry:
         outage, and it is given up after this time. "0s": it is always given up after its last attempt. in_memory,
         in_memory_for: the number and duration of the attempts before a record is copied to the retry log. Raises
         RetryError and DurationError.
+
+        backoff: the delays between attempts, by default `Exponential()`. A duration such as "5s" is a fixed delay.
         """
-        self.attempts = attempts
-        self.backoff = backoff or Exponential()
-        self.non_retryable = non_retryable if isinstance(non_retryable, tuple) else (non_retryable,)
+        self.attempts = attempt_count(attempts, "Retry(attempts)")
+        self.backoff = Exponential() if backoff is None else as_backoff(backoff, "Retry(backoff)")
+        self.non_retryable = exception_types(non_retryable, "Retry(non_retryable)")
         self.outage_timeout_ms = milliseconds(outage_timeout, "Retry(outage_timeout)")
-        self.in_memory = in_memory
+        self.in_memory = attempt_count(in_memory, "Retry(in_memory)")
         self.in_memory_ms = milliseconds(in_memory_for, "Retry(in_memory_for)")
-        if attempts < 1 or in_memory < 1:
-            raise RetryError(f"Retry(attempts={attempts}, in_memory={in_memory}): at least one attempt is required")
         try:
             self.after_exhaustion = AfterExhaustion(after_exhaustion)
         except ValueError:

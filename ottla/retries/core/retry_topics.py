@@ -4,9 +4,10 @@ import struct
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from ottla.durations import Duration
 from ottla.records.record import Header
 from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin
-from ottla.retries.core.policy import Exponential, RetryError
+from ottla.retries.core.policy import ExceptionTypes, Exponential, as_backoff, attempt_count, exception_types
 
 ORIGINAL_TIMESTAMP = "retry_topic-original-timestamp"
 ATTEMPTS = "retry_topic-attempts"
@@ -24,21 +25,19 @@ class RetryTopics:
     def __init__(
         self,
         attempts: int = 3,
-        backoff: Exponential | None = None,
+        backoff: Exponential | Duration | None = None,
         *,
         suffix_with_delay: bool = False,
-        non_retryable: type[BaseException] | tuple[type[BaseException], ...] = (),
+        non_retryable: ExceptionTypes = (),
     ) -> None:
         """attempts: the total number. suffix_with_delay: topic names end with their delay in milliseconds, as in
         `orders-retry-1000`, instead of a number. non_retryable: exceptions after which a record goes to `-dlt` at
         once. backoff: as for Retry. Raises RetryError and DurationError.
         """
-        if attempts < 1:
-            raise RetryError(f"RetryTopics(attempts={attempts}): at least one attempt is required")
-        self.attempts = attempts
-        self.backoff = backoff or Exponential("1s", "1s", 1)
+        self.attempts = attempt_count(attempts, "RetryTopics(attempts)")
+        self.backoff = as_backoff("1s" if backoff is None else backoff, "RetryTopics(backoff)")
         self.suffix_with_delay = suffix_with_delay
-        self.non_retryable = non_retryable if isinstance(non_retryable, tuple) else (non_retryable,)
+        self.non_retryable = exception_types(non_retryable, "RetryTopics(non_retryable)")
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, RetryTopics) and vars(self) == vars(other)

@@ -1,0 +1,50 @@
+"""Checks the options of an app and its handlers where they are written, and not when the first record needs them."""
+
+import inspect
+import re
+from collections.abc import Callable, Sequence
+from types import UnionType
+
+from ottla.app.errors import check_option
+
+DRAIN_MAX_S = 24 * 86_400
+"""The rebalance timeout is a 32-bit number of milliseconds."""
+
+
+def check_type(what: str, value: object, expected: type | UnionType, solution: str) -> None:
+    """Raise AppError if an option has another type. what: its name. solution: the valid values."""
+    check_option(what, value, solution, is_valid=isinstance(value, expected))
+
+
+def check_topics(topics: Sequence[object]) -> None:
+    """Raise AppError unless each topic is a name or a pattern."""
+    for each in topics:
+        check_type("listen(topics)", each, str | re.Pattern, "names or compiled patterns: @app.listen('a', 'b')")
+
+
+def check_filter(function: object) -> None:
+    """Raise AppError unless a filter returns its result when it is called."""
+    is_plain = callable(function) and not is_generator(function) and not _is(inspect.iscoroutinefunction, function)
+    solution = "a plain function that returns True or False; an async handler can `raise Drop` instead"
+    check_option("listen(filter)", function, solution, is_valid=function is None or is_plain)
+
+
+def check_app(auto_offset_reset: object, drain_s: float, middleware: object, lifespan: object) -> None:
+    """Raise AppError for invalid options of an app."""
+    is_known = auto_offset_reset in ("earliest", "latest")
+    check_option("App(auto_offset_reset)", auto_offset_reset, '"earliest" or "latest"', is_valid=is_known)
+    check_option("App(drain_timeout)", drain_s, "at most 24 days", is_valid=drain_s <= DRAIN_MAX_S)
+    is_list = isinstance(middleware, Sequence) and all(callable(each) and not is_generator(each) for each in middleware)
+    check_option("App(middleware)", middleware, "a list of async functions without `yield`", is_valid=is_list)
+    is_factory = lifespan is None or (callable(lifespan) and not is_generator(lifespan))
+    check_option("App(lifespan)", lifespan, "a function with @contextlib.asynccontextmanager", is_valid=is_factory)
+
+
+def is_generator(function: object) -> bool:
+    """Return whether a call only creates a generator, and does not run the function's code."""
+    return _is(inspect.isgeneratorfunction, function) or _is(inspect.isasyncgenfunction, function)
+
+
+def _is(kind: Callable[[object], bool], function: object) -> bool:
+    """Apply a test of `inspect` to a function or a callable object."""
+    return kind(function) or (callable(function) and kind(type(function).__call__))
