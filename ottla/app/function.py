@@ -13,6 +13,9 @@ from ottla.app.options import is_generator
 from ottla.app.parameters import parameters
 
 
+WhenDropped = Callable[[Drop], None]
+
+
 class Function:
     """Calls a plain or async function and creates its `Depends` parameters."""
 
@@ -37,23 +40,30 @@ class Function:
         ]
         """The names and annotations of the parameters that the caller supplies."""
 
-    def call(self, given: Mapping[str, Any], provided: Mapping[type, Any]) -> Awaitable[Any]:
-        """Call the function and return its result, or None if it raises Drop. A plain function runs in a thread."""
-        work = self._call(given, provided) if self._dependencies.names else self._result(given)
+    def call(
+        self, given: Mapping[str, Any], provided: Mapping[type, Any], dropped: WhenDropped | None = None
+    ) -> Awaitable[Any]:
+        """Call the function and return its result, or None if it raises Drop. A plain function runs in a thread.
+
+        dropped: gets the Drop before the dependencies end.
+        """
+        work = self._call(given, provided, dropped) if self._dependencies.names else self._result(given, dropped)
         if self._timeout_s is None:
             return work
         return limited(self.name, work, self._timeout_s, in_thread=not self._is_async)
 
-    async def _call(self, given: Mapping[str, Any], provided: Mapping[type, Any]) -> Any:
+    async def _call(self, given: Mapping[str, Any], provided: Mapping[type, Any], dropped: WhenDropped | None) -> Any:
         async with self._dependencies.made(provided) as made:
-            return await self._result({**given, **made})
+            return await self._result({**given, **made}, dropped)
 
-    async def _result(self, given: Mapping[str, Any]) -> Any:
+    async def _result(self, given: Mapping[str, Any], dropped: WhenDropped | None) -> Any:
         try:
             if self._is_async:
                 return await self._function(**given)
             result = await run_in_handler_thread(self._function, **given)
-        except Drop:
+        except Drop as drop:
+            if dropped is not None:
+                dropped(drop)
             return None
         if result is not None and isinstance(result, GeneratorType | AsyncGeneratorType):
             # A decorator has hidden the kind of the function.

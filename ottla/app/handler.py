@@ -57,7 +57,7 @@ class Handler:
         if not self._manual:
             return await self._function.call(given, {Message: message})
         acknowledgment = given[self._acknowledgment] = Acknowledgment()
-        result = await self._function.call(given, {Message: message})
+        result = await self._function.call(given, {Message: message}, lambda _: acknowledgment.ack())
         if not acknowledgment.is_settled:
             when_unsettled(message)
         with current_lease().waiting_for_acknowledgment():

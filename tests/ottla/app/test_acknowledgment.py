@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from ottla import Ack, Acknowledgment, App, Message, Retry
+from ottla import Ack, Acknowledgment, App, Drop, Message, Retry
 from ottla.retries.core import engine
 from ottla.testing import TestApp
 
@@ -92,3 +92,20 @@ def test_another_thread_may_acknowledge_a_record() -> None:
         test.send("orders", ["one", "two"])
         test.settle()
     assert len(threads) == 2
+
+
+def test_drop_acknowledges_the_record() -> None:
+    app, seen = App("billing"), list[str]()
+
+    @app.listen("orders", ack=Ack(manual=True))
+    async def charge(order: str, acknowledgment: Acknowledgment) -> None:
+        seen.append(order)
+        if order == "one":
+            raise Drop
+        acknowledgment.ack()
+
+    with TestApp(app) as test:
+        test.send("orders", [("ann", "one"), ("ann", "two")])
+        test.advance("1m")
+        assert seen == ["one", "two"]
+        assert not test.read("billing.dead-letters")
