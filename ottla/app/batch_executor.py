@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from time import perf_counter_ns
 
-from ottla.app.batch_handler import BatchHandler, Untried
+from ottla.app.batch_handler import BatchHandler, Untried, WholeBatchError
 from ottla.app.message import Message
 from ottla.app.route import Route, as_message, read
 from ottla.app.task_executor import TaskExecutor
@@ -114,7 +114,7 @@ class BatchExecutor(TaskExecutor):
         try:
             with tracing.processing(dispatcher.source.group, messages) as failed:
                 errors = await self._handler.call(messages, self._route.wrap)
-                failed += [each for each in errors if each is not None]
+                failed += [_original(each) for each in errors if each is not None]
         except BaseException:
             self._route.cancelled(dispatcher, messages)
             raise
@@ -148,7 +148,13 @@ class BatchExecutor(TaskExecutor):
             elif isinstance(error, Untried):
                 self._dispatcher.returned(message.offset)
             else:
-                self._route.failed(self._dispatcher, message, error)
+                self._route.failed(
+                    self._dispatcher, message, _original(error), in_batch=isinstance(error, WholeBatchError)
+                )
+
+
+def _original(error: BaseException) -> BaseException:
+    return error.error if isinstance(error, WholeBatchError) else error
 
 
 def _offset(run: HandlerCall) -> int:

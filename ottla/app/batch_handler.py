@@ -4,7 +4,7 @@ import typing
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from ottla.app.errors import AppError, PartialFailure
+from ottla.app.errors import AppError, Drop, PartialFailure
 from ottla.app.function import Function
 from ottla.app.handler import decoder
 from ottla.app.message import Message
@@ -17,6 +17,14 @@ Inner = Callable[[Any], Awaitable[Any]]
 
 class Untried(Exception):  # noqa: N818 - it is not an error
     """The handler did not get to this record of the batch."""
+
+
+class WholeBatchError(Exception):
+    """A call with several records has raised an exception that names none of them."""
+
+    def __init__(self, error: BaseException) -> None:
+        super().__init__()
+        self.error = error
 
 
 class BatchHandler:
@@ -86,17 +94,22 @@ class BatchHandler:
         if self._messages:
             given[self._messages] = [each for place, each in enumerate(messages) if place not in undecodable]
         if payloads:
-            await self._function.call(given, {})
+            await self._function.call(given, {}, _raise if len(payloads) > 1 else None)
+
+
+def _raise(drop: Drop) -> None:
+    """Fail the call: Drop does not say which of several records to discard."""
+    raise drop
 
 
 def spread(error: BaseException, count: int) -> Sequence[BaseException | None]:
     """Return the error of each record for an exception of the batch."""
-    if drops(error):
-        return [None] * count
-    failed = error.failed if isinstance(error, PartialFailure) else range(count)
-    places = [failed] if isinstance(failed, int) else failed
-    if not all(0 <= place < count for place in places):
-        return [error] * count
+    failed = error.failed if isinstance(error, PartialFailure) else None
+    places = (failed,) if isinstance(failed, int) else failed
+    if places is None or not all(0 <= place < count for place in places):
+        if count > 1:
+            return [WholeBatchError(error)] * count
+        return [None if drops(error) else error] * count
     found: list[BaseException | None] = [None] * count
     for place in places:
         found[place] = error

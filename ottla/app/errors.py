@@ -53,6 +53,9 @@ class PartialFailure(Exception):  # noqa: N818 - as above
     after it were not processed. `raise PartialFailure([1, 4])`: only these have failed. All others are processed.
     """
 
+    failed: int | tuple[int, ...] | None = None
+    """The default is for subclasses that do not call `__init__`: they name no record."""
+
     def __init__(self, failed: int | Sequence[int], reason: str = "") -> None:
         """failed: indexes in the batch, from 0. reason: for the log and the dead letters. Raises TypeError."""
         super().__init__(reason or f"{failed} of the batch")

@@ -45,6 +45,14 @@ def failure(error: BaseException, retry: Retry) -> Failure:
     return Failure(after_ms=max(delays_ms, default=None))
 
 
+def batch_failure(error: BaseException, retry: Retry) -> Failure:
+    """Return when a record is retried alone, after an exception that any record of its batch may have caused."""
+    found = failure(error, retry)
+    # These exceptions are about a record, so a delay does not help, and they are no sign of an outage.
+    is_final = found.non_retryable or drops(error)
+    return Failure(after_ms=0 if is_final else found.after_ms, in_batch=True)
+
+
 def reason(error: BaseException, *, non_retryable: bool) -> FailureReason:
     """Describe any exception for the log and the dead letter, with limited length and only text that can be encoded."""
     found = list(_leaves(error))

@@ -13,7 +13,7 @@ from ottla.app.handler import Handler
 from ottla.app.lifecycle.lease import PartitionLease, UnacknowledgedError
 from ottla.app.message import Message
 from ottla.app.monitoring.handler_state import HandlerState
-from ottla.app.outcome import drops, failure, is_shutdown, reason
+from ottla.app.outcome import batch_failure, drops, failure, is_shutdown, reason
 from ottla.app.subscriptions import Filter, HandlerSubscription
 from ottla.app.value_publisher import ValuePublisher
 from ottla.client.tracing.context import tracing
@@ -125,15 +125,15 @@ class Route:
             self.counts.processed += len(offsets)
             self._commits.finished(len(offsets))
 
-    def failed(self, dispatcher: Dispatcher, message: Message, error: BaseException) -> None:
-        """Report an exception, and log it."""
+    def failed(self, dispatcher: Dispatcher, message: Message, error: BaseException, *, in_batch: bool = False) -> None:
+        """Report an exception, and log it. in_batch: another record of the call may have caused it."""
         if self.lease.has_ended:
             return
-        if drops(error):
+        if drops(error) and not in_batch:
             self.succeeded(dispatcher, message.offset)
             return
         self.counts.failed += 1
-        meaning = failure(error, self.settings.retry)
+        meaning = (batch_failure if in_batch else failure)(error, self.settings.retry)
         why = reason(error, non_retryable=meaning.non_retryable or meaning.undecodable)
         next_ms = dispatcher.failed(message.offset, why, meaning)
         self._state.failures.failed(message, error, why, next_ms, is_outage=self._state.health.is_outage)

@@ -273,7 +273,8 @@ class RetryEngine:
         item.tries = item.tries.failed(now_ms, failure.reason)
         if failure.after_ms is None and not failure.non_retryable:
             self._health.failed(self._name(item.queue.key, item.offset), item.began_ms, now_ms)
-        if failure.non_retryable or item.unwanted or self._is_given_up(item, now_ms, undecodable=failure.undecodable):
+        is_final = failure.non_retryable or item.unwanted
+        if is_final or (not failure.in_batch and self._is_given_up(item, now_ms, undecodable=failure.undecodable)):
             self._moves.give_up(item)
             return True
         pause_ms = failure.after_ms

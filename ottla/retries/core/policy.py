@@ -140,6 +140,7 @@ class Failure(NamedTuple):
     non_retryable: the record is given up at once. after_ms: the delay that the handler asked for. kept: log the
     attempt, so that it also counts after the partition has moved to another member. undecodable: more attempts are
     useless, unless this is an outage: a deployment may be unable to decode any record. reason: for users.
+    in_batch: another record of the call may be the cause, so this one is not given up before it was tried alone.
     """
 
     non_retryable: bool = False
@@ -147,3 +148,4 @@ class Failure(NamedTuple):
     kept: bool = False
     undecodable: bool = False
     reason: str = ""
+    in_batch: bool = False

@@ -234,6 +234,34 @@ def test_an_exception_in_a_batch_fails_its_records_and_no_others() -> None:
     assert sorted(dead) == sorted(b"bad%d" % n for n in range(bad))
 
 
+class VagueFailure(PartialFailure):
+    """Does not call the constructor of its base class."""
+
+    def __init__(self) -> None: ...
+
+
+@pytest.mark.parametrize("keys", [20, 3])
+@pytest.mark.parametrize(
+    "error", [KeyError(), ValueError(), DeadLetter(), Drop(), PartialFailure(99), VagueFailure()], ids=repr
+)
+def test_an_exception_that_names_no_record_of_a_batch_gives_up_no_other(error: Exception, keys: int) -> None:
+    app, handled = App("billing"), list[int]()
+
+    @app.listen("orders", batch=20, retry=Retry(attempts=1, non_retryable=KeyError, outage_timeout="0s"))
+    async def handle(numbers: list[int]) -> None:
+        if 7 in numbers:
+            raise error
+        handled.extend(numbers)
+
+    with TestApp(app) as test:
+        test.send("orders", [(f"customer {number % keys}", number) for number in range(20)])
+        test.settle()
+        dead = [each.value for each in test.read("billing.dead-letters")]
+    assert dead == ([] if isinstance(error, Drop) else [b"7"])
+    for key in range(keys):
+        assert [each for each in handled if each % keys == key] == [each for each in range(key, 20, keys) if each != 7]
+
+
 def test_every_exception_has_a_readable_reason() -> None:
     for error in exceptions(4):
         found = reason(error, non_retryable=False)

@@ -224,10 +224,10 @@ def test_middleware_is_around_batches() -> None:
 
 
 def test_a_middleware_that_withholds_messages_fails_the_batch() -> None:
-    async def first(messages: list[Message], call: Callable[[list[Message]], Awaitable[Any]]) -> Any:
-        return await call(messages[:1])
+    async def rest(messages: list[Message], call: Callable[[list[Message]], Awaitable[Any]]) -> Any:
+        return await call(messages[1:])
 
-    app = App("billing", middleware=[first])
+    app = App("billing", middleware=[rest])
     app.listen("orders", batch=10, retry=Retry(attempts=1, outage_timeout="0s"))(_nothing)
     with TestApp(app) as test:
         test.send("orders", numbered(3, None))
