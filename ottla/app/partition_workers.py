@@ -137,7 +137,8 @@ class PartitionWorkers:
         handlers = tuple(each.handler for each in takers)
         found = self.handlers.get(handlers)
         if found is None:
-            health = HandlerHealth(takers[0].settings.retry, self._process)
+            filtered = 0 if takers[0].filter is None else len(takers)
+            health = HandlerHealth(takers[0].settings.retry, self._process, filtered)
             name = ",".join(each.name for each in handlers)
             counts = HandlerCounts(self._group, name)
             failures = FailureLog(self._group, name, self._cluster.clock)

@@ -50,6 +50,7 @@ class Route:
         self.counts = state.counts
         self._state = state
         self._subscriptions = subscriptions
+        self._unfiltered = subscriptions[0] if subscriptions[0].filter is None else None
         self.settings = subscriptions[0].settings
         """The settings, which all handlers of the topic share."""
         self._answers = answers
@@ -136,20 +137,28 @@ class Route:
         meaning = (batch_failure if in_batch else failure)(error, self.settings.retry)
         why = reason(error, non_retryable=meaning.non_retryable or meaning.undecodable)
         next_ms = dispatcher.failed(message.offset, why, meaning)
-        self._state.failures.failed(message, error, why, next_ms, is_outage=self._state.health.is_outage)
+        self._state.failures.failed(message, error, why, next_ms, is_outage=dispatcher.state.is_outage)
 
     def _await_acknowledgment(self, message: Message) -> None:
         assert self._dispatcher is not None, "called by `call`"
         self._dispatcher.await_acknowledgment(message.offset)
 
     async def _handle(self, message: Message) -> Any:
-        for each in self._subscriptions:
+        chosen = self._unfiltered or self._choose(message)
+        if chosen is None:
+            return None
+        assert isinstance(chosen.handler, Handler)
+        result = await chosen.handler.call(message, self._await_acknowledgment)
+        if result is not None:
+            await self._answers.send(message, result, chosen.answers_to)
+        return result
+
+    def _choose(self, message: Message) -> HandlerSubscription | None:
+        assert self._dispatcher is not None, "called by `call`"
+        for number, each in enumerate(self._subscriptions):
             if each.filter is None or _accepts(each.filter, message):
-                assert isinstance(each.handler, Handler)
-                result = await each.handler.call(message, self._await_acknowledgment)
-                if result is not None:
-                    await self._answers.send(message, result, each.answers_to)
-                return result
+                self._dispatcher.handler_chosen(message.offset, number)
+                return each
         return None
 
 

@@ -77,6 +77,7 @@ class Dispatcher:
         self.topic_id = ""
         """The source's id, known from `claim` on."""
         self._settings = settings
+        self._health = settings.health or HandlerHealth(settings.retry)
         self.lines = RecordLogLines(source, clock)
         """Writes log lines about single records."""
         self._dead_letters = dead_letters
@@ -106,8 +107,7 @@ class Dispatcher:
         if process is not None:
             self._calls = process.join(self._changed)
         self._engine = RetryEngine(
-            *(self._settings.retry, retry_state, *position, self._settings.limits),
-            *(self._settings.health, self._calls),
+            *(self._settings.retry, retry_state, *position, self._settings.limits), *(self._health, self._calls)
         )
         partition = ClaimedPartition(self.source, topic_id, self._engine, self.buffered, self._settings.health)
         self._writer = ActionWriter(
@@ -180,6 +180,10 @@ class Dispatcher:
         """Read a record from the retry log, as it was in the source. Raises RecordGoneError."""
         return await self._writer.fetch(offset)
 
+    def handler_chosen(self, offset: int, number: int) -> None:
+        """Report which of the topic's handlers a filter has chosen for a running record."""
+        self._engine.handler_chosen(offset, number)
+
     def succeeded(self, offset: int) -> None:
         """Report that a record was handled."""
         self._engine.succeeded(offset)
@@ -191,18 +195,18 @@ class Dispatcher:
         """Report that handling a record failed. Returns when the next attempt is due, None if the record is given
         up.
         """
-        was_outage = self._engine.is_outage
+        was_outage = self._health.has_outage
         failure = failure._replace(reason=str(reason)[:REASON_MAX])
         next_ms = None
         if self._engine.failed(offset, failure, self._clock.now_ms()):
             self._writer.reasons[offset] = reason
         else:
             next_ms = self._engine.due_ms(offset)
-        if self._engine.is_outage and not was_outage:
+        if self._health.has_outage and not was_outage:
             group = self.source.group
             log.error(
-                "%s: no key succeeds, the last one failed with %s. This is treated as an outage: one record at a time "
-                "is tried until one succeeds, and none is given up. %s",
+                "%s: no key succeeds, the last one failed with %s. This is treated as an outage: the handler's records "
+                "are retried until they succeed, and none is given up. %s",
                 *(self.source, reason),
                 f"`ottla retries list {group}` shows the records, `ottla retries give-up {group}` ends the wait",
             )

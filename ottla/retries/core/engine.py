@@ -57,6 +57,8 @@ class RetryEngine:
         self._retry_state = retry_state
         self._limits = limits or HandlerLimits()
         self._health = health or HandlerHealth(retry)
+        self._chosen: dict[int, HandlerHealth] = {}
+        """The health of the handler that a filter has chosen, by the offset of the running record."""
         self._crashes_count = calls is not None
         self._records = PendingRecords()
         self._progress = SourceProgress(committed, metadata)
@@ -113,7 +115,7 @@ class RetryEngine:
         if self._attempt_logged:
             return self._call(self._attempt_logged.popleft())
         while (item := self._scheduler.next(now_ms)) is not None:
-            if item.tries.crashes and self._is_given_up(item, now_ms):
+            if item.tries.crashes and self._is_given_up(item, self._health, now_ms):
                 self._scheduler.share(item)
                 self._moves.give_up(item)
                 continue
@@ -223,6 +225,10 @@ class RetryEngine:
                     continue
             self._moves.arrive(item)
 
+    def handler_chosen(self, offset: int, number: int) -> None:
+        """Note which handler a filter has chosen for a running record. number: in `HandlerHealth.by_handler`."""
+        self._chosen[offset] = self._health.by_handler[number]
+
     def succeeded(self, offset: int) -> None:
         """Note that the handler returned."""
         call = self._first.end_call(offset)
@@ -233,6 +239,13 @@ class RetryEngine:
         self._progress.finish(offset)
         if self._health.needs_successes:
             self._health.succeeded(self._name(call[0], offset), call[1])
+        if self._chosen:
+            self._chosen_succeeded(offset, *call)
+
+    def _chosen_succeeded(self, offset: int, key: bytes | None, began_ms: int) -> None:
+        health = self._chosen.pop(offset, None)
+        if health is not None and health.needs_successes:
+            health.succeeded(self._name(key, offset), began_ms)
 
     def batch_succeeded(self, offsets: range) -> None:
         """Note that the handler returned for all records of `begin_batch`."""
@@ -251,6 +264,8 @@ class RetryEngine:
         self._scheduler.end(item)
         if self._health.needs_successes:
             self._health.succeeded(self._name(item.queue.key, item.offset), item.began_ms)
+        if self._chosen:
+            self._chosen_succeeded(item.offset, item.queue.key, item.began_ms)
         items = item.queue.items
         behind = items[1] if len(items) > 1 else None
         if item.stage is IN_RETRY_LOG or item.stored is not None:
@@ -262,6 +277,7 @@ class RetryEngine:
             self._moves.over(item)
 
     def _end_unsuccessful(self, offset: int) -> PendingRecord:
+        self._chosen.pop(offset, None)
         self._first.move_all()
         item = self._records[offset]
         self._scheduler.end(item)
@@ -269,12 +285,16 @@ class RetryEngine:
 
     def failed(self, offset: int, failure: Failure, now_ms: int) -> bool:
         """Note that the handler raised an exception. Returns whether the record is given up."""
+        health = self._chosen.get(offset, self._health)
         item = self._end_unsuccessful(offset)
         item.tries = item.tries.failed(now_ms, failure.reason)
         if failure.after_ms is None and not failure.non_retryable:
-            self._health.failed(self._name(item.queue.key, item.offset), item.began_ms, now_ms)
+            name = self._name(item.queue.key, item.offset)
+            self._health.failed(name, item.began_ms, now_ms)
+            if health is not self._health:
+                health.failed(name, item.began_ms, now_ms)
         is_final = failure.non_retryable or item.unwanted
-        if is_final or (not failure.in_batch and self._is_given_up(item, now_ms, undecodable=failure.undecodable)):
+        if is_final or (not failure.in_batch and self._is_given_up(item, health, now_ms, failure.undecodable)):
             self._moves.give_up(item)
             return True
         pause_ms = failure.after_ms
@@ -291,14 +311,14 @@ class RetryEngine:
         self._wait(item)
         return False
 
-    def _is_given_up(self, item: PendingRecord, now_ms: int, *, undecodable: bool = False) -> bool:
+    def _is_given_up(self, item: PendingRecord, health: HandlerHealth, now_ms: int, undecodable: bool = False) -> bool:
         """Return whether a record is given up that has failed, or has crashed its process.
 
         It is, if it has no attempts left and most other keys that were tried since its first failure have succeeded.
         If not, the handler itself fails: this is an outage, in which attempts do not count.
         """
         tries = item.tries
-        others_succeed = self._health.others_succeed(self._name(item.queue.key, item.offset), tries.failed_ms)
+        others_succeed = health.others_succeed(self._name(item.queue.key, item.offset), tries.failed_ms)
         if others_succeed is not None:
             item.tries = tries = tries._replace(proven=others_succeed)
         is_last = tries.counted >= self._retry.attempts
@@ -309,11 +329,11 @@ class RetryEngine:
         if tries.proven:
             return is_last or undecodable
         if is_last:
-            self._health.begin_outage(now_ms)
-        if not self._health.is_outage:
+            health.begin_outage(now_ms)
+        if not health.is_outage:
             return False
         item.tries = tries._replace(excused=tries.calls, how=OUTAGE)
-        return tries.calls >= self._retry.attempts and self._health.is_too_long(tries.failed_ms, now_ms)
+        return tries.calls >= self._retry.attempts and health.is_too_long(tries.failed_ms, now_ms)
 
     def _name(self, key: bytes | None, offset: int) -> Hashable:
         """Return what distinguishes the record's key from those of other partitions."""
@@ -452,5 +472,8 @@ class RetryEngine:
 
     @property
     def is_outage(self) -> bool:
-        """Whether the handler fails, and not only its records, so that the partition waits."""
-        return self._health.is_outage and self.waiting > 0
+        """Whether the handler fails, and not only its records, so that records of the partition wait."""
+        if self._health.is_outage:
+            return self.waiting > 0
+        # Records that other handlers are processing do not wait.
+        return self._health.has_outage and self.waiting_for_retry > 0

@@ -28,8 +28,14 @@ class HandlerHealth:
     During an outage few records are tried: one at a time until one succeeds, then one more after each success.
     """
 
-    def __init__(self, retry: Retry, process: ProcessCalls | None = None) -> None:
-        """process: whose partitions are woken when more records may be tried than before."""
+    def __init__(self, retry: Retry, process: ProcessCalls | None = None, filtered: int = 0) -> None:
+        """process: whose partitions are woken when more records may be tried than before. filtered: the number of the
+        topic's handlers, if filters choose among them.
+        """
+        self.by_handler = [HandlerHealth(retry) for _ in range(filtered)]
+        """With filters, the outcomes of each handler alone decide whether its records are given up. This object then
+        has the outcomes of all records, and decides whether the partitions pause.
+        """
         self._backoff = retry.backoff
         self._timeout_ms = retry.outage_timeout_ms
         self._process = process
@@ -44,6 +50,11 @@ class HandlerHealth:
         """How many records have succeeded since the last failure in this outage."""
         self.given_up = 0
         """How many records were written to the dead letters."""
+
+    @property
+    def has_outage(self) -> bool:
+        """Whether it is an outage for all records, or for those of one handler."""
+        return self.is_outage or any(each.is_outage for each in self.by_handler)
 
     @property
     def needs_successes(self) -> bool:
