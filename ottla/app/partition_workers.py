@@ -268,6 +268,14 @@ class PartitionWorkers:
         """Return the records that are being handled, with the name of the handler."""
         return [(each.counts.handler, call) for each in self.all.values() for call in each.lease.running.values()]
 
+    def report_omitted_lines(self, *, is_last: bool) -> None:
+        """Log how many lines about failures were omitted. is_last: the worker ends."""
+        for state in self.handlers.values():
+            state.failures.report_omitted(is_last=is_last)
+        for each in self.all.values():
+            if each.worker.dispatcher is not None:
+                each.worker.dispatcher.lines.report_omitted(is_last=is_last)
+
     def feed(self, found: Sequence[tuple[TopicPartition, Sequence[Record]]]) -> None:
         """Give records to the workers of their partitions."""
         for where, records in found:

@@ -71,6 +71,7 @@ class GroupWorker:
         try:
             await through_outages(f"group {self._group} cannot work", self._work, self._stopping)
         finally:
+            self.partitions.report_omitted_lines(is_last=True)
             self.partitions.drained.set()
 
     def stop(self) -> None:
@@ -193,6 +194,7 @@ class GroupWorker:
         long_calls, loop = LongCalls(), asyncio.get_running_loop()
         while True:
             long_calls.check(self.partitions.running(), loop.time())
+            self.partitions.report_omitted_lines(is_last=False)
             await asyncio.sleep(LONG_CALLS_S)
 
     async def _find_ends_regularly(self) -> None:

@@ -214,9 +214,7 @@ class ActionWriter:
                 record = self._buffered.by_offset.get(offset) or await self.fetch(offset)
                 if not follows and not reason.exception:
                     # The caller has logged an exception.
-                    self._lines.write(
-                        logging.ERROR, "the record at %d is given up after %d attempts: %s", offset, tries.calls, reason
-                    )
+                    self._lines.given_up(offset, tries.calls, reason)
                 reason = reason._replace(attempts=tries.calls)
                 return await self._dead_letters.send_to_dead_letters(self._source, record, reason, self._topic_id)
 

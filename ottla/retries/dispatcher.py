@@ -78,7 +78,7 @@ class Dispatcher:
         """The source's id, known from `claim` on."""
         self._settings = settings
         self._health = settings.health or HandlerHealth(settings.retry)
-        self.lines = RecordLogLines(source, clock)
+        self.lines = RecordLogLines(source, clock, in_app=settings.process is not None)
         """Writes log lines about single records."""
         self._dead_letters = dead_letters
         self._positions = positions
@@ -270,6 +270,7 @@ class Dispatcher:
         try:
             await self._writer.run()
         finally:
+            self.lines.report_omitted(is_last=True)
             if self._calls is not None:
                 self._calls.leave()
             self._retry_log.close()

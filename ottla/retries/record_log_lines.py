@@ -13,8 +13,9 @@ EVERY_MS = 60_000
 class RecordLogLines:
     """Writes the first lines of each minute, then how many were left out."""
 
-    def __init__(self, about: object, clock: DueClock) -> None:
-        """about: the prefix of each line."""
+    def __init__(self, about: object, clock: DueClock, *, in_app: bool) -> None:
+        """about: the prefix of each line. in_app: this is not a node, whose clients must not fill its log."""
+        self._in_app = in_app
         self._about = about
         self._clock = clock
         self._began_ms = 0
@@ -22,11 +23,24 @@ class RecordLogLines:
 
     def write(self, level: int, text: str, *details: object) -> None:
         """Write a line, unless the limit is reached. text, details: as for `logging`."""
-        now_ms = self._clock.now_ms()
-        if now_ms - self._began_ms >= EVERY_MS:
-            if self._written > LINES_MAX:
-                log.warning("%s: %d more such lines were left out", self._about, self._written - LINES_MAX)
-            self._began_ms, self._written = now_ms, 0
+        self.report_omitted(is_last=False)
+        if not self._written:
+            self._began_ms = self._clock.now_ms()
         self._written += 1
         if self._written <= LINES_MAX:
             log.log(level, "%s: " + text, self._about, *details)
+
+    def given_up(self, offset: int, attempts: int, reason: object) -> None:
+        """Write that a record is given up. An app never leaves this line out."""
+        text = "the record at %d is given up after %d attempts: %s"
+        if self._in_app:
+            log.log(logging.ERROR, "%s: " + text, self._about, offset, attempts, reason)
+        else:
+            self.write(logging.ERROR, text, offset, attempts, reason)
+
+    def report_omitted(self, *, is_last: bool) -> None:
+        """Write how many lines were left out, if their minute is over. is_last: do not wait for that."""
+        if is_last or self._clock.now_ms() - self._began_ms >= EVERY_MS:
+            if self._written > LINES_MAX:
+                log.warning("%s: %d more such lines were left out", self._about, self._written - LINES_MAX)
+            self._written = 0

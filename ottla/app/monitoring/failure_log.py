@@ -16,8 +16,8 @@ LINES_MAX = 20
 class FailureLog:
     """Logs each failed attempt once, with the exception and with fields (`extra`), so that Sentry and others group it.
 
-    Within a minute at most 20 attempts are logged, during an outage only one. The next line says how many others there
-    were.
+    A record that is given up is always logged. Of the other attempts, at most 20 a minute are logged, during an outage
+    only one. The first line of the next minute, or `report_omitted`, says how many others there were.
     """
 
     def __init__(self, group: str, handler: str, clock: DueClock) -> None:
@@ -37,13 +37,13 @@ class FailureLog:
         if now_ms - self._began_ms >= MINUTE_MS:
             others = self._others
             self._began_ms, self._lines, self._others = now_ms, 0, 0
-        if self._lines >= (1 if is_outage else LINES_MAX):
-            self._others += 1
-            return
-        self._lines += 1
         if next_ms is None:
             level, then = logging.ERROR, "the record is given up"
+        elif self._lines >= (1 if is_outage else LINES_MAX):
+            self._others += 1
+            return
         else:
+            self._lines += 1
             level, then = logging.WARNING, f"the next one follows in {max(0, next_ms - now_ms) / 1000:g} s"
         if others:
             then += f"; {others} other attempts have failed since the last such line"
@@ -58,6 +58,12 @@ class FailureLog:
         # Formatters use this text. To format the exception itself may fail, or result in megabytes.
         line.exc_text = reason.trace.rstrip()
         log.handle(line)
+
+    def report_omitted(self, *, is_last: bool) -> None:
+        """Log how many attempts were omitted, if no line has done so in the next minute. is_last: do not wait."""
+        if self._others and (is_last or self._clock.now_ms() - self._began_ms >= 2 * MINUTE_MS):
+            log.warning("%s: %d other attempts have failed and were not logged", self._handler, self._others)
+            self._others = 0
 
     def _fields(self, message: Message, next_ms: int | None) -> dict[str, object]:
         return {

@@ -5,12 +5,14 @@ import logging
 
 import pytest
 
-from ottla import App, Exponential, Message, Retry
+from ottla import App, DeadLetter, Exponential, Message, Retry, RetryLater
 from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
 from ottla.retries.ports import NewRecord
+from ottla.retries.record_log_lines import RecordLogLines
 from ottla.testing import TestApp
+from ottla.testing.memory_cluster import StillClock
 from ottla.v1 import common_pb2
 from tests.ottla.app.harness import Harness, Process
 
@@ -68,6 +70,54 @@ def test_an_outage_is_one_line_a_minute(caplog: pytest.LogCaptureFixture) -> Non
         assert attempts > 100
     assert 9 <= len(failures(caplog)) <= 11
     assert "other attempts have failed since the last such line" in failures(caplog)[-1].getMessage()
+
+
+def test_each_dead_letter_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    app = App("billing")
+
+    @app.listen("orders")
+    async def charge(message: Message) -> None:
+        raise RetryLater("1s") if message.attempt == 1 else DeadLetter("no")
+
+    with TestApp(app) as test:
+        test.send("orders", [(f"customer {number}", 1) for number in range(100)])
+        test.settle()
+    assert sorted(each.__dict__["offset"] for each in failures(caplog) if each.levelname == "ERROR") == list(range(100))
+
+
+@pytest.mark.parametrize("stops", [False, True])
+def test_omitted_attempts_are_counted_without_a_later_failure(caplog: pytest.LogCaptureFixture, stops: bool) -> None:
+    line = "30 other attempts have failed and were not logged"
+
+    async def work() -> None:
+        harness, app = Harness(1), App("billing")
+        for number in range(50):
+            harness.partition("orders", 0).append(NewRecord(b"%d" % number, b"", ()), 0)
+
+        @app.listen("orders")
+        async def charge(message: Message) -> None:
+            if message.attempt == 1:
+                raise RetryLater("1s")
+
+        await app.serve(Process(harness))
+        await asyncio.sleep(30 if stops else 150)
+        assert (line in caplog.text) != stops
+        await app.stop()
+
+    simulate(work())
+    assert (len(failures(caplog)), caplog.text.count(line)) == (20, 1)
+
+
+@pytest.mark.parametrize("in_app", [False, True])
+def test_only_a_node_omits_records_given_up_without_an_exception(
+    caplog: pytest.LogCaptureFixture, in_app: bool
+) -> None:
+    lines = RecordLogLines("orders-0", StillClock(), in_app=in_app)
+    for offset in range(50):
+        lines.given_up(offset, 1, "by hand")
+    lines.report_omitted(is_last=True)
+    assert caplog.text.count("is given up") == (50 if in_app else 20)
+    assert ("30 more such lines" in caplog.text) != in_app
 
 
 def test_a_handler_that_runs_for_more_than_five_minutes_is_reported_once(caplog: pytest.LogCaptureFixture) -> None:
