@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from time import perf_counter_ns
 
 from ottla.app.batch_handler import BatchHandler, Untried, WholeBatchError
+from ottla.app.cancellation import clear_cancellation
 from ottla.app.message import Message
 from ottla.app.route import Route, as_message, read
 from ottla.app.task_executor import TaskExecutor
@@ -115,6 +116,7 @@ class BatchExecutor(TaskExecutor):
             with tracing.processing(dispatcher.source.group, messages) as failed:
                 errors = await self._handler.call(messages, self._route.wrap)
                 failed += [_original(each) for each in errors if each is not None]
+            await clear_cancellation()
         except BaseException:
             self._route.cancelled(dispatcher, messages)
             raise

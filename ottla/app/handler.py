@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ottla.app.acknowledgment import Acknowledgment
+from ottla.app.cancellation import clear_cancellation
 from ottla.app.errors import AppError
 from ottla.app.function import Function
 from ottla.app.lifecycle.lease import current_lease
@@ -59,6 +60,7 @@ class Handler:
         acknowledgment = given[self._acknowledgment] = Acknowledgment()
         result = await self._function.call(given, {Message: message}, lambda _: acknowledgment.ack())
         if not acknowledgment.is_settled:
+            await clear_cancellation()
             when_unsettled(message)
         with current_lease().waiting_for_acknowledgment():
             error = await acknowledgment.settled()

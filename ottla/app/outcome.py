@@ -3,10 +3,10 @@
 import asyncio
 from collections.abc import Iterator
 
+from ottla.app.cancellation import must_end
 from ottla.app.errors import DeadLetter, Drop, RetryLater
 from ottla.app.user_trace import user_trace
 from ottla.clock import IS_SIMULATED
-from ottla.concurrency import cancelled_by_us
 from ottla.payloads.errors import PayloadError
 from ottla.retries.core.dead_letter_records import MESSAGE_MAX, TRACE_MAX, FailureReason
 from ottla.retries.core.policy import Failure, Retry
@@ -21,7 +21,7 @@ def is_shutdown(error: BaseException) -> bool:
         case KeyboardInterrupt():
             return True
         case asyncio.CancelledError():
-            return cancelled_by_us()
+            return must_end()
         case GeneratorExit():
             return _is_closed()
     return False
@@ -88,7 +88,7 @@ def _message(error: BaseException) -> str:
     except BaseException as failed:  # noqa: BLE001 - `__str__` is user code
         return f"its __str__ raised {type(failed).__name__}"
     if not text and isinstance(error, asyncio.CancelledError):
-        return "something that the handler waited for was cancelled"
+        return "the handler, or something that it waited for, was cancelled"
     return _printable(text)
 
 

@@ -9,6 +9,7 @@ from collections.abc import Coroutine
 from contextvars import Context, copy_context
 from typing import Any, Protocol
 
+from ottla.app.cancellation import Cancellation, clear_cancellation
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.dispatcher import Dispatcher
 
@@ -42,7 +43,8 @@ class RecordExecutor:
         self._dispatcher = dispatcher
         self._caller = caller
         self._most = most
-        self._context = copy_context()
+        self._cancellation = Cancellation()
+        self._context = self._cancellation.context()
         self._tasks: set[asyncio.Task[None]] = set()
         self._idle: list[asyncio.Event] = []
         self._looks, self._looked_s = False, 0.0
@@ -73,7 +75,7 @@ class RecordExecutor:
         if self._tasks:
             _, late = await asyncio.wait(self._tasks, timeout=max_wait_s)
             for task in late:
-                task.cancel()
+                self._cancellation.cancel(task)
             if late:
                 await asyncio.wait(late, timeout=CANCEL_S)
 
@@ -116,6 +118,7 @@ class RecordExecutor:
                 loop.call_soon(self.wake)
             await call(dispatcher, run)
             if task.cancelling() or self._has_changed_context():
+                await clear_cancellation()
                 return
             if self._looks and loop.time() - self._looked_s > HELD_S:
                 # The event loop has not run since then, or `wake` would have been called.

@@ -3,6 +3,7 @@
 import asyncio
 from abc import ABC, abstractmethod
 
+from ottla.app.cancellation import Cancellation
 from ottla.app.record_executor import CANCEL_S, outcome
 
 
@@ -18,7 +19,8 @@ class TaskExecutor(ABC):
         """The number of running calls."""
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """Completes with an exception if this executor fails because of an internal error."""
-        self._task = asyncio.get_running_loop().create_task(self.work())
+        self._cancellation = Cancellation()
+        self._task = asyncio.get_running_loop().create_task(self.work(), context=self._cancellation.context())
         self._task.add_done_callback(self._ended)
 
     @abstractmethod
@@ -35,7 +37,7 @@ class TaskExecutor(ABC):
         self.woken.set()
         await asyncio.wait([self._task], timeout=max_wait_s if self.busy else 0)
         if not self._task.done():
-            self._task.cancel()
+            self._cancellation.cancel(self._task)
             await asyncio.wait([self._task], timeout=CANCEL_S)
 
     def _ended(self, task: asyncio.Task[None]) -> None:

@@ -3,6 +3,7 @@
 import logging
 from datetime import UTC, datetime, timedelta
 
+from ottla.app.cancellation import clear_cancellation
 from ottla.app.ports import ClusterPort
 from ottla.app.route import Route, read
 from ottla.app.schedules.schedule import Schedule
@@ -77,6 +78,7 @@ class ScheduleExecutor(TaskExecutor):
             self._dispatcher.succeeded(call.offset)
         else:
             await self._route.call(self._dispatcher, call)
+            await clear_cancellation()
 
     async def _await_next(self) -> None:
         """Append the next run if it is due. If not, wait for that or for another event."""
