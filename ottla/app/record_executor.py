@@ -63,7 +63,9 @@ class RecordExecutor:
         self._looks = False
         if self._idle:
             self._idle.pop().set()
-        elif len(self._tasks) < self._most + self._dispatcher.unacknowledged and not self._closed:
+        elif len(self._tasks) < self._most + self._dispatcher.unacknowledged and not (
+            self._closed or self._cancellation.is_requested
+        ):
             self._start(self._work())
 
     async def drain(self, max_wait_s: float) -> None:

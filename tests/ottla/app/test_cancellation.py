@@ -7,6 +7,7 @@ import pytest
 from ottla import Ack, Acknowledgment, App, Retry
 from ottla.lab.loop import simulate
 from ottla.retries.ports import NewRecord
+from ottla.testing import TestApp
 from tests.ottla.app.harness import Harness, Process
 
 RETRY = Retry(attempts=2, outage_timeout="0s")
@@ -18,14 +19,13 @@ def cancel_own_task() -> None:
     task.cancel()
 
 
-async def serve(app: App) -> Harness:
+async def serve(app: App) -> None:
     """Run the app for 90 seconds, with one record."""
     harness = Harness(1)
     harness.partition("orders", 0).append(NewRecord(b"ann", b"", ()), 0)
     await app.serve(Process(harness))
     await asyncio.sleep(90)
     await app.stop()
-    return harness
 
 
 @pytest.mark.parametrize("kind", ["record", "batch", "schedule"])
@@ -45,9 +45,11 @@ def test_a_handler_that_cancels_its_task_fails_one_attempt(
 
     if kind == "schedule":
         app.every("1m", retry=RETRY)(charge)
+        with TestApp(app) as test:
+            test.advance("90s")
     else:
         app.listen("orders", retry=RETRY, batch=10 if kind == "batch" else 0)(charge)
-    simulate(serve(app))
+        simulate(serve(app))
     assert calls == (2 if waits else 1)
     levels = [each.levelname for each in caplog.records if each.levelname in ("WARNING", "ERROR")]
     assert levels == (["WARNING", "ERROR"] if waits else [])
