@@ -12,7 +12,6 @@ from ottla.app.lifecycle.time_limit import limited
 from ottla.app.options import is_generator
 from ottla.app.parameters import parameters
 
-
 WhenDropped = Callable[[Drop], None]
 
 

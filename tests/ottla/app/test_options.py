@@ -19,6 +19,10 @@ async def async_generator() -> AsyncIterator[int]:
     yield 1
 
 
+def hides_async_generator() -> object:
+    return async_generator()
+
+
 async def refuses(_message: Message) -> bool:
     return False
 
@@ -104,9 +108,9 @@ def test_a_generator_is_refused_as_a_handler(function: Callable[[], object]) -> 
 @pytest.mark.parametrize(
     ("function", "options"),
     [
-        (lambda: (each for each in ()), {}),
-        (lambda: [async_generator()][0], {}),
-        (lambda: None, {"filter": lambda message: Refuses()(message)}),
+        (lambda: (each for each in "ab"), {}),
+        (hides_async_generator, {}),
+        (lambda: None, {"filter": lambda message: message.value and refuses(message)}),
     ],
     ids=["generator", "async generator", "filter"],
 )
