@@ -1,6 +1,5 @@
 """Keeps the database's copy of a dead-letter topic up to date."""
 
-import asyncio
 import logging
 from collections.abc import Sequence
 
@@ -8,10 +7,9 @@ from ottla.client.consumer import FOREVER_S, Consumer
 from ottla.client.records import ConsumerRecord
 from ottla.database.database import Database
 from ottla.database.dead_letters import DeadLetterTable
-from ottla.database.outage import AWAY
+from ottla.database.outage import repeat_until_cancelled
 from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import DeadLetterDecision, DeadLetterRecord, read
-from ottla.retries.outage import Outage
 
 log = logging.getLogger("ottla")
 
@@ -29,14 +27,9 @@ class Copier:
         self._bootstrap = bootstrap
 
     async def run(self) -> None:
-        """Copy until cancelled. Retries during an outage of the database or the cluster."""
-        outage = Outage(f"the dead letters in {self._topic} cannot be copied to {self._database}")
-        while True:
-            try:
-                await self._copy()
-            except AWAY as error:
-                now_s = asyncio.get_running_loop().time()
-                await asyncio.sleep(outage.failed(error, now_s))
+        """Copy until cancelled. Logs every error, and tries again."""
+        what = f"the dead letters in {self._topic} cannot be copied to {self._database}"
+        await repeat_until_cancelled(what, self._copy)
 
     async def _copy(self) -> None:
         position = await self._dead_letters.position(self._group)

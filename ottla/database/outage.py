@@ -1,9 +1,37 @@
-"""The errors of an outage."""
+"""Keeps background work running through outages of a database or a cluster."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
 
 import grpc
 from sqlalchemy.exc import SQLAlchemyError
 
+from ottla.concurrency import cancelled_by_us
 from ottla.errors import OttlaError
+from ottla.retries.outage import SAID_EVERY_S, Outage
+
+log = logging.getLogger("ottla")
 
 AWAY = (SQLAlchemyError, OSError, OttlaError, grpc.RpcError)
-"""The errors that an outage of a database or a cluster raises."""
+"""The usual errors of an outage of a database or a cluster. Drivers may raise others."""
+
+
+async def repeat_until_cancelled(what: str, work: Callable[[], Awaitable[None]]) -> None:
+    """Repeat some work, after any error with a delay. what: what is impossible after an error, for the log.
+
+    The type of an error does not tell an outage from a bug, because SQLAlchemy does not wrap all errors of its drivers.
+    So no error ends the work, and an unusual one is logged with its traceback.
+    """
+    loop, outage, traced_s = asyncio.get_running_loop(), Outage(what), float("-inf")
+    while True:
+        try:
+            await work()
+        except (Exception, asyncio.CancelledError) as error:
+            if cancelled_by_us():
+                # The cleanup of the work may have replaced the cancellation with an error.
+                raise asyncio.CancelledError from error
+            if not isinstance(error, AWAY) and loop.time() - traced_s >= SAID_EVERY_S:
+                traced_s = loop.time()
+                log.exception("%s because of an unexpected error", what)
+            await asyncio.sleep(outage.failed(error, loop.time()))

@@ -1,9 +1,10 @@
 """Transactional outbox: records are written in a database transaction, and sent once it is committed."""
 
 import asyncio
+import logging
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
@@ -25,6 +26,8 @@ from ottla.retries.core.message_id import OUTBOX_ID
 
 if TYPE_CHECKING:
     from ottla.database.relay import Relay
+
+log = logging.getLogger("ottla")
 
 
 class Outbox:
@@ -81,7 +84,10 @@ class Outbox:
             session.add(_Row(**row))
 
     async def run(self) -> None:
-        """Send committed records until cancelled. If several processes run this, one sends and the others stand by."""
+        """Send committed records until cancelled. If several processes run this, one sends and the others stand by.
+
+        No error ends it: it logs the error and tries again.
+        """
         await self._relay().run()
 
     @asynccontextmanager
@@ -89,11 +95,11 @@ class Outbox:
         """Run `run` during a block: `async with outbox.running():`, or `ottla.App("billing",
         lifespan=outbox.running)`.
         """
-        from ottla.database.outage import AWAY
-
-        # Handlers that start in the block need the tables. During an outage of the database, `run` logs it.
-        with suppress(*AWAY):
+        try:
+            # Handlers that start in the block need the tables.
             await self._database.create_tables()
+        except Exception as error:  # noqa: BLE001 - a driver may raise anything in an outage, and `run` tries again
+            log.warning("the tables in %s cannot be created yet: %r", self._database, error)
         task = asyncio.get_running_loop().create_task(self.run())
         try:
             yield

@@ -8,10 +8,9 @@ from ottla.client.producer import Producer
 from ottla.concurrency import run_until_first_ends
 from ottla.database import lease
 from ottla.database.database import Database
-from ottla.database.outage import AWAY
+from ottla.database.outage import AWAY, repeat_until_cancelled
 from ottla.database.shipment import ClosedTopics, Shipment
 from ottla.database.waiting import is_empty, next_rows, settle
-from ottla.retries.outage import Outage
 
 BATCH_SIZE = 1024 * 1024
 """Large enough for all rows that are sent at once, with the batch's overhead."""
@@ -35,16 +34,10 @@ class Relay:
         self._lease = lease.Lease("outbox")
 
     async def run(self) -> None:
-        """Send records until cancelled. Retries during an outage of the database or the cluster."""
-        outage = Outage(f"the outbox in {self._database} cannot be sent")
+        """Send records until cancelled. Logs every error, and tries again."""
         running[self] = asyncio.get_running_loop()
         try:
-            while True:
-                try:
-                    await self._turn()
-                except AWAY as error:
-                    now_s = asyncio.get_running_loop().time()
-                    await asyncio.sleep(outage.failed(error, now_s))
+            await repeat_until_cancelled(f"the outbox in {self._database} cannot be sent", self._turn)
         finally:
             del running[self]
 
