@@ -1,6 +1,7 @@
 """Request-reply over topics, with the headers of Spring's ReplyingKafkaTemplate."""
 
 import asyncio
+import logging
 import uuid
 from typing import Any
 
@@ -10,6 +11,8 @@ from ottla.app.value_publisher import CORRELATION, REPLY_PARTITION, REPLY_TOPIC,
 from ottla.payloads.decoding import Decoder
 from ottla.retries import topic_names
 from ottla.retries.outage import through_outages
+
+log = logging.getLogger("ottla")
 
 FIRST_PARTITION = bytes(4)
 
@@ -31,7 +34,7 @@ class RequestReply:
     async def ask(self, topic: str, value: Any, key: bytes | str | None, answer: Decoder, timeout_s: float) -> Any:
         """Send a request and return the decoded reply. Raises NoReplyError, or PayloadError for an invalid reply."""
         async with self._beginning:
-            if self._reading is None:
+            if self._reading is None or self._reading.done():
                 await self._open_reply_topic()
         number = uuid.uuid4().bytes
         found = self._open[number] = asyncio.get_running_loop().create_future()
@@ -58,6 +61,17 @@ class RequestReply:
         self._next = await self._cluster.logs.end(self._topic, 0)
         work = through_outages(f"replies in {self._topic} cannot be read", self._read)
         self._reading = asyncio.get_running_loop().create_task(work)
+        self._reading.add_done_callback(self._fail_open_requests)
+
+    def _fail_open_requests(self, reading: "asyncio.Task[None]") -> None:
+        """Raise the reader's error in the requests that wait. The next request starts a new reader."""
+        error = None if reading.cancelled() else reading.exception()
+        if error is None:
+            return
+        log.error("replies in %s cannot be read: %r", self._topic, error)
+        for waiting in self._open.values():
+            if not waiting.done():
+                waiting.set_exception(error)
 
     async def _read(self) -> None:
         tail = self._cluster.logs.follow(self._topic, 0, self._next)

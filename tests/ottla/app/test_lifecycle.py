@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, NoReturn
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -301,3 +302,22 @@ def test_health_follows_the_app(monkeypatch: pytest.MonkeyPatch) -> None:
         await app.stop()
 
     asyncio.run(work())
+
+
+def test_a_request_gets_the_error_that_ends_the_reader_of_replies(monkeypatch: pytest.MonkeyPatch) -> None:
+    app, cluster = App("billing"), MemoryCluster()
+
+    @app.listen("questions")
+    async def answer() -> str:
+        return "yes"
+
+    async def work() -> None:
+        serving = await app.serve(cluster)
+        with monkeypatch.context() as patch:
+            patch.setattr(serving.questions, "_read", AsyncMock(side_effect=RuntimeError("a bug")))
+            with pytest.raises(RuntimeError, match="a bug"):
+                await app.request("questions", "?")
+        assert await app.request("questions", "?") == b"yes"
+        await app.stop()
+
+    simulate(work())
