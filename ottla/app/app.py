@@ -15,7 +15,7 @@ from ottla.app.errors import AppError
 from ottla.app.function import Function
 from ottla.app.handler import Handler
 from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S, BlockedLoop
-from ottla.app.lifecycle.health import Health
+from ottla.app.lifecycle.health import FAILED, Health
 from ottla.app.lifecycle.interrupted_program import InterruptedProgram
 from ottla.app.lifecycle.process_end import OwnProcess
 from ottla.app.message import Message
@@ -106,6 +106,7 @@ class App:
         check_app(auto_offset_reset, self._drain_s, middleware, lifespan)
         check_type("App(max_buffer_bytes)", max_buffer_bytes, int, "a whole number of bytes")
         self._serving: AppRunner | None = None
+        self._has_failed = False
         self._blocked_loop: BlockedLoop | None = None
         self._program: InterruptedProgram | None = None
 
@@ -320,10 +321,12 @@ class App:
             *(self._drain_s, self._max_buffer_bytes),
         )
         tracing.start()
-        self._serving = AppRunner(plan, cluster, process)
         try:
+            self._serving = AppRunner(plan, cluster, process)
+            self._has_failed = False
             await self._serving.start()
-        except BaseException:
+        except BaseException as error:
+            self._note_end(error)
             self._serving = None
             raise
         return self._serving
@@ -333,18 +336,25 @@ class App:
         serving = self._running()
         try:
             await serving.stop()
+        except BaseException as error:
+            self._note_end(error)
+            raise
         finally:
             self._serving = None
             if self._blocked_loop is not None:
                 self._blocked_loop.stop()
 
+    def _note_end(self, error: BaseException) -> None:
+        self._has_failed = not isinstance(error, asyncio.CancelledError)
+
     def health(self) -> Health:
         """Return whether the app works, for a health check. Other threads may call it."""
         if self._blocked_loop is not None and self._blocked_loop.blocked_s > BLOCKED_MAX_S:
             return Health(live=False, ready=False, reason="a handler blocks the event loop")
-        if self._serving is None:
-            return Health(live=True, ready=False, reason="it is not running")
-        return self._serving.health
+        serving = self._serving
+        if serving is not None:
+            return serving.health
+        return FAILED if self._has_failed else Health(live=True, ready=False, reason="it is not running")
 
     def report(self) -> AppReport:
         """Return health and metrics as data. Other threads may call it."""

@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from typing import NamedTuple, Protocol
 
 from ottla.app.errors import AppError
-from ottla.app.lifecycle.health import Health
+from ottla.app.lifecycle.health import FAILED, Health
 from ottla.app.lifecycle.process_end import OwnProcess
 from ottla.app.monitoring.metrics import HandlerCounts, PartitionLag
 from ottla.app.partition_workers import Drain
@@ -208,8 +208,8 @@ class AppRunner:
         """Whether the app works."""
         if self._work is None:
             return Health(live=True, ready=False, reason="it is starting")
-        if self._work.done() and not self.is_stopping:
-            return Health(live=False, ready=False, reason="it has stopped because of an error")
+        if self._work.done() and (not self.is_stopping or self._work.cancelled() or self._work.exception()):
+            return FAILED
         if self.is_stopping:
             return Health(live=True, ready=False, reason="it is stopping")
         reasons = [each.trouble for each in self.workers if each.trouble]

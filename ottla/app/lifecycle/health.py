@@ -12,3 +12,6 @@ class Health(NamedTuple):
     live: bool
     ready: bool
     reason: str = ""
+
+
+FAILED = Health(live=False, ready=False, reason="it has stopped because of an error")

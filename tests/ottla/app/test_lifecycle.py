@@ -321,3 +321,38 @@ def test_a_request_gets_the_error_that_ends_the_reader_of_replies(monkeypatch: p
         await app.stop()
 
     simulate(work())
+
+
+def test_an_app_is_not_live_from_its_error_until_its_next_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(app_module, "SdkCluster", BrokenCluster)
+    live_in_cleanup: list[bool] = []
+
+    @asynccontextmanager
+    async def pool() -> AsyncIterator[None]:
+        yield
+        live_in_cleanup.append(app.health().live)
+
+    app = listening(lifespan=pool)
+
+    async def serve() -> None:
+        async with app:
+            await asyncio.sleep(LIMIT_S)
+
+    async def program() -> None:
+        with pytest.raises(RuntimeError, match="a bug"):
+            await serve()
+        assert app.health() == (False, False, "it has stopped because of an error")
+        await app.serve(MemoryCluster())
+        await app.stop()
+        assert app.health() == (True, False, "it is not running")
+
+    simulate(program())
+    assert live_in_cleanup == [False, True]
+
+
+def test_an_app_that_cannot_start_is_not_live(monkeypatch: pytest.MonkeyPatch) -> None:
+    app, cluster = listening(), MemoryCluster()
+    monkeypatch.setattr(cluster, "open", AsyncMock(side_effect=RuntimeError("a bug")))
+    with pytest.raises(RuntimeError, match="a bug"):
+        simulate(app.serve(cluster))
+    assert not app.health().live
