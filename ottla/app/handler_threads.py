@@ -45,9 +45,12 @@ class _HandlerThreads:
         """Whether a thread is about to look for calls."""
         self._is_reporting = False
         """Whether the loop is about to look for results."""
+        self.unfinished = 0
+        """The number of calls without a result, including cancelled ones. Only the loop uses it."""
 
     def add(self, call: _Call) -> None:
         """Have a thread make the call."""
+        self.unfinished += 1
         self._calls.append(call)
         if not self._is_starting:
             # A thread that started now would take the interpreter from the tasks that are about to add their calls.
@@ -85,9 +88,8 @@ class _HandlerThreads:
             if self._calls:
                 # This call may take long.
                 self._start_another()
-            if call.ended.cancelled():
-                continue
-            self._results.append((call, *call.context.run(_result, call)))
+            result, error = (None, None) if call.ended.cancelled() else call.context.run(_result, call)
+            self._results.append((call, result, error))
             loop = call.ended.get_loop()
             if not self._is_reporting and not loop.is_closed():
                 self._is_reporting = True
@@ -97,11 +99,18 @@ class _HandlerThreads:
         self._is_reporting = False
         while self._results:
             call, result, error = self._results.popleft()
+            self.unfinished -= 1
             if not call.ended.done():
                 call.ended.set_result((result, error))
 
 
 _threads: WeakKeyDictionary[asyncio.AbstractEventLoop, _HandlerThreads] = WeakKeyDictionary()
+
+
+def has_running_threads() -> bool:
+    """Return whether a plain function of this event loop is running, even if its caller was cancelled."""
+    threads = _threads.get(asyncio.get_running_loop())
+    return threads is not None and threads.unfinished > 0
 
 
 async def run_in_handler_thread(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:

@@ -98,8 +98,8 @@ class PartitionWorkers:
         """Set after the first assignment, even if it is empty."""
         self.drained = asyncio.Event()
         """Set after `stop`, when no handler is running except late ones."""
-        self.is_late = False
-        """Whether a handler has not finished in time, so that a thread may still be running."""
+        self._late: list[PartitionLease] = []
+        """The leases that have ended before their handlers."""
 
     def set_member(self, member: ConsumerPort) -> None:
         """Work for a new member of the group."""
@@ -107,7 +107,25 @@ class PartitionWorkers:
 
     def stop(self) -> None:
         """Note that the app stops: late handlers may then end the process."""
+        if not self._stopping:
+            self._forget_ended_handlers()
         self._stopping = True
+
+    @property
+    def is_late(self) -> bool:
+        """After `stop`: whether a handler has not finished in time, and had not ended before `stop`."""
+        return bool(self._late)
+
+    def _forget_ended_handlers(self) -> None:
+        self._late = [each for each in self._late if each.running]
+
+    def _end_lease(self, lease: PartitionLease, why: str) -> bool:
+        """End a lease. Returns whether one of its handlers has not finished."""
+        is_late = lease.end(why)
+        if is_late:
+            self._forget_ended_handlers()
+            self._late.append(lease)
+        return is_late
 
     @property
     def all(self) -> dict[TopicPartition, OwnedPartition]:
@@ -192,8 +210,8 @@ class PartitionWorkers:
         try:
             await owned.worker.leave()
             returning.cancel()
-            is_late = owned.lease.end(f"it took longer than drain_timeout, which is {self._drain.limit_s:g} s")
-            self.is_late |= is_late
+            why = f"it took longer than drain_timeout, which is {self._drain.limit_s:g} s"
+            is_late = self._end_lease(owned.lease, why)
             if self._stopping:
                 if not self.owned and all(each.lease.has_ended for each in self._draining.values()):
                     self.drained.set()
@@ -212,7 +230,7 @@ class PartitionWorkers:
         lost = [(where, owned) for where, owned in self.all.items() if where in partitions]
         self.paused.difference_update(partitions)
         for _, owned in lost:
-            self.is_late |= owned.lease.end("the worker has lost the partition")
+            self._end_lease(owned.lease, "the worker has lost the partition")
         await asyncio.gather(*(owned.worker.leave(0) for _, owned in lost))
         for where, owned in lost:
             await self._close(where, owned)

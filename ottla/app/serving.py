@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from typing import NamedTuple, Protocol
 
 from ottla.app.errors import AppError
+from ottla.app.handler_threads import has_running_threads
 from ottla.app.lifecycle.health import FAILED, Health
 from ottla.app.lifecycle.process_end import OwnProcess
 from ottla.app.monitoring.metrics import HandlerCounts, PartitionLag
@@ -155,12 +156,13 @@ class AppRunner:
     async def stop(self) -> None:
         """Let running handlers finish, and commit. Raises the error that stopped the app, if any."""
         self.is_stopping = True
-        for each in self.workers:
-            each.stop()
+        if not self._task.done():
+            for each in self.workers:
+                each.stop()
         drained = asyncio.get_running_loop().create_task(self._drained())
         await asyncio.wait((self._task, drained), return_when=asyncio.FIRST_COMPLETED)
         drained.cancel()
-        is_late = any(each.partitions.is_late for each in self.workers)
+        is_late = any(each.partitions.is_late for each in self.workers) or has_running_threads()
         if is_late and self._process is not None:
             # Other workers get the partitions of late handlers only after this process has ended.
             await self._leave_lifespan()

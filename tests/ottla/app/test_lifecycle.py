@@ -13,6 +13,7 @@ import pytest
 
 from ottla import Ack, Acknowledgment, App, Message
 from ottla.app import app as app_module
+from ottla.app.handler_threads import has_running_threads
 from ottla.app.lifecycle.blocked_loop import BlockedLoop
 from ottla.app.lifecycle.lease import LostPartitionError
 from ottla.app.lifecycle.process_end import OwnProcess
@@ -224,6 +225,61 @@ def test_a_process_ends_before_it_gives_up_the_partition_of_a_thread() -> None:
             release.set()
 
     asyncio.run(work())
+
+
+class RaisingProcess(OwnProcess):
+    """Raises EndedError instead of ending."""
+
+    def end(self) -> NoReturn:
+        raise EndedError
+
+
+def test_a_handler_that_was_late_long_ago_does_not_end_the_process(caplog: pytest.LogCaptureFixture) -> None:
+    async def handle() -> None:
+        await asyncio.sleep(100)
+
+    async def work() -> None:
+        harness, apps = orders(1, partitions=2), [App("billing", drain_timeout="1s") for _ in range(2)]
+        for app in apps:
+            app.listen("orders")(handle)
+            await app.serve(Process(harness), process=RaisingProcess())
+            await asyncio.sleep(10)
+        assert "its effect may happen twice" in caplog.text
+        await asyncio.sleep(200)
+        for app in apps:
+            await app.stop()
+
+    simulate(work())
+
+
+@pytest.mark.parametrize("still_runs", [False, True])
+def test_the_thread_of_a_lost_partition_ends_the_process_only_while_it_runs(still_runs: bool) -> None:
+    app, cluster, began, release = App("billing"), MemoryCluster(), threading.Event(), threading.Event()
+
+    @app.listen("orders")
+    def handle() -> None:
+        began.set()
+        release.wait(LIMIT_S)
+
+    async def work() -> None:
+        serving = await app.serve(cluster, process=RaisingProcess())
+        await cluster.publish("orders", NewRecord(None, b"", ()))
+        await asyncio.to_thread(began.wait, LIMIT_S)
+        await serving.workers[0].partitions.on_lost([TopicPartition("orders", 0)])
+        if still_runs:
+            with pytest.raises(EndedError):
+                await app.stop()
+            return
+        release.set()
+        async with asyncio.timeout(LIMIT_S):
+            while has_running_threads():
+                await asyncio.sleep(0.01)
+        await app.stop()
+
+    try:
+        asyncio.run(work())
+    finally:
+        release.set()
 
 
 def test_a_handler_has_a_time_limit(caplog: pytest.LogCaptureFixture) -> None:
