@@ -28,7 +28,7 @@ from ottla.app.route import Middleware
 from ottla.app.schedules.schedule import Cron, Interval, Schedule
 from ottla.app.schedules.scheduled_function import scheduled
 from ottla.app.sdk import SdkCluster
-from ottla.app.serving import AppDefinition, AppRunner, BackgroundWork, Lifespan
+from ottla.app.serving import AppDefinition, AppRunner, BackgroundWork, Lifespan, check_has_handlers
 from ottla.app.subscriptions import (
     Filter,
     HandlerSettings,
@@ -204,6 +204,10 @@ class App:
             return function
 
         return add
+
+    def check(self) -> None:
+        """Raise AppError if the app has no handler, without starting it."""
+        check_has_handlers(self._subscriptions)
 
     def redirect(self, bootstrap: str, middleware: Middleware) -> None:
         """Use a test's cluster from the next start on, and run its middleware around the app's own."""

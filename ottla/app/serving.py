@@ -51,6 +51,12 @@ class AppDefinition(NamedTuple):
     max_buffer_bytes: int
 
 
+def check_has_handlers(subscriptions: Sequence[HandlerSubscription]) -> None:
+    """Raise AppError for an app without handlers."""
+    if not subscriptions:
+        raise AppError("this app has no handler: define one with @app.listen('orders') or @app.every('5m')")
+
+
 class AppRunner:
     """Runs the app's workers between `start` and `stop`."""
 
@@ -58,8 +64,7 @@ class AppRunner:
         """process: ends if handlers cannot be stopped; None if it must live on. Raises AppError for an
         app without handlers.
         """
-        if not plan.subscriptions:
-            raise AppError("this app has no handler: define one with @app.listen('orders') or @app.every('5m')")
+        check_has_handlers(plan.subscriptions)
         self._group = plan.group
         self._cluster = cluster
         self._beside = plan.beside

@@ -46,7 +46,7 @@ def run(
     Examples: ottla run billing:app; ottla run billing:app --workers 4 --http 127.0.0.1:8081
 
     --bootstrap does not override an address that the app sets itself. A process that dies is replaced, as is one whose
-    event loop has been blocked for five minutes. Exit code 2: the app is not defined correctly.
+    event loop has been blocked for five minutes. Exit code 2: the first process cannot load the app.
     """
     # Apps without an address of their own read this variable, also in child processes.
     os.environ["OTTLA_BOOTSTRAP"] = bootstrap

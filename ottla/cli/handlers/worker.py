@@ -30,7 +30,7 @@ class ExitCode(IntEnum):
     FAILED = 1
     """A failure that a restart may fix."""
     UNSERVABLE = 2
-    """The app is not defined correctly."""
+    """The app cannot be loaded, or has no handler."""
 
 
 class ParentProcess:
@@ -67,6 +67,11 @@ def serve(target: str, starter: ParentProcess | None = None) -> ExitCode:
     except Exception as error:  # noqa: BLE001 - the app's module may raise anything
         print(user_trace(error), end="", file=sys.stderr)
         return ExitCode.UNSERVABLE
+    try:
+        app.check()
+    except AppError as error:
+        typer.echo(f"ottla: {error}", err=True)
+        return ExitCode.UNSERVABLE
     # This has no effect if the app's module has configured logging itself.
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)-7s %(name)s: %(message)s")
     if starter is not None:
@@ -75,18 +80,18 @@ def serve(target: str, starter: ParentProcess | None = None) -> ExitCode:
     try:
         app.run()
     except Exception as error:  # noqa: BLE001 - as above
-        return _told(error)
+        _print(error)
+        return ExitCode.FAILED
     return ExitCode.WELL
 
 
-def _told(error: Exception) -> ExitCode:
+def _print(error: Exception) -> None:
     while isinstance(error, ExceptionGroup):
         error = error.exceptions[0]
-    if not isinstance(error, OttlaError):
+    if isinstance(error, OttlaError):
+        typer.echo(f"ottla: {error}", err=True)
+    else:
         print(user_trace(error), end="", file=sys.stderr)
-        return ExitCode.FAILED
-    typer.echo(f"ottla: {error}", err=True)
-    return ExitCode.UNSERVABLE if isinstance(error, AppError) else ExitCode.FAILED
 
 
 if __name__ == "__main__":

@@ -129,7 +129,7 @@ class WorkerPool:
         """What processes had done that have ended."""
 
     async def run(self) -> ExitCode:
-        """Run until stopped, or until a process reports that the app is not defined correctly."""
+        """Run until stopped, or until the app cannot be loaded and no process has loaded it before."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._keep_one())
             await self._loaded.wait()
@@ -172,7 +172,8 @@ class WorkerPool:
             code = await self._one()
             if self._stopping.is_set():
                 return
-            if code == ExitCode.UNSERVABLE:
+            # Once the app has loaded, the cause may be temporary: a database that the module needs, or a handler.
+            if code == ExitCode.UNSERVABLE and not self._loaded.is_set():
                 self._ended = ExitCode.UNSERVABLE
                 self.stop()
                 return

@@ -1,0 +1,75 @@
+"""`ottla run` replaces processes that end or hang. The apps here never reach a cluster."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from ottla.cli.handlers.worker import ExitCode
+from ottla.cli.handlers.worker_pool import WorkerPool
+from tests.timeouts import LIMIT_S
+
+APP = """
+import ctypes, os, pathlib, sys
+import ottla
+
+with open("starts", "a") as file:
+    file.write("x")
+start = len(pathlib.Path("starts").read_text())
+app = ottla.App("billing", bootstrap="127.0.0.1:1")
+
+@app.listen("orders")
+async def handle() -> None: ...
+
+"""
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The current directory."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "starts").touch()
+    return tmp_path
+
+
+def starts(folder: Path, source: str, wanted: int) -> int:
+    """Run a pool until it has started so many processes or has ended. Returns how many it has started."""
+    (folder / "service.py").write_text(APP + source)
+
+    def count() -> int:
+        return len((folder / "starts").read_text())
+
+    async def work() -> None:
+        pool = WorkerPool("service", 1)
+        running = asyncio.create_task(pool.run())
+        try:
+            async with asyncio.timeout(LIMIT_S):
+                while count() < wanted and not running.done():
+                    await asyncio.wait([running], timeout=0.02)
+        finally:
+            pool.stop()
+            pool.kill()
+            await running
+
+    asyncio.run(work())
+    return count()
+
+
+def test_exit_code_2_does_not_end_the_pool_once_the_app_has_loaded(folder: Path) -> None:
+    source = """
+app.run = lambda: os._exit(2)
+if start == 2:
+    raise ConnectionError("the database is unavailable")
+"""
+    assert starts(folder, source, 3) >= 3
+
+
+@pytest.mark.parametrize("source", ["1 / 0", "import ottla; app = ottla.App('idle')"], ids=["error", "no-handler"])
+def test_an_app_that_has_never_loaded_ends_the_pool(folder: Path, source: str) -> None:
+    (folder / "service.py").write_text(source)
+
+    async def work() -> ExitCode:
+        async with asyncio.timeout(LIMIT_S):
+            return await WorkerPool("service", 2).run()
+
+    assert asyncio.run(work()) is ExitCode.UNSERVABLE
