@@ -51,9 +51,14 @@ class ParentProcess:
         threading.Thread(target=self._answer, args=[app], name="starter", daemon=True).start()
 
     def _answer(self, app: App) -> None:
-        while self._line.recv(1):
-            self._line.sendall(msgspec.json.encode(app.report()) + b"\n")
-        os.kill(os.getpid(), signal.SIGTERM)
+        try:
+            while self._line.recv(1):
+                self._line.sendall(msgspec.json.encode(app.report()) + b"\n")
+        except ConnectionError:
+            log.info("the parent process has ended during a request")
+        finally:
+            # Without this thread, the process would not notice the end of its parent.
+            os.kill(os.getpid(), signal.SIGTERM)
 
 
 def serve(target: str, starter: ParentProcess | None = None) -> ExitCode:

@@ -14,6 +14,7 @@ from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S
 from ottla.app.lifecycle.health import Health
 from ottla.app.monitoring.metrics import AppReport, HandlerCounts, summed
 from ottla.cli.handlers.worker import ExitCode
+from ottla.concurrency import run_until_first_ends
 from ottla.retries.core.policy import Exponential
 
 RESPONSE_S = 1.0
@@ -96,15 +97,40 @@ class WorkerProcess:
 
     async def _ask(self) -> None:
         self._end.write(b"?")
-        line = await self._line.readline()
-        if line:
+        try:
+            line = await self._line.readuntil()
+        except (ConnectionError, asyncio.IncompleteReadError):
+            self.last = structs.replace(self.last, health=Health(live=True, ready=False, reason="a process has ended"))
+        else:
             self.last = msgspec.json.decode(line, type=AppReport)
 
+    async def _kill_when_silent(self) -> None:
+        """Kill the process if it stops responding. A call that holds the GIL also stops the process's own watchdog."""
+        # This counts requests instead of reading the clock, because this process may have been suspended, too.
+        unanswered = 0
+        while unanswered * RESPONSE_S < BLOCKED_MAX_S:
+            await self.report()
+            if self._asking is not None and not self._asking.done():
+                unanswered += 1
+            else:
+                unanswered = 0
+                await asyncio.sleep(RESPONSE_S)
+        typer.echo(
+            f"ottla: process {self.process.pid} has not responded for {BLOCKED_MAX_S:g} s and is killed. If a call "
+            "holds the GIL for so long, run it in another process",
+            err=True,
+        )
+        self.send(signal.SIGKILL)
+
     async def ended(self) -> int:
-        """Wait for the exit code; a negative one is the signal that ended the process."""
+        """Wait for the exit code; a negative one is the signal that ended the process. Kills a silent process."""
+        await run_until_first_ends(self._exit(), self._kill_when_silent())
         code = await self.process.wait()
         self._end.close()
         return code
+
+    async def _exit(self) -> None:
+        await self.process.wait()
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal unless the process has ended."""

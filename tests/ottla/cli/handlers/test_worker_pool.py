@@ -1,16 +1,20 @@
 """`ottla run` replaces processes that end or hang. The apps here never reach a cluster."""
 
 import asyncio
+import signal
+import socket
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
-from ottla.cli.handlers.worker import ExitCode
+from ottla.cli.handlers.worker import LOADED, ExitCode
 from ottla.cli.handlers.worker_pool import WorkerPool
 from tests.timeouts import LIMIT_S
 
 APP = """
-import ctypes, os, pathlib, sys
+import ctypes, os, pathlib, signal
 import ottla
 
 with open("starts", "a") as file:
@@ -73,3 +77,29 @@ def test_an_app_that_has_never_loaded_ends_the_pool(folder: Path, source: str) -
             return await WorkerPool("service", 2).run()
 
     assert asyncio.run(work()) is ExitCode.UNSERVABLE
+
+
+def test_a_process_that_holds_the_gil_is_replaced(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("ottla.cli.handlers.worker_pool.BLOCKED_MAX_S", 1.0)
+    # Functions of a PyDLL do not release the GIL.
+    assert starts(folder, "app.run = ctypes.PyDLL(None).pause", 2) >= 2
+    assert "has not responded for 1 s and is killed" in capfd.readouterr().err
+
+
+def test_a_process_stops_when_its_parent_ends_with_an_unread_report(folder: Path) -> None:
+    (folder / "service.py").write_text(APP + "app.run = signal.pause")
+    ours, theirs = socket.socketpair()
+    with theirs:
+        process = subprocess.Popen([sys.executable, "-m", "ottla.cli.handlers.worker", "service"], stdin=theirs)
+    try:
+        with ours:
+            ours.settimeout(LIMIT_S)
+            assert ours.recv(1) == LOADED
+            ours.send(b"?")
+            assert ours.recv(1) == b"{"
+        assert process.wait(LIMIT_S) == -signal.SIGTERM
+    finally:
+        process.kill()
+        process.wait()
