@@ -13,6 +13,8 @@ log = logging.getLogger("ottla")
 
 BLOCKED_MAX_S = 300.0
 """After this time a group member leaves its group (Kafka's max.poll.interval.ms)."""
+PROBES = 10
+"""Checks per second, so that every block of 1.1 s is reported."""
 REPORT_AGAIN = 5
 """The next report follows when the loop has been blocked for this many times as long."""
 
@@ -22,11 +24,11 @@ class BlockedLoop:
 
     def __init__(self, group: str, process: OwnProcess | None, every_s: float = 1.0) -> None:
         """process: ends after BLOCKED_MAX_S, so that its supervisor starts a new one. None for an app
-        within another program. every_s: how often to check.
+        within another program. every_s: the shortest block that is reported.
         """
         self._group = group
         self._process = process
-        self._watch = LoopWatch("ottla event loop", self, every_s)
+        self._watch = LoopWatch("ottla event loop", self, every_s, PROBES)
         self._report_at_s = 0.0
 
     def start(self) -> None:

@@ -19,8 +19,12 @@ class LoopObserver(Protocol):
 class LoopWatch:
     """Notifies its observer repeatedly, in a thread of its own, while an event loop is blocked."""
 
-    def __init__(self, name: str, observer: LoopObserver, every_s: float = 1.0) -> None:
-        """name: of the thread. every_s: the time between two notifications, and before the first one."""
+    def __init__(self, name: str, observer: LoopObserver, every_s: float = 1.0, probes: int = 1) -> None:
+        """name: of the thread. every_s: the time between two notifications, and before the first one.
+
+        probes: how often the loop is checked in that time. A block counts from the first check after it began.
+        """
+        self._probe_s = every_s / probes
         self._name = name
         self._observer = observer
         self.every_s = every_s
@@ -49,7 +53,7 @@ class LoopWatch:
         return 0.0 if self._responded.is_set() else time.perf_counter() - self._asked_s
 
     def _run(self, loop: asyncio.AbstractEventLoop) -> None:
-        while not self._stopped.wait(self.every_s):
+        while not self._stopped.wait(self._probe_s):
             self._asked_s = time.perf_counter()
             self._responded.clear()
             try:
