@@ -19,6 +19,7 @@ from ottla.app.lifecycle.lease import LostPartitionError
 from ottla.app.lifecycle.process_end import OwnProcess
 from ottla.client.records import TopicPartition
 from ottla.lab.loop import simulate
+from ottla.lab.waiting import ConditionWait
 from ottla.records.record import Record
 from ottla.retries.ports import NewRecord
 from ottla.testing import TestApp
@@ -271,9 +272,10 @@ def test_the_thread_of_a_lost_partition_ends_the_process_only_while_it_runs(stil
                 await app.stop()
             return
         release.set()
-        async with asyncio.timeout(LIMIT_S):
-            while has_running_threads():
-                await asyncio.sleep(0.01)
+        waiting = ConditionWait("the thread has ended", LIMIT_S)
+        while not waiting.over:
+            waiting.saw("it runs" if has_running_threads() else "")
+            await asyncio.sleep(waiting.pause_s)
         await app.stop()
 
     try:
