@@ -8,6 +8,7 @@ from ottla.app.lifecycle.lease import check_lease
 from ottla.app.message import Message
 from ottla.app.ports import ClusterPort
 from ottla.client.delayed.due import DeliveryTime
+from ottla.client.record_checks import checked_headers_size
 from ottla.client.tracing.context import tracing
 from ottla.payloads.encoding import Encoder, Plain
 from ottla.records.record import Header
@@ -52,6 +53,7 @@ class ValuePublisher:
         Raises PayloadError if it cannot be encoded, LostPartitionError in a handler that is too late, and errors of the
         cluster.
         """
+        checked_headers_size(headers)
         data = await self._encoders.get(topic, self._plain).encode(topic, value)
         check_lease()
         if tracing.is_active:

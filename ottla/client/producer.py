@@ -25,6 +25,7 @@ from ottla.client.errors import (
 from ottla.client.forks import process
 from ottla.client.partitioner import StickyPartitioner
 from ottla.client.randomness import new_random
+from ottla.client.record_checks import BYTES, checked_headers_size, no_bytes
 from ottla.client.sender import Sender, SenderSettings
 from ottla.client.tracing.context import RECEIVED, tracing
 from ottla.client.unreported_failures import UnreportedFailures
@@ -38,8 +39,6 @@ from ottla.v1 import log_pb2 as pb
 
 CompressionName = Literal["none", "gzip", "snappy", "lz4", "zstd"]
 METADATA_PAUSE_S = 0.05
-HEADER_OVERHEAD = 10
-"""The maximum overhead of a header in bytes."""
 LIMIT_RAISED_TO = 15 << 20
 """The maximum value of a topic's max.message.bytes."""
 
@@ -48,7 +47,6 @@ OUTDATED = (NoPartitionError, RecordTooLargeError)
 
 _ACKS = {"all": pb.ACKS_ALL, "leader": pb.ACKS_LEADER, "none": pb.ACKS_NONE}
 _CODECS = {each.name.lower(): each for each in Compression}
-_BYTES = (bytes, bytearray, memoryview)
 
 
 class Producer:
@@ -224,13 +222,13 @@ class Producer:
         """
         process.check()
         self._view.check_cluster()
-        if not (value is None or isinstance(value, _BYTES)):
-            raise _no_bytes("value", value)
-        if not (key is None or isinstance(key, _BYTES)):
-            raise _no_bytes("key", key)
+        if not (value is None or isinstance(value, BYTES)):
+            raise no_bytes("value", value)
+        if not (key is None or isinstance(key, BYTES)):
+            raise no_bytes("key", key)
         size = (len(value) if value else 0) + (len(key) if key else 0)
         if headers:
-            size += _checked_size(headers)
+            size += checked_headers_size(headers)
         self._check_open()
         return size
 
@@ -414,19 +412,3 @@ def _raised_limit(topic: str, size: int) -> str:
         return ""
     needed = (size // 1024 + 2) * 1024
     return f", or raise the limit with `ottla topics alter {topic} --config max.message.bytes={needed}`"
-
-
-def _no_bytes(what: str, found: object) -> TypeError:
-    hint = "; use encode() to convert a str" if isinstance(found, str) else ""
-    return TypeError(f"the {what} {found!r:.60} is {type(found).__name__}, not bytes or None{hint}")
-
-
-def _checked_size(headers: Sequence[Header]) -> int:
-    size = 0
-    for each in headers:
-        if not (isinstance(each, tuple | list) and len(each) == 2 and isinstance(each[0], str)):
-            raise TypeError(f"the header {each!r:.60} is not a pair of a name (str) and a value (bytes or None)")
-        if not (each[1] is None or isinstance(each[1], _BYTES)):
-            raise _no_bytes(f"value of the header {each[0]}:", each[1])
-        size += len(each[0]) + len(each[1] or b"") + HEADER_OVERHEAD
-    return size

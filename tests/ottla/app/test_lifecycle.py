@@ -414,3 +414,10 @@ def test_an_app_that_cannot_start_is_not_live(monkeypatch: pytest.MonkeyPatch) -
     with pytest.raises(RuntimeError, match="a bug"):
         simulate(app.serve(cluster))
     assert not app.health().live
+
+
+def test_a_test_app_refuses_a_text_header_as_a_cluster_does() -> None:
+    app = listening()
+    headers: Any = [("kind", "gift")]
+    with TestApp(app) as test, pytest.raises(TypeError, match="the value of the header kind: 'gift' is str"):
+        test.run(app.send("paid", "apple", headers=headers))

@@ -6,6 +6,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from typing import Any
 
 import msgspec
 import pytest
@@ -18,6 +19,7 @@ from ottla.client.records import ConsumerRecord
 from ottla.database import Database, Outbox, lease
 from ottla.database.errors import DatabaseError
 from ottla.database.tables import outbox as table
+from ottla.kraft.metadata.errors import InvalidTopicNameError
 from ottla.lab.cluster import Cluster
 from ottla.payloads.errors import PayloadError
 from ottla.retries.core.message_id import OUTBOX_ID
@@ -92,6 +94,24 @@ def test_only_committed_records_are_sent(engine: Engine, outbox: Outbox, ottla_c
     assert (data.key, data.value) == (b"\xfe", b"\xff\x00")
     assert (tombstone.key, tombstone.value) == (b"gone", None)
     assert len({dict(each.headers)[OUTBOX_ID] for each in (text, data, tombstone)}) == 3
+
+
+@pytest.mark.parametrize(
+    ("topic", "headers", "reason"),
+    [
+        ("orders", [("kind", "gift")], "the value of the header kind: 'gift' is str, not bytes or None; use encode"),
+        ("orders", {"kind": b"gift"}, "the header 'kind' is not a pair"),
+        ("", [], "topic name '' is invalid"),
+    ],
+    ids=["text", "mapping", "topic"],
+)
+def test_an_invalid_record_is_refused_when_it_is_added(
+    engine: Engine, database: Database, topic: str, headers: Any, reason: str
+) -> None:
+    with engine.begin() as connection:
+        with pytest.raises((TypeError, InvalidTopicNameError), match=reason):
+            Outbox(database).add(connection, topic, "apple", headers=headers)
+        assert not connection.execute(select(table)).all()
 
 
 def test_asynchronous_sessions_and_connections(
