@@ -43,11 +43,12 @@ def test_a_failing_key_waits_and_the_others_do_not(ottla_cluster: Cluster) -> No
     app = App(ottla_cluster.group(), bootstrap=ottla_cluster.grpc)
     done: defaultdict[str, list[int]] = defaultdict(list)
     calls: defaultdict[tuple[str, int], int] = defaultdict(int)
+    attempts: list[tuple[int, int]] = []
 
     @app.listen(topic, retry=QUICK)
     async def charge(order: Order, message: Message) -> None:
         calls[order.customer, order.number] += 1
-        assert message.attempt == calls[order.customer, order.number]
+        attempts.append((message.attempt, calls[order.customer, order.number]))
         if order.customer == "customer-1" and order.number == 2 and message.attempt < 4:
             raise ConnectionError("the bank does not answer")
         done[order.customer].append(order.number)
@@ -64,6 +65,7 @@ def test_a_failing_key_waits_and_the_others_do_not(ottla_cluster: Cluster) -> No
     assert all(numbers == list(range(10)) for numbers in done.values())
     assert calls["others", 0], "the others did not wait"
     assert calls["customer-1", 2] == 4
+    assert [reported for reported, _ in attempts] == [counted for _, counted in attempts]
 
 
 def test_a_given_up_record_becomes_a_dead_letter(ottla_cluster: Cluster) -> None:

@@ -279,10 +279,11 @@ def test_a_record_may_be_acknowledged_later() -> None:
 
 def test_a_batch_says_which_of_its_records_have_failed() -> None:
     app, calls = App("billing"), list[list[int]]()
+    offsets: list[list[int]] = []
 
     @app.listen("orders", batch=10, retry=Retry(attempts=3))
     async def charge(orders: list[Order], messages: list[Message]) -> None:
-        assert [each.offset for each in messages] == [each.number for each in orders]
+        offsets.append([each.offset for each in messages])
         calls.append([each.number for each in orders])
         if 3 in calls[-1]:
             raise PartialFailure(calls[-1].index(3), "not this one")
@@ -292,6 +293,7 @@ def test_a_batch_says_which_of_its_records_have_failed() -> None:
         test.settle()
         assert reasons(test) == ["not this one"]
     assert calls[0] == [0, 1, 2, 3, 4, 5]
+    assert offsets == calls
     assert [4, 5] in calls
     assert calls.count([3]) == 2, "what has failed comes alone"
 

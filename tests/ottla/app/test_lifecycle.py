@@ -17,6 +17,7 @@ from ottla.app.handler_threads import has_running_threads
 from ottla.app.lifecycle.blocked_loop import BlockedLoop
 from ottla.app.lifecycle.lease import LostPartitionError
 from ottla.app.lifecycle.process_end import OwnProcess
+from ottla.app.lifecycle.time_limit import HandlerTimeoutError, limited
 from ottla.client.records import TopicPartition
 from ottla.lab.loop import simulate
 from ottla.lab.waiting import ConditionWait
@@ -24,7 +25,7 @@ from ottla.records.record import Record
 from ottla.retries.ports import NewRecord
 from ottla.testing import TestApp
 from ottla.testing.memory_cluster import MemoryCluster, MemoryMember
-from tests.ottla.app.harness import Harness, Process
+from tests.ottla.app.harness import Harness, Process, SimMember
 from tests.timeouts import LIMIT_S
 
 
@@ -108,28 +109,38 @@ def test_a_program_that_ends_together_with_its_app_gets_the_error(monkeypatch: p
     asyncio.run(program())
 
 
-def test_a_running_handler_keeps_its_partition_and_others_move() -> None:
+def test_a_running_handler_keeps_its_partition_and_others_move(monkeypatch: pytest.MonkeyPatch) -> None:
+    give_up = SimMember._give_up
+
+    async def give_up_separately(member: SimMember, gone: set[TopicPartition]) -> None:
+        """As the SDK does; test_moving_partitions.py checks that with real nodes."""
+        await asyncio.gather(*(give_up(member, {where}) for where in sorted(gone)))
+
+    monkeypatch.setattr(SimMember, "_give_up", give_up_separately)
+    began, ended = list[int](), list[int]()
+
+    async def handle(message: Message) -> None:
+        began.append(message.partition)
+        await asyncio.sleep(100 if message.partition == 1 else 1)
+        ended.append(message.partition)
+
     async def work() -> None:
-        harness, ended = orders(1, partitions=4), dict[int, float]()
-        loop = asyncio.get_running_loop()
-
-        async def handle(message: Message) -> None:
-            await asyncio.sleep(100 if message.partition == 1 else 1)
-            assert message.partition not in ended, "it was handled twice"
-            ended[message.partition] = loop.time()
-
-        apps = [App("billing") for _ in range(2)]
-        for app in apps:
+        harness, apps = orders(1, partitions=4), [App("billing") for _ in range(2)]
+        first, second = Process(harness), Process(harness)
+        slow, other = TopicPartition("orders", 1), TopicPartition("orders", 3)
+        for app, process in zip(apps, (first, second), strict=True):
             app.listen("orders")(handle)
-        await apps[0].serve(Process(harness))
-        await asyncio.sleep(10)
-        await apps[1].serve(Process(harness))
+            await app.serve(process)
+            await asyncio.sleep(10)
+        await asyncio.sleep(70)
+        assert (harness.owners[slow], harness.owners[other]) == (first.member, second.member)
         await asyncio.sleep(200)
-        assert set(ended) == {0, 1, 2, 3}
+        assert harness.owners[slow] is second.member
         for app in apps:
             await app.stop()
 
     simulate(work())
+    assert sorted(began) == sorted(ended) == [0, 1, 2, 3]
 
 
 @pytest.mark.parametrize("stubborn", [False, True])
@@ -309,6 +320,16 @@ def test_a_handler_has_a_time_limit(caplog: pytest.LogCaptureFixture) -> None:
     assert "report has been running for 0.01 s, its timeout" in caplog.text
 
 
+def test_an_async_handler_is_cancelled_at_its_time_limit() -> None:
+    async def work() -> None:
+        began_s = asyncio.get_running_loop().time()
+        with pytest.raises(HandlerTimeoutError, match="charge did not finish within 30 s"):
+            await limited("charge", asyncio.sleep(100), 30, in_thread=False)
+        assert asyncio.get_running_loop().time() - began_s == pytest.approx(30, abs=0.1)
+
+    simulate(work())
+
+
 def test_a_blocked_event_loop_is_reported_with_its_line(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -326,7 +347,7 @@ def test_a_blocked_event_loop_is_reported_with_its_line(
     def block_the_loop() -> None:
         # Not earlier: a busy host may also block the loop while the app starts.
         watch.start()
-        assert ended.wait(LIMIT_S)
+        ended.wait(LIMIT_S)
 
     @app.listen("orders")
     async def handle() -> None:
@@ -342,6 +363,7 @@ def test_a_blocked_event_loop_is_reported_with_its_line(
 
     logging.getLogger("ottla").setLevel(logging.INFO)
     asyncio.run(work())
+    assert ended.is_set()
     assert "block_the_loop()" in caplog.text
     assert "handle" in caplog.text
     assert "so this process ends" in caplog.text

@@ -106,10 +106,11 @@ def test_a_coroutine_sees_the_simulated_time(billing: Billing) -> None:
 
 def test_the_loop_of_a_coroutine_continues_while_a_handler_runs() -> None:
     answered, asking = threading.Event(), App("asking")
+    in_time: list[bool] = []
 
     @asking.listen("questions")
     def ask(_: str) -> None:
-        assert answered.wait(LIMIT_S)
+        in_time.append(answered.wait(LIMIT_S))
 
     async def answer() -> None:
         """Stand for a server in the test's loop that the handler calls."""
@@ -123,6 +124,7 @@ def test_the_loop_of_a_coroutine_continues_while_a_handler_runs() -> None:
             assert not test.read("asking.dead-letters")
 
     asyncio.run(work())
+    assert in_time == [True]
 
 
 def test_all_apps_use_one_loop(billing: Billing) -> None:
