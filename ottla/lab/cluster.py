@@ -15,6 +15,7 @@ from ottla.client.errors import BrokerError
 from ottla.client.json_records import JsonRecord, decode, encode
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.clock import real_time
+from ottla.durations import Duration, seconds
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.active_fault import ActiveFault, F
 from ottla.lab.faults import Cut, FullDisk, Intercept, Isolate, Kill, Pause, PowerCut, Slow
@@ -122,7 +123,7 @@ class Cluster:
         values: Iterable[Value | tuple[Value, Value]],
         *,
         at: datetime | None = None,
-        timeout: float = SEND_S,
+        timeout: Duration = SEND_S,
     ) -> None:
         """Send records, and wait until all in-sync replicas have them.
 
@@ -134,7 +135,7 @@ class Cluster:
         pairs = [each if isinstance(each, tuple) else (None, each) for each in values]
         time_ms = None if at is None else int(at.timestamp() * 1000)
         records = [JsonRecord(topic, _bytes(value), _bytes(key), timestamp_ms=time_ms) for key, value in pairs]
-        self._thread.run(self._sent(topic, records, timeout))
+        self._thread.run(self._sent(topic, records, seconds(timeout, "send(timeout)")))
 
     async def _sent(self, topic: str, records: Sequence[JsonRecord], timeout_s: float) -> None:
         try:
@@ -148,12 +149,12 @@ class Cluster:
                 f"records; partitions: {found}"
             ) from None
 
-    def read(self, topic: str, count: int | None = None, *, timeout: float = TIMEOUT_S) -> list[ConsumerRecord]:
+    def read(self, topic: str, count: int | None = None, *, timeout: Duration = TIMEOUT_S) -> list[ConsumerRecord]:
         """Return the first `count` records of a topic, or all that it has now, in order within each partition.
 
         Raises TimedOutError, which says how many records arrived.
         """
-        return self._thread.run(self._clients.read(topic, count, timeout))
+        return self._thread.run(self._clients.read(topic, count, seconds(timeout, "read(timeout)")))
 
     def seed(self, file: str | Path, topic: str | None = None) -> int:
         """Send the records of a file of JSON lines, as `ottla consume --json` prints them.
@@ -213,9 +214,9 @@ class Cluster:
         """Describe the state of the groups that were used here or read topics created here. Raises TimeoutError."""
         return self._thread.run(self._clients.diagnosis(self.groups, self.name))
 
-    def wait_until(self, condition: Callable[[], object], *, timeout: float = TIMEOUT_S, what: str = "") -> None:
+    def wait_until(self, condition: Callable[[], object], *, timeout: Duration = TIMEOUT_S, what: str = "") -> None:
         """Wait until a condition is true. Raises TimedOutError with the last values seen. Coroutines use `until`."""
-        waiting = ConditionWait(what or _source(condition), timeout)
+        waiting = ConditionWait(what or _source(condition), seconds(timeout, "timeout"))
         while True:
             self._seen.clear()
             found = condition()
@@ -230,10 +231,10 @@ class Cluster:
             real_time.sleep(waiting.pause_s)
 
     async def until(
-        self, condition: Callable[[], object | Awaitable[object]], *, timeout: float = TIMEOUT_S, what: str = ""
+        self, condition: Callable[[], object | Awaitable[object]], *, timeout: Duration = TIMEOUT_S, what: str = ""
     ) -> None:
         """Wait as `wait_until` does, without blocking the event loop. The condition may be a coroutine function."""
-        waiting = ConditionWait(what or _source(condition), timeout)
+        waiting = ConditionWait(what or _source(condition), seconds(timeout, "timeout"))
         while True:
             self._seen.clear()
             found = condition()

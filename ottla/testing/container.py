@@ -3,6 +3,7 @@
 import time
 from typing import Any, Self
 
+from ottla.durations import Duration, seconds
 from ottla.lab.waiting import TimedOutError
 
 try:
@@ -57,11 +58,12 @@ class OttlaContainer(DockerContainer):
         """Do nothing: a cluster chooses its id when it is formed."""
         return self
 
-    def start(self, timeout: float = 30) -> Self:
+    def start(self, timeout: Duration = 30) -> Self:
         """Start the container, and wait until it serves. Raises TimedOutError, ContainerStartException with the node's
         log.
         """
-        ends_s = time.perf_counter() + timeout
+        timeout_s = seconds(timeout, "start(timeout)")
+        ends_s = time.perf_counter() + timeout_s
         self.with_kwargs(**{**self._kwargs, "entrypoint": ["bash", "-c"]})
         self.with_command([BEGIN])
         try:
@@ -73,7 +75,9 @@ class OttlaContainer(DockerContainer):
         self.exec(["bash", "-c", TELL, told])
         while obstacle := self._obstacle():
             if time.perf_counter() > ends_s:
-                raise TimedOutError(f"after {timeout:g} s the node does not serve: {obstacle}; its log: {self._log()}")
+                raise TimedOutError(
+                    f"after {timeout_s:g} s the node does not serve: {obstacle}; its log: {self._log()}"
+                )
             time.sleep(PAUSE_S)
         return self
 
