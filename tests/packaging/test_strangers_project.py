@@ -1,6 +1,7 @@
 """A project outside the repository has installed the wheel: a small service, with tests as one would write them."""
 
 import subprocess
+import sys
 import venv
 from pathlib import Path
 
@@ -102,3 +103,23 @@ def test_an_external_project_can_test_its_service(built: Path, tmp_path: Path) -
     assert done.returncode == 0, done.stdout + done.stderr
     assert "2 passed" in done.stdout
     assert done.stderr == ""
+
+
+@pytest.mark.extended
+def test_the_readme_of_a_new_service_installs_it_and_runs_its_tests(built: Path, tmp_path: Path) -> None:
+    (wheel,) = built.glob("*.whl")
+    home = tmp_path / "billing"
+    subprocess.run([sys.executable, "-m", "ottla", "new", home], capture_output=True, timeout=LIMIT_S, check=True)
+    commands = (home / "README.md").read_text().split("```")[1].replace("PATH_TO_OTTLA", str(wheel))
+    done = subprocess.run(
+        ["bash", "-ec", commands.replace("python3", sys.executable)],
+        cwd=home,
+        capture_output=True,
+        text=True,
+        timeout=2 * LIMIT_S,
+        check=False,
+    )
+    if "No matching distribution found for msgspec" in done.stderr:
+        pytest.skip(f"no package registry: {done.stderr[-300:]}")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "4 passed" in done.stdout

@@ -61,8 +61,8 @@ services:
     depends_on:
       topics: {condition: service_completed_successfully}
     restart: unless-stopped
-    # Running handlers finish first.
-    stop_grace_period: 30s
+    # Longer than the app's drain_timeout (5 minutes), so that running handlers finish first.
+    stop_grace_period: 6m
 
 volumes:
   data1:

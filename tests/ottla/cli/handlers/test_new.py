@@ -1,12 +1,15 @@
 """`ottla new`: the service that it writes passes its own tests, and runs."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from ottla import App
+from ottla.durations import seconds
 from ottla.lab.cluster import Cluster
 from tests.ottla.cli.conftest import Ottla
 from tests.ottla.cli.handlers.conftest import Service
@@ -66,3 +69,15 @@ def test_a_folder_with_something_in_it_is_left_alone(ottla: Ottla, tmp_path: Pat
     assert (refused.code, "not empty" in refused.err) == (1, True)
     assert [each.name for each in (tmp_path / "mine").iterdir()] == ["app.py"]
     assert ottla("new", str(tmp_path / "My Service")).code == 2
+
+
+def test_a_new_service_does_not_ask_pypi_for_ottla(written: Path) -> None:
+    assert not re.search(r"^ottla\b", (written / "requirements.txt").read_text(), re.MULTILINE)
+    for name in ("README.md", "Dockerfile", "requirements.txt"):
+        assert not re.search(r"pip install.*[ ']ottla\b", (written / name).read_text()), name
+
+
+def test_compose_waits_longer_than_the_handlers_may_take(written: Path) -> None:
+    service = (written / "compose.yaml").read_text().partition("\n  billing:\n")[2]
+    (grace,) = re.findall(r"stop_grace_period: (\S+)", service)
+    assert seconds(grace, "stop_grace_period") > App("billing")._drain_s
