@@ -8,7 +8,7 @@ from ottla.app.lifecycle.lease import check_lease
 from ottla.app.message import Message
 from ottla.app.ports import ClusterPort
 from ottla.client.delayed.due import DeliveryTime
-from ottla.client.record_checks import checked_headers_size
+from ottla.client.records import checked_headers_size
 from ottla.client.tracing.context import tracing
 from ottla.payloads.encoding import Encoder, Plain
 from ottla.records.record import Header

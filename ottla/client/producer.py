@@ -25,7 +25,7 @@ from ottla.client.errors import (
 from ottla.client.forks import process
 from ottla.client.partitioner import StickyPartitioner
 from ottla.client.randomness import new_random
-from ottla.client.record_checks import BYTES, checked_headers_size, no_bytes
+from ottla.client.records import BYTES, checked_headers_size, no_bytes
 from ottla.client.sender import Sender, SenderSettings
 from ottla.client.tracing.context import RECEIVED, tracing
 from ottla.client.unreported_failures import UnreportedFailures

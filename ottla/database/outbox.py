@@ -14,14 +14,13 @@ from sqlalchemy import Connection, insert
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session
 from sqlalchemy.orm import registry
 
-from ottla.client.record_checks import checked_headers_size
+from ottla.client.records import checked_headers_size
 from ottla.client.tracing.context import tracing
 from ottla.database import tables
 from ottla.database.database import Database
 from ottla.database.errors import DatabaseError
 from ottla.database.sessions import Blocking
 from ottla.durations import Duration
-from ottla.kraft.metadata.topic_names import check_topic_name
 from ottla.payloads.encoding import encode
 from ottla.records.record import Header
 from ottla.retries.core.message_id import OUTBOX_ID
@@ -67,9 +66,10 @@ class Outbox:
         value: bytes, text, None, or an object that is written as JSON. delay, as "5m", or deliver_at, a time with a
         time zone: no consumer gets the record before then. The delay begins with this call. With an AsyncConnection,
         call `await connection.run_sync(outbox.add, topic, value)`. Raises PayloadError, DatabaseError, DurationError,
-        InvalidTopicNameError, and TypeError for a header whose value is not bytes or None.
+        and TypeError for a header whose value is not bytes or None.
         """
-        check_topic_name(topic)
+        if not topic:
+            raise DatabaseError(f"the topic {topic!r} has no name: write outbox.add(session, 'orders', value)")
         checked_headers_size(headers)
         if tracing.is_active:
             headers = tracing.headers(topic, headers)

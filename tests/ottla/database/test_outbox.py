@@ -19,7 +19,6 @@ from ottla.client.records import ConsumerRecord
 from ottla.database import Database, Outbox, lease
 from ottla.database.errors import DatabaseError
 from ottla.database.tables import outbox as table
-from ottla.kraft.metadata.errors import InvalidTopicNameError
 from ottla.lab.cluster import Cluster
 from ottla.payloads.errors import PayloadError
 from ottla.retries.core.message_id import OUTBOX_ID
@@ -101,7 +100,7 @@ def test_only_committed_records_are_sent(engine: Engine, outbox: Outbox, ottla_c
     [
         ("orders", [("kind", "gift")], "the value of the header kind: 'gift' is str, not bytes or None; use encode"),
         ("orders", {"kind": b"gift"}, "the header 'kind' is not a pair"),
-        ("", [], "topic name '' is invalid"),
+        ("", [], "the topic '' has no name"),
     ],
     ids=["text", "mapping", "topic"],
 )
@@ -109,7 +108,7 @@ def test_an_invalid_record_is_refused_when_it_is_added(
     engine: Engine, database: Database, topic: str, headers: Any, reason: str
 ) -> None:
     with engine.begin() as connection:
-        with pytest.raises((TypeError, InvalidTopicNameError), match=reason):
+        with pytest.raises((TypeError, DatabaseError), match=reason):
             Outbox(database).add(connection, topic, "apple", headers=headers)
         assert not connection.execute(select(table)).all()
 
