@@ -88,8 +88,10 @@ class _HandlerThreads:
             if self._calls:
                 # This call may take long.
                 self._start_another()
-            result, error = (None, None) if call.ended.cancelled() else call.context.run(_result, call)
-            self._results.append((call, result, error))
+            if call.ended.cancelled():
+                self._results.append((call, None, None))
+            else:
+                self._results.append((call, *call.context.run(_result, call)))
             loop = call.ended.get_loop()
             if not self._is_reporting and not loop.is_closed():
                 self._is_reporting = True

@@ -12,6 +12,7 @@ import pytest
 from ottla.cli.handlers.worker import LOADED, ExitCode
 from ottla.cli.handlers.worker_pool import WorkerPool
 from tests.timeouts import LIMIT_S
+from tests.tracked import ROOT
 
 APP = """
 import ctypes, os, pathlib, signal
@@ -32,6 +33,8 @@ async def handle() -> None: ...
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The current directory."""
     monkeypatch.chdir(tmp_path)
+    # Child processes must run this source tree, which may be a copy with a mutant.
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
     (tmp_path / "starts").touch()
     return tmp_path
 
@@ -88,17 +91,19 @@ def test_a_process_that_holds_the_gil_is_replaced(
     assert "has not responded for 1 s and is killed" in capfd.readouterr().err
 
 
-def test_a_process_stops_when_its_parent_ends_with_an_unread_report(folder: Path) -> None:
+def test_a_process_stops_when_its_parent_ends_during_a_request(folder: Path) -> None:
     (folder / "service.py").write_text(APP + "app.run = signal.pause")
     ours, theirs = socket.socketpair()
     with theirs:
-        process = subprocess.Popen([sys.executable, "-m", "ottla.cli.handlers.worker", "service"], stdin=theirs)
+        process = subprocess.Popen(
+            [sys.executable, "-m", "ottla.cli.handlers.worker", "service"], stdin=theirs.fileno()
+        )
     try:
         with ours:
             ours.settimeout(LIMIT_S)
             assert ours.recv(1) == LOADED
+            ours.shutdown(socket.SHUT_RD)
             ours.send(b"?")
-            assert ours.recv(1) == b"{"
         assert process.wait(LIMIT_S) == -signal.SIGTERM
     finally:
         process.kill()
