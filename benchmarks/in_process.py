@@ -57,7 +57,7 @@ async def one_node(folder: str) -> AsyncIterator[Ports]:
     ]
     node = Node(load(None, {}, settings))
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(node.run())
+        tasks.create_task(node.run_node())
         await node.serving.wait()
         # A server process does the same at its start.
         keep_pauses_short()

@@ -61,7 +61,7 @@ class MetadataStateMachine(Protocol):
 class RaftDriver:
     """Runs Raft for this node, on its metadata log.
 
-    Create it inside a running event loop, then call `run()`; all other methods are called from the same loop.
+    Create it inside a running event loop, then call `run_raft`; all other methods are called from the same loop.
     """
 
     def __init__(
@@ -202,7 +202,7 @@ class RaftDriver:
         return max(reached)[2] if reached else status.node_id
 
     def stop(self) -> None:
-        """End `run` after the writes that are already queued."""
+        """End `run_raft` after the writes that are already queued."""
         self._stopping = True
         self._wake.set()
 
@@ -210,13 +210,13 @@ class RaftDriver:
         if self._stopping or self._stopped is not None:
             raise NotLeaderError(f"node {self._config.node_id} is stopped: {self._stopped or 'it is shutting down'}")
 
-    async def run(self) -> None:
+    async def run_raft(self) -> None:
         """Drive the node until `stop`. Raises RaftStorageError after an I/O error: the process should then end."""
         error: Exception | None = None
         try:
             self._restore_state()
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._writer.run())
+                tasks.create_task(self._writer.run_writes())
                 await self._turn_until_stopped()
                 self._writer.stop()
         except* (OSError, OttlaError) as group:

@@ -207,7 +207,7 @@ class QuorumController:
             log.info("controller resigned", node=self._node_id)
         self._pending = None
 
-    async def run(self) -> None:
+    async def run_controller(self) -> None:
         """Watch leases and preferred leaders while this node is the active controller. Runs until cancelled."""
         while True:
             await self._elected.wait()

@@ -81,6 +81,6 @@ class SnapshotFile:
             )
         return data
 
-    def close(self) -> None:
+    def close_snapshot(self) -> None:
         """Close the file."""
         self._file.close()

@@ -273,7 +273,7 @@ class RaftStore:
             old, file = file, old
         self._snapshot = file
         if old is not None and old.path != file.path:
-            old.close()
+            old.close_snapshot()
             await self._disk.remove(old.path)
 
     async def compact(self, first_index: int) -> None:
@@ -288,13 +288,13 @@ class RaftStore:
         # Retention by time is off, so only segments before the log start are deleted.
         await log.delete_expired(0, log.log_start_offset)
 
-    async def close(self) -> None:
+    async def close_store(self) -> None:
         """Close all files. Raises OttlaError when the last checkpoint fails."""
         self._drop_receiving()
         if self._snapshot is not None:
-            self._snapshot.close()
-        self._synced_end.close()
-        await self._log.close()
+            self._snapshot.close_snapshot()
+        self._synced_end.close_end_file()
+        await self._log.close_log()
 
     def _drop_receiving(self) -> None:
         """Abandon a partly received snapshot; the next start removes its file."""

@@ -50,12 +50,12 @@ class StoreWriter:
         self._snapshot_work.set()
 
     def stop(self) -> None:
-        """Let `run` end when the queued work is done."""
+        """Let `run_writes` end when the queued work is done."""
         self._stopping = True
         self._log_work.set()
         self._snapshot_work.set()
 
-    async def run(self) -> None:
+    async def run_writes(self) -> None:
         """Work until stopped. Raises the store's errors; nothing more is durable after them."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._write_log())

@@ -32,7 +32,7 @@ class BackgroundThread:
     def __init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="background")
 
-    async def run(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
+    async def run_steps_in_thread(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
         """Run the steps as Disk.in_background describes. After it ends, nothing is running any more, even if it was
         cancelled.
         """
@@ -45,7 +45,7 @@ class BackgroundThread:
                 steps.close()
                 return None
 
-    def close(self) -> None:
+    def stop_thread(self) -> None:
         """Wait for running work and end the thread."""
         self._thread.shutdown(wait=True)
 

@@ -50,7 +50,7 @@ class DiskFile(Protocol):
 class DiskLock(Protocol):
     """A lock on a data directory, held until it is closed or the process ends."""
 
-    def close(self) -> None:
+    def release_lock(self) -> None:
         """Release the lock."""
         ...
 

@@ -58,7 +58,7 @@ class GroupCommit:
             if not left:
                 self._waiters.pop(log, None)
 
-    async def run(self) -> None:
+    async def run_syncs(self) -> None:
         """Sync until cancelled. Disk errors fence logs and do not end the task."""
         while True:
             await self._work.wait()

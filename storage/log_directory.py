@@ -66,7 +66,7 @@ class LogKey(NamedTuple):
 
 
 class LogDirectory:
-    """The partition logs of a node. Call `open`, then `load`, and `close` at the end.
+    """The partition logs of a node. Call `open`, then `load`, and `close_directory` at the end.
 
     logs: by (topic UUID, partition). failed: folder -> why its log could not be opened.
     """
@@ -106,10 +106,10 @@ class LogDirectory:
             # (KAFKA-10471).
             await disk.remove(CLEAN_FILE)
         except OSError as error:
-            lock.close()
+            lock.release_lock()
             raise DataDirectoryError(f"the data directory is not writable: {error}") from error
         except BaseException:
-            lock.close()
+            lock.release_lock()
             raise
         return cls(disk, lock, meta, was_clean=was_clean)
 
@@ -264,7 +264,7 @@ class LogDirectory:
         if log is None:
             return
         self._forget(key)
-        await log.close(clean=False)
+        await log.close_log(clean=False)
         self._remove_later(await self._renamed(log.folder, key, DELETED_SUFFIX))
 
     async def set_aside(self, topic_id: str, partition: int) -> str | None:
@@ -278,7 +278,7 @@ class LogDirectory:
             return None
         self._forget(key)
         try:
-            await log.close()
+            await log.close_log()
         except OttlaError as error:
             # For example, the disk is full. The log will be opened as after a crash.
             self.failed[log.folder] = error
@@ -336,7 +336,7 @@ class LogDirectory:
                     self.failed[folder] = LogOfflineError(f"{folder} can't be removed: {error}")
                 self._removals.pop(folder, None)
 
-    async def close(self, *, clean: bool = True) -> None:
+    async def close_directory(self, *, clean: bool = True) -> None:
         """Close every log and, if all succeeded, mark the shutdown as clean, so that the next start needs no
         recovery.
         """
@@ -351,14 +351,14 @@ class LogDirectory:
         except OSError as error:
             raise DataDirectoryError(f"the clean shutdown could not be recorded: {error}") from error
         finally:
-            self._lock.close()
+            self._lock.release_lock()
 
     async def _close_log(self, log: PartitionLog, clean: bool, slots: asyncio.Semaphore) -> bool:
         """Close a log. Returns whether the next start may trust it."""
         good = clean and log.offline is None
         async with slots:
             try:
-                await log.close(clean=clean)
+                await log.close_log(clean=clean)
             except OttlaError as error:
                 self.failed[log.folder] = error
                 good = False

@@ -205,7 +205,7 @@ class _TimedBatch:
         """Whether decompressing it would block the event loop noticeably."""
         return bool(self._header.compression) and self._header.size > AT_ONCE_BYTES
 
-    def run(self) -> None:
+    def run_job(self) -> None:
         """Decompress the records."""
         with suppress(*UNREADABLE):
             self._data = unpacked(self._header, self._packed)
@@ -213,7 +213,7 @@ class _TimedBatch:
     def times(self) -> Iterator[tuple[int, int]]:
         """Return offset and timestamp of the readable records: a lookup skips those that a producer has damaged."""
         if self._data is None:
-            self.run()
+            self.run_job()
         if self._data is not None:
             with suppress(*UNREADABLE):
                 for offset, _, _, when, _ in keyed_records(self._header, self._data):

@@ -153,7 +153,7 @@ class LogState:
         """
         return shortage(f"{doing} {self.folder}", error) or self.fence(doing, error)
 
-    def close(self) -> None:
+    def close_log_files(self) -> None:
         """Close the files; the log accepts no further operations."""
         for segment in self.segments:
             segment.file.close()

@@ -303,9 +303,9 @@ class PartitionLog:
 
     async def compact(self, *, high_watermark: int, now_ms: int) -> CompactionResult:
         """Compact the log if it is worthwhile. Raises LogDamagedError, DiskFullError, LogOfflineError."""
-        return await self._compactor.run(high_watermark=high_watermark, now_ms=now_ms)
+        return await self._compactor.compact_log(high_watermark=high_watermark, now_ms=now_ms)
 
-    async def close(self, *, clean: bool = True) -> None:
+    async def close_log(self, *, clean: bool = True) -> None:
         """Close the files, with `clean` after a checkpoint. Raises OttlaError if that fails; the files are closed
         anyway.
         """
@@ -314,7 +314,7 @@ class PartitionLog:
             if clean and self._state.offline is None:
                 await self._maintenance.checkpoint(closing=True)
         finally:
-            self._state.close()
+            self._state.close_log_files()
 
     def __repr__(self) -> str:
         return f"PartitionLog({self.folder!r}, [{self.log_start_offset}, {self.log_end_offset}))"

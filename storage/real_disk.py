@@ -131,7 +131,7 @@ class RealLock:
     def __init__(self, fd: int) -> None:
         self._fd = fd
 
-    def close(self) -> None:
+    def release_lock(self) -> None:
         """Release the lock."""
         if self._fd >= 0:
             os.close(self._fd)
@@ -161,10 +161,10 @@ class RealDisk:
         self._temporary = count()
         self._syncfs = have_syncfs()
 
-    def close(self) -> None:
+    def close_disk(self) -> None:
         """Wait for running syncs and end the threads. Open files stay open."""
         self._threads.shutdown(wait=True)
-        self._background.close()
+        self._background.stop_thread()
         if self._root_fd >= 0:
             os.close(self._root_fd)
             self._root_fd = -1
@@ -279,7 +279,7 @@ class RealDisk:
 
     async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
         """Run work that may take minutes in the background thread."""
-        return await self._background.run(steps, still_good)
+        return await self._background.run_steps_in_thread(steps, still_good)
 
     async def _run(self, jobs: Sequence[Callable[[], None]]) -> None:
         """Run all jobs in the threads; waits for every one, even if cancelled, and then raises the first error."""

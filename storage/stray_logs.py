@@ -69,7 +69,7 @@ class StrayLogs:
         try:
             return _described(folder, identity, log)
         finally:
-            await log.close(clean=False)
+            await log.close_log(clean=False)
 
     async def _opened(self, folder: str) -> PartitionLog:
         return await self._disk.work(lambda: PartitionLog.open(self._disk, folder, LogConfig(), clean=False, now_ms=0))
@@ -109,7 +109,7 @@ class StrayLogs:
                     return b""
                 return bytes(log.read(start, READ_BYTES, end_offset=log.log_end_offset))
             finally:
-                await log.close(clean=False)
+                await log.close_log(clean=False)
 
     async def _find(self, folder: str) -> StrayLog:
         found = (await self._all()).get(folder)

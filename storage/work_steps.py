@@ -20,7 +20,7 @@ T = TypeVar("T")
 class Job(Protocol):
     """Work that cannot be divided into steps. It may run in a thread; else it runs when its result is needed."""
 
-    def run(self) -> None:
+    def run_job(self) -> None:
         """Do the work."""
 
 
@@ -109,7 +109,7 @@ async def run_steps_in_turn(steps: WithJobs[T], still_good: Callable[[], bool]) 
                 if not has_turn:
                     await held.enter_async_context(cpu_thread_slot())
                     has_turn = True
-                await asyncio.to_thread(job.run)
+                await asyncio.to_thread(job.run_job)
             if not still_good():
                 steps.close()
                 return None

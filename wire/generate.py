@@ -75,7 +75,7 @@ class Classes:
         self.fields: dict[str, list[Merged]] = {}
         self._done: set[tuple[str, int]] = set()
 
-    def take(self, entity: type[Any], version: int) -> str:
+    def merge_version(self, entity: type[Any], version: int) -> str:
         """Merge one version of a class and of all its parts."""
         name = entity.__name__
         merged = self.fields.setdefault(name, [])
@@ -114,7 +114,7 @@ class Classes:
         item, name = "", field.name
         if isinstance(shape, EntityField | EntityTupleField):
             kind = "struct"
-            item = self.take(shape.type_, version)
+            item = self.merge_version(shape.type_, version)
         else:
             raw = get_schema_field_type(field)
             kind = KINDS.get(raw, raw)
@@ -217,7 +217,7 @@ def module_source(key: int, first: int, last: int) -> str:
                 for each in vars(module).values()
                 if getattr(each, "__type__", None) is kind and each.__module__ == module.__name__
             )
-            root = classes.take(entity, version)
+            root = classes.merge_version(entity, version)
             if entity.__flexible__ and flexible < 0:
                 flexible = version
         for name in taken.intersection(classes.fields):

@@ -55,7 +55,7 @@ class CoordinatorRuntime(Generic[MachineT]):
         self.on_kept: Callbacks[MachineT, str, Sequence[Any]] = Callbacks()
         """Runs when a shard has committed records of one key and applied them."""
 
-    async def run(self) -> None:
+    async def run_shards(self) -> None:
         """Load new shards until cancelled."""
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -66,7 +66,7 @@ class CoordinatorRuntime(Generic[MachineT]):
         finally:
             self._tasks = None
             for shard in self._shards.values():
-                shard.close()
+                shard.close_shard()
 
     def roles_changed(self, image: MetadataImage) -> None:
         """Open and close shards after the replicas have taken the roles in an image."""
@@ -75,7 +75,7 @@ class CoordinatorRuntime(Generic[MachineT]):
         for identity, shard in tuple(self._shards.items()):
             if led.get(identity) != shard.leader_epoch:
                 del self._shards[identity]
-                shard.close()
+                shard.close_shard()
         for identity in led:
             if identity not in self._shards:
                 self._start_shard(identity)
@@ -87,7 +87,7 @@ class CoordinatorRuntime(Generic[MachineT]):
         """
         shards, self._shards = self._shards, {}
         for shard in shards.values():
-            shard.close()
+            shard.close_shard()
 
     def _led(self) -> Iterator[tuple[TopicIdPartition, int]]:
         if self._topic is None:

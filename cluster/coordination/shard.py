@@ -118,7 +118,7 @@ class CoordinatorShard(Generic[MachineT]):
         finally:
             self.partition.on_commit.discard(moved.set)
 
-    def close(self) -> None:
+    def close_shard(self) -> None:
         """Stop because the leader epoch is over. Waiting requests fail, and clients look for the new coordinator."""
         self.closed.set()
         if self._timer is not None:

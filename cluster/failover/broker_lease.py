@@ -159,7 +159,7 @@ class BrokerLease:
         """Send the next heartbeat early because the controller should learn of a change."""
         self._soon.set()
 
-    async def run(self) -> None:
+    async def run_lease_renewals(self) -> None:
         """Register, then renew until cancelled. Raises the error of a permanent refusal."""
         await self._register()
         async with asyncio.TaskGroup() as tasks:

@@ -91,7 +91,7 @@ class MetadataFollower:
         if self.begun:
             self.on_roles.run(self._image)
 
-    async def run(self) -> None:
+    async def follow_metadata(self) -> None:
         """Create and delete logs as the images require, until cancelled."""
         while True:
             try:

@@ -69,7 +69,7 @@ class Coordinator:
     def read(self, key: bytes, value: bytes | None, now: Timestamps) -> None:
         """Load one record. For offsets, only the last record of each key is decoded, in `read_all`."""
         if is_position(key):
-            self._kept.take(key, value)
+            self._kept.load_record(key, value)
         else:
             record = decode_record(key, value)
             if record is not None:

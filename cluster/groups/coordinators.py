@@ -71,11 +71,11 @@ class Coordinators:
         self.on_news: Callbacks[Mapping[int, Sequence[str]]] = Callbacks()
         """Runs with the hosted members that should send a heartbeat, by node."""
 
-    async def run(self) -> None:
+    async def run_coordinators(self) -> None:
         """Load new shards and expire offsets until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._expire_offsets())
-            await self._runtime.run()
+            await self._runtime.run_shards()
 
     async def _expire_offsets(self) -> None:
         while True:

@@ -29,7 +29,7 @@ class OffsetLoader:
     def __init__(self) -> None:
         self._last: dict[bytes, bytes | None] = {}
 
-    def take(self, key: bytes, value: bytes | None) -> None:
+    def load_record(self, key: bytes, value: bytes | None) -> None:
         """Add one record, in the order of the log."""
         # An older key version may refer to the same partition, so the order of the last records matters.
         self._last.pop(key, None)

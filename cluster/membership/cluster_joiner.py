@@ -122,7 +122,7 @@ class ClusterJoiner:
         known = {each.node_id: each.address for each in self._members.members}
         return (known or dict(self._me.listed)) | self._found_at | {self._me.node_id: self._me.address}
 
-    async def run(self) -> None:
+    async def maintain_membership(self) -> None:
         """Make this node a member and keep it one, until cancelled."""
         loop = asyncio.get_running_loop()
         led_s = loop.time()

@@ -41,7 +41,7 @@ class ForeignVoterCheck:
         self.clusters: dict[int, str] = {}
         """The cluster id of each configured voter that belongs to another cluster."""
 
-    async def run(self) -> None:
+    async def run_voter_checks(self) -> None:
         """Check until cancelled. Raises LeftBehindError."""
         loop = asyncio.get_running_loop()
         due_s = loop.time() + INTERVAL_S

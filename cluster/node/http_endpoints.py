@@ -35,7 +35,7 @@ class HttpEndpoints:
         self._pages: dict[str, HttpPage] = {"/livez": LivePage(), "/readyz": StartingPage()}
         self._calls = ConnectCalls()
 
-    async def run(self, told: Mapping[str, Endpoint]) -> None:
+    async def serve_endpoints(self, told: Mapping[str, Endpoint]) -> None:
         """Serve until cancelled. told: the advertised endpoints, whose host names requests may use."""
         names = [each.host for each in told.values()]
         hosts = AllowedHosts([*names, *self._config.http_allowed_hosts.split(",")])
@@ -43,7 +43,7 @@ class HttpEndpoints:
         site = HttpRouter(hosts, self._pages, self._calls, origins)
         async with asyncio.TaskGroup() as tasks:
             for listener in self.listeners:
-                tasks.create_task(listener.run(site))
+                tasks.create_task(listener.run_listener(site))
 
     def opened(self, broker: Broker, disk: Disk, listeners: Iterable[KafkaListener]) -> None:
         """Add the pages and calls that need a broker, once the data directory is open."""
@@ -70,6 +70,6 @@ class HttpEndpoints:
             }
         )
 
-    async def close(self) -> None:
+    async def end_http_calls(self) -> None:
         """End all calls, so that their clients move to other nodes. Pages are still served."""
-        await self._calls.close()
+        await self._calls.end_connect_calls()

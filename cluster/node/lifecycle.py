@@ -17,13 +17,13 @@ ACKNOWLEDGE_S = 5.0
 
 
 class Lifecycle:
-    """Runs the parts of a broker. Use `run` in a task; `stop` requests a controlled shutdown."""
+    """Runs the parts of a broker. Use `run_broker` in a task; `stop` requests a controlled shutdown."""
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
         self._stop_asked = asyncio.Event()
 
-    async def run(self) -> None:
+    async def run_broker(self) -> None:
         """Run until `stop` and the controlled shutdown are complete. Raises errors that make the node unusable."""
         broker = self._broker
         await broker.environment.network.serve(BrokerPeerService(broker))
@@ -32,17 +32,17 @@ class Lifecycle:
                 running = [
                     tasks.create_task(work)
                     for work in (
-                        broker.driver.run(),
-                        broker.links.run(),
-                        broker.controller.run(),
+                        broker.driver.run_raft(),
+                        broker.links.maintain_links(),
+                        broker.controller.run_controller(),
                         broker.directory.run_removals(),
-                        broker.replicas.run(),
-                        broker.follower.run(),
-                        broker.coordinators.run(),
-                        broker.delays.run(),
-                        broker.housekeeping.run(),
-                        broker.deliveries.run(),
-                        broker.group_news.run(),
+                        broker.replicas.run_replication(),
+                        broker.follower.follow_metadata(),
+                        broker.coordinators.run_coordinators(),
+                        broker.delays.run_delay_service(),
+                        broker.housekeeping.run_housekeeping(),
+                        broker.deliveries.run_consumers(),
+                        broker.group_news.run_member_sweeps(),
                         self._live(),
                     )
                 ]
@@ -55,9 +55,9 @@ class Lifecycle:
 
     async def _close(self) -> None:
         broker = self._broker
-        await broker.environment.network.close()
+        await broker.environment.network.close_network()
         await broker.replicas.save_high_watermarks()
-        await broker.directory.close()
+        await broker.directory.close_directory()
 
     def stop(self) -> None:
         """Request a controlled shutdown: leaderships move first."""
@@ -67,9 +67,9 @@ class Lifecycle:
         """Join the quorum, register, then follow the metadata."""
         broker = self._broker
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(broker.joiner.run())
+            tasks.create_task(broker.joiner.maintain_membership())
             tasks.create_task(self._look_for_foreign_voters())
-            tasks.create_task(broker.lease.run())
+            tasks.create_task(broker.lease.run_lease_renewals())
             await broker.lease.registered.wait()
             await broker.metadata.applied(broker.incarnation.broker_epoch)
             await broker.directory.set_cluster_id(broker.image.cluster_id)
@@ -88,7 +88,7 @@ class Lifecycle:
 
     async def _look_for_foreign_voters(self) -> None:
         try:
-            await self._broker.foreign_voters.run()
+            await self._broker.foreign_voters.run_voter_checks()
         except LeftBehindError:
             await recovery.mark_left_behind(self._broker.environment.disk)
             raise
@@ -96,7 +96,7 @@ class Lifecycle:
     async def _leave(self) -> None:
         """Hand over the partition leaderships, then the quorum leadership."""
         broker = self._broker
-        await broker.deliveries.close(ACKNOWLEDGE_S)
+        await broker.deliveries.close_consumers(ACKNOWLEDGE_S)
         timeout_s = broker.config.controlled_shutdown_timeout_ms / 1000
         if timeout_s <= 0 or not broker.lease.registered.is_set():
             return

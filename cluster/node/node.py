@@ -55,7 +55,7 @@ class NodeListeners(NamedTuple):
 
 
 class Node:
-    """One node in this process: `run` until `stop`."""
+    """One node in this process: `run_node` until `stop`."""
 
     def __init__(self, config: NodeConfig, machine: Platform | None = None) -> None:
         """machine: the host to run on; defaults to this one."""
@@ -68,7 +68,7 @@ class Node:
         self.serving = asyncio.Event()
         """Set once the broker is unfenced and its listeners are open."""
 
-    async def run(self) -> None:
+    async def run_node(self) -> None:
         """Open the data directory, join the cluster and serve. Raises OttlaError when the node cannot run."""
         config = self._config
         memory = memory_limit()
@@ -96,7 +96,7 @@ class Node:
                 disk, self._machine.wired(network), random.Random(), self._machine.wall_clock, watch.measures
             )
             async with asyncio.TaskGroup() as tasks:
-                watching = tasks.create_task(watch.run(told))
+                watching = tasks.create_task(watch.serve_endpoints(told))
                 try:
                     await self._serve(environment, node_listeners, told, watch)
                 finally:
@@ -104,7 +104,7 @@ class Node:
                         listener.free_port()
                 watching.cancel()
         finally:
-            disk.close()
+            disk.close_disk()
         log.info("stopped", node=config.node_id)
 
     async def _serve(
@@ -124,9 +124,9 @@ class Node:
 
     async def _end_calls(self, node_listeners: NodeListeners, watch: HttpEndpoints) -> None:
         # HTTP clients are disconnected while the gRPC listeners close.
-        await watch.close()
+        await watch.end_http_calls()
         for listener in node_listeners.grpc:
-            await listener.close()
+            await listener.close_listener()
 
     def stop(self) -> None:
         """Request a controlled shutdown."""
@@ -139,7 +139,7 @@ class Node:
     ) -> None:
         life = Lifecycle(broker)
         async with asyncio.TaskGroup() as tasks:
-            living = tasks.create_task(life.run())
+            living = tasks.create_task(life.run_broker())
             for listener in node_listeners.grpc:
                 found = grpc_services(
                     broker, listener.endpoint.name, measures.requests, services.log_dir, self._request_memory
@@ -160,7 +160,7 @@ class Node:
         deleted.
         """
         await broker.lease.unfenced.wait()
-        await listener.run(self._machine.answering(listener, dispatcher(services, listener.unsent)))
+        await listener.run_listener(self._machine.answering(listener, dispatcher(services, listener.unsent)))
 
     async def _announce(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
         await broker.lease.unfenced.wait()

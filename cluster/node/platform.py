@@ -16,7 +16,7 @@ from ottla.storage.errors import DataDirectoryError
 class MountedDisk(Disk, Protocol):
     """A disk that must be closed when the node has stopped."""
 
-    def close(self) -> None:
+    def close_disk(self) -> None:
         """Wait for operations in progress."""
         ...
 

@@ -72,7 +72,7 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
             loop.add_signal_handler(number, stop)
         try:
             supervision = [] if platform is None else [platform.supervise(node.serving)]
-            await run_until_first_ends(node.run(), collect_often(), return_free_pages(), *supervision)
+            await run_until_first_ends(node.run_node(), collect_often(), return_free_pages(), *supervision)
         except Exception as error:  # noqa: BLE001 - any error is reported to the user
             report(error, settings.log_format)
             _exit(1)

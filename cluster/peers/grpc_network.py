@@ -170,7 +170,7 @@ class GrpcPeerNetwork:
         opened.close()
         return Probe.ALIVE
 
-    async def close(self) -> None:
+    async def close_network(self) -> None:
         """Stop listening and break all connections."""
         if self._server is not None:
             await self._server.stop(grace=0)

@@ -126,7 +126,7 @@ class PeerNetwork(Protocol):
         """Check whether the peer's process is alive. Never raises."""
         ...
 
-    async def close(self) -> None:
+    async def close_network(self) -> None:
         """Stop listening and break all streams."""
         ...
 

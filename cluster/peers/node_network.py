@@ -90,7 +90,7 @@ class NodeNetwork:
             await self._tcp.serve(self._host, served)
             await self._grpc.serve(served)
         except BaseException:
-            await run_uncancelled(self.close())
+            await run_uncancelled(self.close_network())
             raise
 
     async def call(
@@ -154,10 +154,10 @@ class NodeNetwork:
         """Check the peer's listener with a TCP connect."""
         return await self._grpc.probe(peer, timeout_s)
 
-    async def close(self) -> None:
+    async def close_network(self) -> None:
         """End all request streams and listeners."""
         self._closed = True
         for each in self._exchanges.values():
-            await each.close()
-        await self._tcp.close()
-        await self._grpc.close()
+            await each.close_request_stream()
+        await self._tcp.close_streams()
+        await self._grpc.close_network()

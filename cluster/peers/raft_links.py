@@ -52,12 +52,12 @@ class RaftLinks:
         self.received_bytes = 0
         self._tasks: asyncio.TaskGroup | None = None
 
-    async def run(self) -> None:
+    async def maintain_links(self) -> None:
         """Maintain the links until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             self._tasks = tasks
             for link in self._links.values():
-                link.task = tasks.create_task(link.run())
+                link.task = tasks.create_task(link.maintain_link())
             await asyncio.get_running_loop().create_future()
 
     def connect(self, addresses: Mapping[int, str]) -> None:
@@ -74,7 +74,7 @@ class RaftLinks:
             link = _Link(peer, self._network, self._rng, self.on_death, self.on_change, self.refused)
             self._links[node_id] = link
             if self._tasks is not None:
-                link.task = self._tasks.create_task(link.run())
+                link.task = self._tasks.create_task(link.maintain_link())
 
     def send(self, message: AnyMessage) -> None:
         """Queue a message for its target; drop it if there is no link."""
@@ -186,7 +186,7 @@ class _Link:
         if self.open and asyncio.get_running_loop().time() - self._opened_s > YOUNG_S:
             self._renewal.set()
 
-    async def run(self) -> None:
+    async def maintain_link(self) -> None:
         pause_s = PAUSE_MIN_S
         loop = asyncio.get_running_loop()
         while True:

@@ -152,7 +152,7 @@ class RequestStream:
                 else:
                     answer.set_result(data)
 
-    async def close(self) -> None:
+    async def close_request_stream(self) -> None:
         """End the stream. Waiting callers get a PeerGoneError, and no calls are allowed after this."""
         if self._task is not None:
             self._task.cancel()

@@ -190,7 +190,7 @@ class TcpStreams:
         _watch(writer)
         return reader, writer
 
-    async def close(self) -> None:
+    async def close_streams(self) -> None:
         """Stop listening and end all served streams."""
         if self._server is not None:
             self._server.close()

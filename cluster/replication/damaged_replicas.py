@@ -41,7 +41,7 @@ class DamagedReplicas:
         self._found[partition] = offset
         self._has_found.set()
 
-    async def run(self) -> None:
+    async def run_repairs(self) -> None:
         """Run until cancelled."""
         while True:
             await self._has_found.wait()

@@ -62,7 +62,7 @@ class DiskGuard:
         lasts_s = (free_bytes - self._reserve_bytes) / FILLED_BYTES_S
         return min(max(lasts_s, POLL_S), POLL_MAX_S)
 
-    async def run(self) -> None:
+    async def run_disk_checks(self) -> None:
         """Check the disk until cancelled."""
         while True:
             pause_s = self.look()

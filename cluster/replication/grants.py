@@ -54,7 +54,7 @@ class Grants:
             self._left[identity] = left
             return
         # Batches arrive whole, even when they exceed the grant.
-        self._quota.take(-left)
+        self._quota.charge_bytes(-left)
         self._left[identity] = 0
         if self._quota.left > 0:
             self._grant(identity)
@@ -77,5 +77,5 @@ class Grants:
 
     def _reserved(self) -> int:
         granted = max(0, min(PARTITION_BYTES, self._quota.left))
-        self._quota.take(granted)
+        self._quota.charge_bytes(granted)
         return granted

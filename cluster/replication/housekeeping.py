@@ -43,7 +43,7 @@ class Housekeeping:
         self._interval_s = interval_ms / 1000
         self._noted = RecordedTimes(clock.now_ms(), clock.wall_ms() if loaded_ms is None else loaded_ms)
 
-    async def run(self) -> None:
+    async def run_housekeeping(self) -> None:
         """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._run_compaction())

@@ -142,7 +142,7 @@ class IsrProposals:
                         error=each.error.name,
                     )
 
-    async def run(self) -> None:
+    async def send_proposals(self) -> None:
         """Send proposals as they arrive, until cancelled."""
         while True:
             await self._wake.wait()

@@ -100,7 +100,7 @@ class LeaderSession:
         self._bytes_sent = 0
         self._unreadable: dict[TopicIdPartition, str] = {}
 
-    async def run(self) -> None:
+    async def serve_follower(self) -> None:
         """Serve until the stream breaks: raises PeerGoneError, or msgspec's error for malformed data."""
         try:
             await run_until_first_ends(self._receive(), self._send())
@@ -278,7 +278,7 @@ class LeaderSession:
         if subscription.granted >= 0:
             subscription.granted = max(0, subscription.granted - sent)
         if self._quota.slows(subscription.partition.identity):
-            self._quota.take(sent)
+            self._quota.charge_bytes(sent)
 
     def _mark_ready(self, number: int) -> None:
         self._ready[number] = None

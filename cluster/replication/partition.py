@@ -318,7 +318,7 @@ class Partition:
         self._fail_waiters(self.role.leader_epoch, -1)
         self.on_commit.run()
 
-    def close(self) -> None:
+    def close_replica(self) -> None:
         """Fail waiting requests and give up the role when the replica leaves this broker."""
         self._fail_waiters(self.role.leader_epoch, -1)
         self.role = FollowerState(-1, self.role.leader_epoch, self.role.high_watermark)

@@ -157,7 +157,7 @@ class ReplicaFetcher:
             if following.number and identity.topic_id in topic_ids:
                 self._subscribe_soon(identity)
 
-    async def run(self) -> None:
+    async def fetch_from_leader(self) -> None:
         """Keep a stream to the leader until cancelled, with growing pauses between failed attempts."""
         pause_s, told = RECONNECT_MIN_S, False
         loop = asyncio.get_running_loop()

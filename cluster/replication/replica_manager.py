@@ -92,23 +92,23 @@ class ReplicaManager:
         self._guard = DiskGuard(directory.disk, disk_reserve_bytes)
         self.on_disk_full = self._guard.on_change
 
-    async def run(self) -> None:
+    async def run_replication(self) -> None:
         """Replicate until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             self._tasks = tasks
             for fetcher in self._fetchers.values():
-                tasks.create_task(fetcher.run())
-            tasks.create_task(self._guard.run())
-            tasks.create_task(self._commit.run())
-            tasks.create_task(self._proposals.run())
+                tasks.create_task(fetcher.fetch_from_leader())
+            tasks.create_task(self._guard.run_disk_checks())
+            tasks.create_task(self._commit.run_syncs())
+            tasks.create_task(self._proposals.send_proposals())
             tasks.create_task(self._watch_lag())
             tasks.create_task(self._keep_high_watermarks())
-            tasks.create_task(self._damaged.run())
+            tasks.create_task(self._damaged.run_repairs())
 
     async def serve_follower(self, stream: PeerStream) -> None:
         """Serve one follower broker's stream until it breaks."""
         session = LeaderSession(stream, self, self._clock, self._leading)
-        await session.run()
+        await session.serve_follower()
 
     def led(self) -> Iterator[Partition]:
         """Yield the partitions that this broker leads."""
@@ -245,7 +245,7 @@ class ReplicaManager:
         partition = self.partitions.pop(identity, None)
         if partition is not None:
             del self._by_log[partition.log]
-            partition.close()
+            partition.close_replica()
 
     async def delete(self, leaving: Mapping[TopicIdPartition, str]) -> None:
         """Remove replicas and their data. `leaving` maps each to the reason."""
@@ -411,7 +411,7 @@ class ReplicaManager:
             )
             self._fetchers[peer] = fetcher
             if self._tasks is not None:
-                self._tasks.create_task(fetcher.run())
+                self._tasks.create_task(fetcher.fetch_from_leader())
         return fetcher
 
     def _unfollow(self, identity: TopicIdPartition) -> None:

@@ -71,7 +71,7 @@ class ReplicationQuota:
         self._at_ms = now_ms
         return int(self._left)
 
-    def take(self, count: int) -> None:
+    def charge_bytes(self, count: int) -> None:
         """Deduct sent bytes. They may exceed the quota, because batches are sent whole."""
         self._left -= count
 

@@ -154,7 +154,7 @@ class FetchService:
         try:
             await self._watch(requests, under_way, moved, watching)
             while not (moved.too_late or under_way.is_over(min_bytes)):
-                await under_way.read_all(await moved.take())
+                await under_way.read_all(await moved.take_changed())
         finally:
             moved.end()
             for partition, wake in watching:
@@ -277,7 +277,7 @@ class _ChangedPartitions:
         self._indexes[index] = None
         self._wake()
 
-    async def take(self) -> Iterable[int]:
+    async def take_changed(self) -> Iterable[int]:
         """Wait for changes and return the partitions; none after the timeout."""
         if not self._indexes and not self.too_late:
             self._news = asyncio.get_running_loop().create_future()

@@ -48,7 +48,7 @@ def _nobody() -> None:
 class FetchSubscriptions:
     """The partitions that one stream reads, with its position in each.
 
-    `wake` is called when there may be something to `take`.
+    `wake` is called when there may be something to `take_update`.
     """
 
     def __init__(self, caller: Caller, handler: FetchService, wake: Callable[[], None]) -> None:
@@ -66,7 +66,7 @@ class FetchSubscriptions:
         return len(self._ready)
 
     def add(self, request: FetchPosition) -> None:
-        """Begin to read a partition, or continue at another offset. The first `take` returns any error."""
+        """Begin to read a partition, or continue at another offset. The first `take_update` returns any error."""
         key = (request.topic, request.partition)
         self.drop(*key)
         self.over = False
@@ -94,13 +94,13 @@ class FetchSubscriptions:
         if cursor is not None:
             cursor.listen_to(None)
 
-    def close(self) -> None:
+    def end_subscriptions(self) -> None:
         """End all subscriptions and drop the callback, so that its owner is freed without a garbage collection."""
         for key in tuple(self._cursors):
             self.drop(*key)
         self._wake = _nobody
 
-    def take(self, max_bytes: int) -> PartitionUpdate | None:
+    def take_update(self, max_bytes: int) -> PartitionUpdate | None:
         """Return the data of the next ready partition, at least one batch; None if there is nothing new."""
         key = next(iter(self._ready))
         del self._ready[key]

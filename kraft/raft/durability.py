@@ -52,7 +52,7 @@ class Durability:
         for outstanding in self._outstanding:
             outstanding.last_index = min(outstanding.last_index, last_index)
 
-    def take(self, term: int, vote: int | None, log: RaftLog) -> Persist | None:
+    def take_changes(self, term: int, vote: int | None, log: RaftLog) -> Persist | None:
         """Return what has changed since the last call, or None."""
         handed = self._handed_hard_state
         changed = None if (handed.term, handed.vote) == (term, vote) else HardState(term, vote)

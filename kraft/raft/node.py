@@ -231,7 +231,7 @@ class RaftNode:
             core.handed_index = restore.index
         apply, more = self._take_committed()
         ready = Ready(
-            persist=core.durability.take(core.term, core.vote, core.log),
+            persist=core.durability.take_changes(core.term, core.vote, core.log),
             send=tuple(core.early),
             send_after_persist=tuple(core.late),
             chunks_to_send=tuple(core.chunks_to_send),

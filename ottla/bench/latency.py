@@ -35,7 +35,7 @@ async def unary(bootstrap: str, topic: str, *, rate: int, seconds: float, size: 
 
         return await _steadily(send, rate, seconds, progress)
     finally:
-        await view.close()
+        await view.close_channels()
 
 
 async def sdk(bootstrap: str, topic: str, *, rate: int, seconds: float, size: int, progress: Progress) -> Latencies:

@@ -61,10 +61,10 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
             address = advertised(settings, {}, socket.gethostname())[PEER].address
             await recovery.continue_as_only_voter(store, settings.node_id, address, SystemRandom())
         finally:
-            await store.close()
+            await store.close_store()
     finally:
-        lock.close()
-        disk.close()
+        lock.release_lock()
+        disk.close_disk()
     typer.echo(
         f"node {settings.node_id} is now the only voter: start it, then the others, which join it automatically",
         err=json,

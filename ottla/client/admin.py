@@ -38,7 +38,7 @@ class Admin(GroupAdmin):
 
     async def close(self) -> None:
         """Close the connections."""
-        await self._view.close()
+        await self._view.close_channels()
 
     async def create_topic(
         self,

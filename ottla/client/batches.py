@@ -205,7 +205,7 @@ class PartitionQueue:
         lingers = first.identity is None and len(self.waiting) == 1 and first.size < batch_size
         return max(first.created_s + linger_s if lingers else 0.0, self.not_before_s)
 
-    def take(self) -> Batch:
+    def take_batch(self) -> Batch:
         """Move the next batch from `waiting` to `in_flight`, and return it. Assigns its sequence if the producer is
         idempotent.
         """

@@ -88,7 +88,7 @@ class BrokerLink:
         if self._call is not None:
             self._call.cancel()
 
-    async def run(self) -> None:
+    async def run_produce_stream(self) -> None:
         """Send and receive until the stream breaks, then report the unanswered requests."""
         error: Exception = NoBrokerError(f"{self._node} ended the stream")
         try:

@@ -49,7 +49,7 @@ async def check_cluster(bootstrap: str, wait_s: float = 0.0, nodes: int = 1) -> 
         look = _Look(bootstrap, nodes)
         try:
             async with asyncio.timeout(left_s if 0 < left_s < wait_s else ATTEMPT_S):
-                found = await look.run()
+                found = await look.run_check()
         except TimeoutError:
             # The last check may have been cut short; the result of an earlier one is then more complete.
             if not found.problems:
@@ -69,7 +69,7 @@ class _Look:
         self._nodes = nodes
         self.waits_for = f"a response from {bootstrap}"
 
-    async def run(self) -> Finding:
+    async def run_check(self) -> Finding:
         """Run the check. Raises OttlaError."""
         async with Admin(self._bootstrap) as admin:
             cluster = await admin.describe_cluster()

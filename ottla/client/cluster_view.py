@@ -258,7 +258,7 @@ class ClusterView:
             f"`ottla cluster check --wait 30s` waits for nodes that start"
         )
 
-    async def close(self) -> None:
+    async def close_channels(self) -> None:
         """Close all channels."""
         self._closed = True
         for channel in self._channels.values():

@@ -143,9 +143,9 @@ class Consumer:
     async def start(self) -> Self:
         """Start the consumer. Raises NoBrokerError when no bootstrap address answers within `max_block_s`."""
         await self._background.start()
-        self._background.spawn(self._reader.run())
+        self._background.spawn(self._reader.run_subscriptions())
         if self._group is not None:
-            self._background.spawn(self._group.membership.run())
+            self._background.spawn(self._group.membership.run_heartbeats())
             self._background.spawn(self._group.membership.attend())
             self._background.spawn(self._group.watch())
         try:
@@ -183,13 +183,13 @@ class Consumer:
             if self._group is not None:
                 # The listener may take longer than max_poll_interval_ms.
                 self._polling(True, asyncio.get_running_loop().time())
-                await self._group.close(commit=commit)
+                await self._group.close_session(commit=commit)
         finally:
             self._closed = True
             if self._group is not None:
                 self._blocked_heartbeats.stop()
             await self._background.stop()
-            await self._view.close()
+            await self._view.close_channels()
 
     async def __aenter__(self) -> Self:
         return await self.start()
@@ -327,7 +327,7 @@ class Consumer:
         Group rebalances happen within this call. Each call marks the records of the previous one as processed. Raises
         BrokerError, ClosedError, UnreadableRecordsError.
         """
-        return await self._poll(timeout_s, lambda: self._reader.take(max_records))
+        return await self._poll(timeout_s, lambda: self._reader.take_records(max_records))
 
     async def poll_partitions(self, timeout_s: float = 1.0, max_records: int = 500) -> list[PartitionRecords]:
         """Like `poll`, but return lists of records with their partitions, which takes less processor time. A partition
@@ -379,7 +379,7 @@ class Consumer:
                     self._polling(False, now_s)
                     if self._group.due(now_s):
                         break
-                records = self._reader.take(1)
+                records = self._reader.take_records(1)
 
     async def offsets(self, queries: Mapping[tuple[str, int], OffsetSpec | int]) -> dict[TopicPartition, OffsetAndTime]:
         """Look up offsets by name, or by a timestamp in milliseconds. Raises BrokerError."""

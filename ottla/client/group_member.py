@@ -70,7 +70,7 @@ class GroupMembership:
             self.refusal = None
         return refusal
 
-    async def run(self) -> None:
+    async def run_heartbeats(self) -> None:
         """Send heartbeats while this is a member, until cancelled."""
         loop = asyncio.get_running_loop()
         while True:

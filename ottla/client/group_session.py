@@ -109,7 +109,7 @@ class GroupSession:
         self._subscribed, self._pattern = False, None
         self.membership.state.subscribe(())
 
-    async def close(self, *, commit: bool) -> None:
+    async def close_session(self, *, commit: bool) -> None:
         """Leave the group. Without `commit`, the next member reads the records of the last poll again."""
         await self._give_up(commit=commit)
 
@@ -225,7 +225,7 @@ class GroupSession:
 
     async def _take(self) -> None:
         state = self.membership.state
-        new = state.take()
+        new = state.take_partitions()
         if new is None:
             return
         for each in new:

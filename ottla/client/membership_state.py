@@ -151,7 +151,7 @@ class MembershipState:
         """Return whether the program must release partitions or can take new ones."""
         return self._must_tell_program or bool(self.to_release) or bool(self._free())
 
-    def take(self) -> list[TopicPartition] | None:
+    def take_partitions(self) -> list[TopicPartition] | None:
         """Take all partitions that the program may read but does not own yet, and return them.
 
         Returns None when there is nothing to report. A new member gets its first assignment reported even if it is

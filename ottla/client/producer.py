@@ -148,7 +148,7 @@ class Producer:
             await self._background.stop()
             # Otherwise tasks that await them would wait forever.
             self._abandon(ClosedError("this producer was stopped before the record was acknowledged"))
-            await self._view.close()
+            await self._view.close_channels()
 
     async def __aenter__(self) -> Self:
         return await self.start()

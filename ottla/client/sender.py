@@ -180,7 +180,7 @@ class Sender:
                 if parts and size + queue.waiting[0].size > self._settings.max_request_size:
                     again.append(queue)
                     continue
-                batch = queue.take()
+                batch = queue.take_batch()
                 parts.append(InFlightBatch(queue, batch))
                 size += batch.size
                 again.append(queue)
@@ -201,7 +201,7 @@ class Sender:
                 self._broken,
             )
             self._links[node_id] = link
-            self._background.spawn(link.run())
+            self._background.spawn(link.run_produce_stream())
         return link
 
     def _answered(self, request: InFlightRequest, response: pb.ProduceResponse) -> None:

@@ -48,7 +48,7 @@ class EmbeddedNode:
         context.run(NODE.set, self.node_id)
         context.run(JOURNAL.set, self._journal.of(self.node_id))
         node = self._node = Node(self._config, self.machine)
-        self._task = asyncio.get_running_loop().create_task(node.run(), context=context)
+        self._task = asyncio.get_running_loop().create_task(node.run_node(), context=context)
 
     async def serving(self) -> None:
         """Wait until the node serves. Raises EmbeddedError with the reason if it has failed."""

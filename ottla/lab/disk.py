@@ -77,7 +77,7 @@ class SimLock:
         self._disk = disk
         self._path = path
 
-    def close(self) -> None:
+    def release_lock(self) -> None:
         """Release the lock."""
         self._disk.locked.discard(self._path)
 

@@ -161,7 +161,7 @@ class _AllPolls:
 
 def _hang_up(client: Client) -> None:
     if client.connection is not None:
-        client.connection.close()
+        client.connection.close_connection()
 
 
 def _met(live: Sequence[Interception], header: RequestHeader) -> Interception | None:

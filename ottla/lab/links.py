@@ -123,9 +123,9 @@ class LinkedNetwork:
         await asyncio.sleep(timeout_s)
         return Probe.SILENT
 
-    async def close(self) -> None:
+    async def close_network(self) -> None:
         """Close the underlying network."""
-        await self._network.close()
+        await self._network.close_network()
 
 
 class _LinkedStream:

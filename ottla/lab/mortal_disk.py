@@ -87,6 +87,6 @@ class _MortalLock:
         self._disk = disk
         self._lock = lock
 
-    def close(self) -> None:
+    def release_lock(self) -> None:
         if not self._disk.dead:
-            self._lock.close()
+            self._lock.release_lock()

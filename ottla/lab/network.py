@@ -191,7 +191,7 @@ class SimPeerNetwork:
         listener = self._network.listeners.get(peer.address)
         return Probe.ALIVE if listener is not None and not listener.dead else Probe.DEAD
 
-    async def close(self) -> None:
+    async def close_network(self) -> None:
         """Stop listening and break all streams."""
         self.kill()
 

@@ -98,7 +98,7 @@ class SimNode:
         if world.has_kafka:
             self._listener = SimKafkaListener(self.broker, told)
             network.spawn(self._listener.open_when_unfenced())
-        await self.life.run()
+        await self.life.run_broker()
 
     def accept_kafka(self, socket: SimSocket, received: asyncio.StreamReader) -> None:
         """Serve a Kafka connection until it ends or the process dies. Raises ConnectionRefusedError."""

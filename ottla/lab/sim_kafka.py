@@ -58,7 +58,7 @@ class SimKafkaListener(KafkaServer):
     async def open_when_unfenced(self) -> None:
         """Serve until cancelled."""
         await self._broker.lease.unfenced.wait()
-        await self.run(dispatcher(self._services, self.unsent))
+        await self.run_listener(dispatcher(self._services, self.unsent))
 
     async def serve_socket(self, socket: SimSocket, received: asyncio.StreamReader) -> None:
         """Pass the received bytes to a new connection until they end."""

@@ -53,7 +53,7 @@ class Compactor:
         self._stopped = False
         self._unreadable: set[int] = set()  # Batches that could not be decoded.
 
-    async def run(self, *, high_watermark: int, now_ms: int) -> CompactionResult:
+    async def compact_log(self, *, high_watermark: int, now_ms: int) -> CompactionResult:
         """Compact the log if it is worthwhile. now_ms: wall clock. Raises LogDamagedError, DiskFullError,
         LogOfflineError.
         """

@@ -240,7 +240,7 @@ class ProducerStates:
         states = cls()
         if data[2:3] == MANY_ROWS:
             requests = memoryview(data)[rows_at_end(data) :]
-            states._requests.take(requests)
+            states._requests.load_rows(requests)
             others = int.from_bytes(data[3:7]) - len(states._requests)
             data = data[:3] + others.to_bytes(4) + data[7 : len(data) - len(requests)]
         _, rows = _snapshot_decoder.decode(data)

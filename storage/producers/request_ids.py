@@ -159,7 +159,7 @@ class RequestTable:
         self._chapters, self._newest = corrected._chapters, corrected._newest
         self._since_ms = corrected._since_ms
 
-    def take(self, rows: memoryview) -> None:
+    def load_rows(self, rows: memoryview) -> None:
         """Fill an empty table from the result of `encode`, chapter by chapter, since there may be 100,000 requests."""
         size = CHAPTER_MAX * _ROW.size
         whole = len(rows) - len(rows) % size

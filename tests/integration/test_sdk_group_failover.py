@@ -174,7 +174,7 @@ def test_a_member_that_dies_after_a_failover_is_replaced_long_before_its_session
                 await victim.committed([(topic, 0)])
                 # As when its process is killed: no farewell, and all connections are closed.
                 await victim._background.stop()
-                await victim._view.close()
+                await victim._view.close_channels()
                 await until(lambda: len(member.partitions) == 2, "the other is replaced")
 
     asyncio.run(run())

@@ -106,7 +106,7 @@ class Cluster:
 
     async def _run(self, process: Process, driver: RaftDriver) -> None:
         try:
-            await driver.run()
+            await driver.run_raft()
         except RaftStorageError as error:
             process.failure = error
 

@@ -387,7 +387,7 @@ def test_r11_concurrent_appends_and_snapshots_keep_every_index_once(seed: int) -
         store = await RaftStore.open(disk, segment_bytes=400)
         writer = StoreWriter(store, lambda: None)
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(writer.run())
+            tasks.create_task(writer.run_writes())
             last = 0
             for sequence in range(1, 80):
                 entries = entries_of(*(1 for _ in range(rng.randrange(1, 4))), after=last)

@@ -51,7 +51,7 @@ def test_the_previous_controller_is_suspected() -> None:
         for term, leader_id in enumerate((2, None, 3, 3, None, 1)):
             role = Role.LEADER if leader_id == 1 else Role.FOLLOWER
             driver.on_leadership.run(LeadershipFact(0, term, role, leader_id, "a test"))
-        running = asyncio.get_running_loop().create_task(controller.run())
+        running = asyncio.get_running_loop().create_task(controller.run_controller())
         await asyncio.sleep(0.001)
         running.cancel()
         assert leases.suspects == [{3}]

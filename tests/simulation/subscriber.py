@@ -48,7 +48,7 @@ class Subscriber:
             if self._is_gone(broker):
                 return
             while subscriptions.ready:
-                news = subscriptions.take(MAX_BYTES)
+                news = subscriptions.take_update(MAX_BYTES)
                 if news is not None and not self._took(news):
                     return
             woken.clear()
@@ -57,7 +57,7 @@ class Subscriber:
                     await woken.wait()
             except TimeoutError:
                 await self._check_nothing_missed(broker, subscriptions)
-        subscriptions.close()
+        subscriptions.end_subscriptions()
 
     def _took(self, news: PartitionUpdate) -> bool:
         """Whether the subscription goes on."""

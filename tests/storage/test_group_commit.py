@@ -29,7 +29,7 @@ def play(story: Story, *, logs: int = 3, config: LogConfig | None = None) -> lis
             on_error=lambda log, error: events.append((log.folder, type(error))),
         )
         async with asyncio.TaskGroup() as group:
-            runner = group.create_task(commit.run())
+            runner = group.create_task(commit.run_syncs())
             await story(commit, disk, all_logs)
             runner.cancel()
 
@@ -98,7 +98,7 @@ def test_closing_a_log_ends_waiting_requests() -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(expect_offline(commit.flushed(logs[0], 1)))
             await asyncio.sleep(0)
-            await logs[0].close(clean=False)
+            await logs[0].close_log(clean=False)
 
     assert play(story) == [("t-0", LogOfflineError)]
 

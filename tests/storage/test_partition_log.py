@@ -59,7 +59,7 @@ def test_a_process_computes_each_checksum_once(monkeypatch: pytest.MonkeyPatch) 
     log = PartitionLog.create(disk, "t-0", LogConfig())
     for number in range(10):
         log.append_as_leader(batch(b"%d" % number), 0, NOW_MS)
-    run(log.close())
+    run(log.close_log())
     for process in range(2):
         sums.clear()
         log = PartitionLog.open(disk, "t-0", LogConfig(), clean=True, now_ms=NOW_MS)
@@ -70,7 +70,7 @@ def test_a_process_computes_each_checksum_once(monkeypatch: pytest.MonkeyPatch) 
                 log.read(offset, 1, end_offset=11 + process)
             found.append(len(sums) - seen)
         assert found == [6 + process, 10 + process, 10 + process, 10 + process]
-        run(log.close())
+        run(log.close_log())
 
 
 def test_offsets_are_assigned_once_and_in_order(log: PartitionLog) -> None:

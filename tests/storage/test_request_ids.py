@@ -150,7 +150,7 @@ def test_a_reopened_log_recognizes_its_requests() -> None:
     run(log.checkpoint())
     log.append_as_leader(sent[1], 1, NOW_MS)
     view = state_of(log).producers.view()
-    run(log.close())
+    run(log.close_log())
     opened = PartitionLog.open(disk, "t-0", LogConfig(), clean=True, now_ms=NOW_MS)
     assert state_of(opened).producers.view() == view
     assert all(opened.append_as_leader(each, 2, NOW_MS).duplicate for each in sent)

@@ -57,7 +57,7 @@ def test_t1_record_timestamps_do_not_affect_retention(stamp: int) -> None:
         log.append_as_leader(batch(b"v", timestamp_ms=stamp), 0, NOW_MS)
     for restart in (False, True):
         if restart:
-            run(log.close())
+            run(log.close_log())
             log = PartitionLog.open(disk, "t-0", config, clean=True, now_ms=NOW_MS + 500)
         assert expired_segments(state_of(log), NOW_MS + 1000, 3) == []
         assert len(expired_segments(state_of(log), NOW_MS + 1001, 3)) == 2
@@ -192,7 +192,7 @@ def test_append_times_from_an_earlier_release_are_ignored() -> None:
     log = mirrored(disk, config)
     for segment in state_of(log).segments:
         segment.last_append_ms = segment.max_timestamp
-    run(log.close())
+    run(log.close_log())
     saved = log_checkpoint.load(disk, "t-0")
     assert saved is not None
     run(log_checkpoint.save(disk, "t-0", msgspec.structs.replace(saved, append_times=False)))

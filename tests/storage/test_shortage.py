@@ -46,7 +46,7 @@ def test_a_log_that_cannot_open_a_new_segment_continues_later(tmp_path: Path) ->
     assert raised.value.retriable
     assert log.offline is None
     assert log.append_as_leader(batch(b"b"), 0, NOW_MS).base_offset == 1
-    disk.close()
+    disk.close_disk()
 
 
 def test_records_are_synced_without_a_new_file_descriptor(tmp_path: Path) -> None:
@@ -60,7 +60,7 @@ def test_records_are_synced_without_a_new_file_descriptor(tmp_path: Path) -> Non
             await disk.sync(ticket.files)
         log.complete_flush(ticket)
         assert log.flushed_offset == 1
-        disk.close()
+        disk.close_disk()
 
     asyncio.run(run())
 
@@ -73,8 +73,8 @@ def test_a_write_to_the_metadata_log_can_be_repeated(tmp_path: Path) -> None:
         with no_descriptors(), pytest.raises(TooManyFilesError):
             await store.persist(deque([persist]))
         await store.persist(deque([persist]))
-        await store.close()
-        disk.close()
+        await store.close_store()
+        disk.close_disk()
 
     asyncio.run(run())
 
@@ -89,6 +89,6 @@ def test_a_peer_that_cannot_be_probed_is_not_dead() -> None:
             with no_descriptors():
                 assert {await network.probe(each, 10) for each in peers} == {Probe.SILENT}
         assert await network.probe(peers[0], 10) is Probe.DEAD
-        await network.close()
+        await network.close_network()
 
     asyncio.run(run())

@@ -3,7 +3,7 @@
 import ast
 import re
 import tokenize
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from io import StringIO
 from pathlib import Path
@@ -13,6 +13,10 @@ from tests.tracked import ROOT, written_python
 PRODUCT = ("cluster", "kraft", "ottla", "records", "storage", "wire")
 SAME_NAMES_MAX = 8
 """Class names with two meanings. Half of them are the blocking clients of `ottla.sync`."""
+SAME_METHODS_MAX = {"read": 47, "send": 40, "close": 36, "open": 30, "end": 27, "stop": 27, "add": 26, "start": 26}
+"""The most frequent names of public methods, and how many classes may define each. A search for them finds too much."""
+OTHER_METHODS_MAX = 25
+"""The limit for every other name."""
 BARE_WHO_MAX = 0
 """Sentences that begin with "Who" and are not questions, such as "Who has lost it hears of it here"."""
 SEE_MAX = 0
@@ -33,14 +37,27 @@ def _prose() -> Iterator[tuple[Path, str]]:
                 yield path, " ".join(token.string.strip('"# \n').split())
 
 
+def _product_classes() -> Iterator[tuple[Path, ast.ClassDef]]:
+    for path, source in _sources():
+        if path.relative_to(ROOT).parts[0] in PRODUCT:
+            yield from ((path, node) for node in ast.walk(ast.parse(source)) if isinstance(node, ast.ClassDef))
+
+
+def test_method_names_are_searchable() -> None:
+    counts = Counter(
+        node.name
+        for _, owner in _product_classes()
+        for node in owner.body
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and not node.name.startswith("_")
+    )
+    too_many = {name: count for name, count in counts.items() if count > SAME_METHODS_MAX.get(name, OTHER_METHODS_MAX)}
+    assert too_many == {}, "say what the method does to what, as in `close_log`"
+
+
 def test_a_class_name_has_one_meaning() -> None:
     places = defaultdict(list)
-    for path, source in _sources():
-        if path.relative_to(ROOT).parts[0] not in PRODUCT:
-            continue
-        for node in ast.walk(ast.parse(source)):
-            if isinstance(node, ast.ClassDef):
-                places[node.name].append(str(path.relative_to(ROOT)))
+    for path, node in _product_classes():
+        places[node.name].append(str(path.relative_to(ROOT)))
     same = {name: found for name, found in places.items() if len(found) > 1}
     assert len(same) <= SAME_NAMES_MAX, same
 

@@ -119,7 +119,7 @@ class GroupTable:
 
     def _apply_downgrade(self, group_id: str, step: GroupStep) -> GroupStep:
         """Replace a KIP-848 group with its classic successor, if `Downgrades` has just created one."""
-        classic = self._downgrades.take(group_id)
+        classic = self._downgrades.take_classic_group(group_id)
         if classic is None:
             return step
         group = self.consumer.groups[group_id]

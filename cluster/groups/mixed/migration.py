@@ -166,7 +166,7 @@ class Downgrades:
         self._begun[group.group_id] = classic
         return True
 
-    def take(self, group_id: str) -> ClassicGroup | None:
+    def take_classic_group(self, group_id: str) -> ClassicGroup | None:
         """Return the classic group that was just created as a replacement, or None."""
         return self._begun.pop(group_id, None)
 

@@ -175,7 +175,7 @@ class _ConsumeSession:
         else:
             # The client still gets the records that are available now, for reading only.
             self._is_read_only = True
-            self.close()
+            self.stop_keepalives()
             consumer.news.set()
 
     def _apply_request(self, message: pb.ConsumeRequest) -> None:
@@ -253,13 +253,13 @@ class _ConsumeSession:
             self._consumer.news.set()
         self._keepalive = self._keepalive_timers.add(self, now_s, left_s)
 
-    def close(self) -> None:
+    def stop_keepalives(self) -> None:
         """Stop sending keepalives."""
         self._keepalive.pop(self, None)
 
     def end(self) -> None:
         """Close the consumer after the end of the stream."""
-        self.close()
+        self.stop_keepalives()
         if self._is_read_only:
             self._consumer.leave(0)
         else:
@@ -279,7 +279,7 @@ class _ConsumeSession:
         """Return the next response, or None if there is nothing to send."""
         consumer = self._consumer
         response = pb.ConsumeResponse()
-        while found := consumer.take(min(self._max_bytes, BYTES_IN_ONE), RECORDS_IN_ONE):
+        while found := consumer.take_records(min(self._max_bytes, BYTES_IN_ONE), RECORDS_IN_ONE):
             for each in found:
                 put(response.records.add(), each, text=self._text)
             if len(found) > 1 or response.ByteSize() <= self._max_bytes:

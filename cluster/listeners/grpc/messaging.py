@@ -69,6 +69,6 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
         answer = self._pull.acknowledge(caller, request, context.time_remaining())
         return await self._calls.serve(or_abort(answer, context), context)
 
-    async def close(self) -> None:
+    async def end_messaging_calls(self) -> None:
         """End all calls, so that their clients use other nodes."""
-        await self._calls.close()
+        await self._calls.end_open_calls()

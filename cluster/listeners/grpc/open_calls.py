@@ -59,7 +59,7 @@ class OpenCalls:
             # Avoid a reference cycle: a cancellation refers to this frame, and the task to the cancellation.
             del task
 
-    async def close(self) -> None:
+    async def end_open_calls(self) -> None:
         """End all calls, and wait up to a second until their clients have the result."""
         self._closing = True
         ending = list(self._tasks)

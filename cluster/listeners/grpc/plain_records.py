@@ -68,9 +68,9 @@ class PlainRecords:
         """
         unpacking = _Unpacking(message, asked, result, room, self._take_rest(asked))
         if _is_small(result.batches):
-            unpacking.run()
+            unpacking.run_job()
         else:
-            await run_in_cpu_thread(unpacking.run)
+            await run_in_cpu_thread(unpacking.run_job)
         if unpacking.rest is not None:
             key = (asked.topic, asked.partition, message.next_offset)
             self._remember(key, unpacking.rest)
@@ -113,7 +113,7 @@ class _Unpacking:
         self.rest: _BatchRemainder | None = None
         self.size = 0
 
-    def run(self) -> None:
+    def run_job(self) -> None:
         """Add records until the response is full or there are no more."""
         message, batches = self._message, self._result.batches
         message.next_offset = self._asked.offset

@@ -67,7 +67,7 @@ class GrpcProduce:
     async def one(self, caller: Caller, request: pb.ProduceRequest, time_left_s: float | None) -> pb.ProduceResponse:
         """Append the records and wait for the replicas. The call's deadline shortens the wait."""
         began_ns = perf_counter_ns()
-        results = await self.take(caller, request)
+        results = await self.append_request(caller, request)
         await self._handler.wait_for_replicas(results, _timeout_s(request, time_left_s))
         return await self.respond(results, began_ns)
 
@@ -84,11 +84,11 @@ class GrpcProduce:
                 await session.drained()
                 answers.cancel()
         finally:
-            memory.close()
+            memory.release_stream_memory()
         if session.refusal is not None:
             await abort(context, session.refusal)
 
-    async def take(self, caller: Caller, request: pb.ProduceRequest) -> list[Produced]:
+    async def append_request(self, caller: Caller, request: pb.ProduceRequest) -> list[Produced]:
         """Append the records without waiting for replicas."""
         parts, refused = [], {}
         for index, (each, batches) in enumerate(zip(request.partitions, await self.packed(request), strict=True)):
@@ -162,8 +162,8 @@ class _StreamSession:
                 return
             began_ns = perf_counter_ns()
             size = message.ByteSize()
-            self._in_flight.take(size)
-            results = await self._produce.take(self._caller, message.request)
+            self._in_flight.count_request(size)
+            results = await self._produce.append_request(self._caller, message.request)
             if any(each.done is not None for each in results):
                 tasks.create_task(self._finish(message, results, size, began_ns))
             else:

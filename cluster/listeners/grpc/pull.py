@@ -68,7 +68,7 @@ class GrpcPull:
             wait_ms,
             deadline_ms,
         )
-        found = await self._pulls.take(take, _max_wait_s(wait_ms / 1000, time_left_s))
+        found = await self._pulls.pull_records(take, _max_wait_s(wait_ms / 1000, time_left_s))
         response = pb.PullResponse()
         for each in found.records:
             put(response.records.add(), each, text=request.text)

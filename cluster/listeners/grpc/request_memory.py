@@ -42,9 +42,9 @@ class RequestMemory:
                 f"this node is processing requests of {self.held_bytes} bytes, limit {self.limit_bytes}: send these "
                 f"{size} bytes again in a moment, or to another node"
             )
-        self.take(size)
+        self.count_request(size)
 
-    def take(self, size: int) -> None:
+    def count_request(self, size: int) -> None:
         """Count a request."""
         self.held_bytes += size
 
@@ -79,11 +79,11 @@ class StreamMemory:
             await self._released.wait()
         await self._memory.room()
 
-    def take(self, size: int) -> None:
+    def count_request(self, size: int) -> None:
         """Count a request."""
         self._requests += 1
         self._bytes += size
-        self._memory.take(size)
+        self._memory.count_request(size)
 
     def release(self, size: int) -> None:
         """Stop counting an answered request."""
@@ -97,7 +97,7 @@ class StreamMemory:
         """Whether all requests are answered."""
         return not self._requests
 
-    def close(self) -> None:
+    def release_stream_memory(self) -> None:
         """Stop counting the requests of an ended stream: they will not be answered."""
         self._memory.release(self._bytes)
         self._requests = self._bytes = 0

@@ -105,10 +105,10 @@ class GrpcListener:
         """Report NOT_SERVING before a shutdown, so that clients use other nodes."""
         await self._health.enter_graceful_shutdown()
 
-    async def close(self) -> None:
+    async def close_listener(self) -> None:
         """End all calls."""
         if self._messaging is not None:
-            await self._messaging.close()
+            await self._messaging.end_messaging_calls()
         await self._server.stop(grace=None)
 
     async def _say(self, status: int) -> None:

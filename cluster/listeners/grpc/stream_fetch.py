@@ -58,7 +58,7 @@ async def _serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
             await session.send()
             reading.cancel()
     finally:
-        session.close()
+        session.close_fetch_stream()
     if session.refusal is not None:
         await abort(context, session.refusal)
 
@@ -128,10 +128,10 @@ class _FetchStream:
             self._subscriptions.add(fetch_from(wanted))
         self._news()
 
-    def close(self) -> None:
+    def close_fetch_stream(self) -> None:
         """End all subscriptions."""
         self._reminder.cancel()
-        self._subscriptions.close()
+        self._subscriptions.end_subscriptions()
 
     @property
     def _is_over(self) -> bool:
@@ -205,7 +205,7 @@ class _FetchStream:
             if not self._subscriptions.ready:
                 # The client has unsubscribed from the rest.
                 break
-            news = self._subscriptions.take(self._max_bytes - answer.spent)
+            news = self._subscriptions.take_update(self._max_bytes - answer.spent)
             if news is None:
                 continue
             message = response.partitions.add()

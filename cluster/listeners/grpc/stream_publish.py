@@ -44,9 +44,9 @@ async def serve(publish: GrpcPublish, caller: Caller, context: Context) -> None:
             reading = tasks.create_task(session.read())
             refusal = await session.answer()
             reading.cancel()
-            session.close()
+            session.close_publish_stream()
     finally:
-        memory.close()
+        memory.release_stream_memory()
     if refusal is not None:
         await abort(context, refusal)
 
@@ -81,7 +81,7 @@ class _PublishStream:
 
     async def _start_publish(self, message: pb.StreamPublishRequest) -> _PendingPublish:
         began_ns, size = perf_counter_ns(), message.ByteSize()
-        self._in_flight.take(size)
+        self._in_flight.count_request(size)
         if not message.HasField("publish"):
             return _PendingPublish([], [], size, began_ns)
         try:
@@ -117,7 +117,7 @@ class _PublishStream:
             self._in_flight.release(waiting.size)
         return None
 
-    def close(self) -> None:
+    def close_publish_stream(self) -> None:
         """Stop all senders. The client must retry what was not answered."""
         for lane in self._lanes.values():
-            lane.close()
+            lane.stop_sending()

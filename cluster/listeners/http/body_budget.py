@@ -12,7 +12,7 @@ class BodyBudget:
         self._limit_bytes = limit_bytes
         self._held_bytes = 0
 
-    def take(self, before_bytes: int, now_bytes: int) -> bool:
+    def resize_body(self, before_bytes: int, now_bytes: int) -> bool:
         """Change the size of one body. Returns False if the limit is exceeded; the change is then not counted."""
         more = max(0, now_bytes - FREE_BYTES) - max(0, before_bytes - FREE_BYTES)
         if more > 0 and self._held_bytes + more > self._limit_bytes:

@@ -60,9 +60,9 @@ class ConnectCalls:
         """Serve these calls from now on."""
         self._calls = calls
 
-    async def close(self) -> None:
+    async def end_connect_calls(self) -> None:
         """End all calls, so that their clients use other nodes."""
-        await self._open.close()
+        await self._open.end_open_calls()
 
     async def answer(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse:
         """Answer one request. Raises HttpPeerError."""

@@ -53,7 +53,7 @@ class HttpConnection:
         """Whether a complete request is being answered."""
         return self._sender is not None and not self._sender.sending
 
-    async def run(self) -> None:
+    async def serve_requests(self) -> None:
         """Serve until either end closes the connection. Raises OSError (including TimeoutError) for errors of the
         client.
         """

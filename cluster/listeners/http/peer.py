@@ -73,7 +73,7 @@ class HttpPeer:
                 found += event.data
                 if len(found) > most_bytes:
                     raise TooManyItemsError(_too_long(most_bytes))
-                if not self._budget.take(self._held_bytes, len(found)):
+                if not self._budget.resize_body(self._held_bytes, len(found)):
                     raise BusyError("this node is receiving too many long requests")
                 self._held_bytes = len(found)
             else:
@@ -106,7 +106,7 @@ class HttpPeer:
 
     def forget(self) -> None:
         """Stop counting the body of an answered request."""
-        self._budget.take(self._held_bytes, 0)
+        self._budget.resize_body(self._held_bytes, 0)
         self._held_bytes = 0
 
 

@@ -24,7 +24,7 @@ BUFFER_BYTES = 16 << 10
 
 
 class HttpListener:
-    """One HTTP listener. The constructor binds its port; connections are refused until `run`."""
+    """One HTTP listener. The constructor binds its port; connections are refused until `run_listener`."""
 
     def __init__(self, endpoint: Endpoint, credentials: Credentials | None = PLAINTEXT) -> None:
         """Bind the port. Raises ListenerError."""
@@ -37,7 +37,7 @@ class HttpListener:
         self.opened = asyncio.Event()
         """Set when the listener accepts connections."""
 
-    async def run(self, site: HttpRouter) -> None:
+    async def run_listener(self, site: HttpRouter) -> None:
         """Serve until cancelled. Raises ListenerError if another process now listens on the port."""
         # This imports h11, which only nodes with an HTTP listener need.
         from ottla.cluster.listeners.http.connection import HttpConnection
@@ -66,7 +66,7 @@ class HttpListener:
             if self._has_room():
                 self._exchanges[exchange] = writer.transport
                 with suppress(OSError):
-                    await exchange.run()
+                    await exchange.serve_requests()
         except Exception:
             # A bug must only cost this client its connection.
             log.exception("request failed")

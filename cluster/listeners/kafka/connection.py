@@ -166,7 +166,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if refusal is not None:
             if self._listener.error_log.due(self.host, self.active_s) is not None:
                 log.warning("connection refused", peer=self.host, reason=refusal)
-            self.close()
+            self.close_connection()
             return
         self._transport.set_write_buffer_limits(high=WRITE_HIGH_WATER)
 
@@ -250,9 +250,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 reason=reason,
                 **({"since_the_last_line": kept_back} if kept_back else {}),
             )
-        self.close()
+        self.close_connection()
 
-    def close(self) -> None:
+    def close_connection(self) -> None:
         """Close the connection."""
         if self._transport is not None:
             self._transport.close()
@@ -358,7 +358,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         client = self._client(header)
         if header.api_key == ApiKey.PRODUCE:
             rest = listener.dispatcher.produce.handle_produce(
-                client, header, frame, self._slot(header.api_key), self.close
+                client, header, frame, self._slot(header.api_key), self.close_connection
             )
             if rest is not None:
                 self._busy += 1
@@ -410,7 +410,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             await rest
         except Exception:
             log.exception("request failed", api=ApiKey.PRODUCE)
-            self.close()
+            self.close_connection()
         self._busy -= 1
         self._process_requests()
 
@@ -436,7 +436,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         except Exception:
             # A bug must only cost this client its connection.
             log.exception("request failed", api=header.api_key, version=header.api_version)
-            self.close()
+            self.close_connection()
         self._busy -= 1
         slot.answer(pieces)
 

@@ -36,7 +36,7 @@ class TokenBucket:
         self.left = rate * BURST_S
         self.at_s = now_s
 
-    def take(self, count: int, rate: float, now_s: float) -> float:
+    def take_tokens(self, count: int, rate: float, now_s: float) -> float:
         """Take bytes from the bucket. Returns how many seconds the client must wait."""
         self.left = min(rate * BURST_S, self.left + self.rate * (now_s - self.at_s)) - count
         self.at_s, self.rate = now_s, rate
@@ -59,7 +59,7 @@ class ClientQuotas:
         """Whether there are no quotas."""
         return not self._metadata.image.quotas
 
-    def take(self, client_id: str, key: str, count: int) -> float:
+    def charge_quota(self, client_id: str, key: str, count: int) -> float:
         """Count bytes for the quota `key` of a client. Returns how many seconds the client must be throttled."""
         quotas = self._metadata.image.quotas
         if not quotas:
@@ -75,7 +75,7 @@ class ClientQuotas:
                 self._buckets.popitem(last=False)
             bucket = self._buckets[name] = TokenBucket(quota.rate, self._now_s())
         self._buckets.move_to_end(name)
-        return bucket.take(count, quota.rate, self._now_s())
+        return bucket.take_tokens(count, quota.rate, self._now_s())
 
     def most(self, client_id: str, key: str, wanted: int) -> int:
         """Return how many of the wanted bytes a client may get at once: no more than its burst."""

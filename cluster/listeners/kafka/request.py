@@ -29,7 +29,7 @@ class Connection(Protocol):
     def gone(self) -> bool:
         """Whether the connection is closed."""
 
-    def close(self) -> None:
+    def close_connection(self) -> None:
         """Close the connection."""
 
 

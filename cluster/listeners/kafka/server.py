@@ -91,7 +91,7 @@ class KafkaServer:
         """Return the event loop's time."""
         return self._clock.now_s()
 
-    async def run(self, dispatcher: RequestResponder) -> None:
+    async def run_listener(self, dispatcher: RequestResponder) -> None:
         """Serve until closed or cancelled. Running requests are then cancelled, since all connections are closed.
 
         Raises ListenerError if another process now listens on the port.
@@ -107,7 +107,7 @@ class KafkaServer:
                     await self._closed.wait()
             finally:
                 for connection in tuple(self._connections):
-                    connection.close()
+                    connection.close_connection()
                 for task in serving:
                     task.cancel()
 
@@ -153,7 +153,7 @@ class KafkaServer:
         if not left:
             del self._by_host[connection.host]
 
-    def close(self) -> None:
+    def close_listener(self) -> None:
         """End all connections."""
         self._closed.set()
 
@@ -164,11 +164,11 @@ class KafkaServer:
             for connection in tuple(self._connections):
                 if connection.active_s < before_s and not connection.working:
                     log.debug("closing an idle connection", peer=connection.host)
-                    connection.close()
+                    connection.close_connection()
 
 
 class KafkaListener(KafkaServer):
-    """One Kafka listener. The constructor binds its port; connections are refused until `run`."""
+    """One Kafka listener. The constructor binds its port; connections are refused until `run_listener`."""
 
     def __init__(
         self,

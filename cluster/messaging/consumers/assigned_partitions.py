@@ -58,11 +58,11 @@ class AssignedPartitions:
         self._logs = NodeLogs(self._node, tasks)
         self._dead_letters = GroupDeadLetterTopic(self._logs, self._options.subscription.group, self._node.side_topics)
 
-    def close(self) -> None:
+    def cancel_workers(self) -> None:
         """Cancel the workers."""
         for task in self._worker_tasks.values():
             task.cancel()
-        self._logs.close()
+        self._logs.stop_senders()
 
     def __bool__(self) -> bool:
         """Return whether the consumer has any partitions."""

@@ -44,12 +44,12 @@ class ConsumerRegistry:
         """Whether this node is stopping and accepts no new consumers."""
         self.on_close: Callbacks[()] = Callbacks()
 
-    async def run(self) -> None:
+    async def run_consumers(self) -> None:
         """Run consumers until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             self._tasks = tasks
             try:
-                await self._dependencies.service_epoch.run()
+                await self._dependencies.service_epoch.run_epochs()
             finally:
                 self._tasks = None
 
@@ -90,7 +90,7 @@ class ConsumerRegistry:
     async def _run(self, consumer: HostedConsumer) -> None:
         self._consumers[consumer.member_id] = consumer
         try:
-            await consumer.run()
+            await consumer.run_consumer()
         finally:
             consumer.ended()
             del self._consumers[consumer.member_id]
@@ -132,7 +132,7 @@ class ConsumerRegistry:
         """Return whether a consumer runs here and has not left its group."""
         return member_id in self._consumers
 
-    async def close(self, max_wait_s: float) -> None:
+    async def close_consumers(self, max_wait_s: float) -> None:
         """Make all consumers leave their groups; each has `max_wait_s` to acknowledge its outstanding records.
 
         New consumers are refused meanwhile. Otherwise a client that keeps pulling would prevent this node from

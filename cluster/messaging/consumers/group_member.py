@@ -52,7 +52,7 @@ class AssignmentListener(Protocol):
 
 
 class HostedGroupMember:
-    """A member of a group from `run` until `leave`."""
+    """A member of a group from `run_heartbeats` until `leave`."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class HostedGroupMember:
         self._rng = rng
         self._woken = asyncio.Event()
         self.refusal: OttlaError | None = None
-        """The error that ended `run`."""
+        """The error that ended `run_heartbeats`."""
 
     @property
     def ref(self) -> MemberRef:
@@ -96,7 +96,7 @@ class HostedGroupMember:
         """Send a heartbeat soon, because the coordinator has news."""
         self._woken.set()
 
-    async def run(self, owner: AssignmentListener) -> None:
+    async def run_heartbeats(self, owner: AssignmentListener) -> None:
         """Run until cancelled or until the coordinator refuses the member (`refusal`)."""
         await without_cycles(self._run(owner))
 
@@ -145,7 +145,7 @@ class HostedGroupMember:
         self._woken.set()
 
     async def leave(self) -> None:
-        """Leave the group after `run`, so that its partitions are reassigned at once."""
+        """Leave the group after `run_heartbeats`, so that its partitions are reassigned at once."""
         with suppress(OttlaError):
             # If this fails, the next member sweep notices that the member is gone.
             await self._groups.heartbeat(self._caller, self._membership.leaving(), self._client, LEAVE_MAX_WAIT_S)

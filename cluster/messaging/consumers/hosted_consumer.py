@@ -19,7 +19,7 @@ LEAVE_MAX_WAIT_S = 1.0
 
 
 class HostedConsumer:
-    """Reads for one client from `run` until `leave`.
+    """Reads for one client from `run_consumer` until `leave`.
 
     `records` holds the client's records, `partitions` the group's assignment, and `commits` commits offsets. `news` is
     set when there may be something to send to the client.
@@ -54,12 +54,12 @@ class HostedConsumer:
         """Return the error that has ended the group membership."""
         return self._refusal or self._member.refusal
 
-    async def run(self) -> None:
+    async def run_consumer(self) -> None:
         """Run until `leave`, or until the group refuses the consumer (`refusal`)."""
         async with asyncio.TaskGroup() as tasks:
             self.partitions.open(tasks)
-            working = tasks.create_task(self._member.run(self.partitions))
-            committing = tasks.create_task(self.commits.run(self.partitions.workers))
+            working = tasks.create_task(self._member.run_heartbeats(self.partitions))
+            committing = tasks.create_task(self.commits.run_offset_commits(self.partitions.workers))
             leaving = tasks.create_task(self._leaving.wait())
             try:
                 await asyncio.wait((working, leaving), return_when=asyncio.FIRST_COMPLETED)
@@ -67,7 +67,7 @@ class HostedConsumer:
             finally:
                 leaving.cancel()
                 committing.cancel()
-                self.partitions.close()
+                self.partitions.cancel_workers()
 
     async def _leave_group(self, working: asyncio.Task[None]) -> None:
         if not self.partitions:
@@ -105,10 +105,10 @@ class HostedConsumer:
         self.leave(0)
 
     def ended(self) -> None:
-        """Release the records after `run`, and wake the client's stream."""
+        """Release the records after `run_consumer`, and wake the client's stream."""
         self.has_ended = True
         self.news.set()
-        self.records.close()
+        self.records.release_records()
 
     def wake(self) -> None:
         """Send a heartbeat soon, because the coordinator has a change for this member."""
@@ -119,11 +119,11 @@ class HostedConsumer:
         if self.partitions:
             self._member.wake()
 
-    def take(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
+    def take_records(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
         """Return the next records, or none while the partitions may have been reassigned."""
         if not (self._node.lease.holds and self._member.is_certain):
             return []
-        return self.records.take(max_bytes, max_records)
+        return self.records.take_records(max_bytes, max_records)
 
     @property
     def is_settled(self) -> bool:

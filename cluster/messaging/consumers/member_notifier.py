@@ -60,7 +60,7 @@ class MemberNotifier:
     async def _wake(self, node_id: int, member_ids: Sequence[str]) -> None:
         await self._ask(node_id, MemberNotification(wake=member_ids))
 
-    async def run(self) -> None:
+    async def run_member_sweeps(self) -> None:
         """Sweep the members of the groups coordinated here, a few groups at a time, until cancelled."""
         while True:
             shards = self._coordinators.hosted()

@@ -106,7 +106,7 @@ class NodeLogs:
         """Delete the records before an offset."""
         await self._node.leaders.ask(DeleteRecordsBefore(topic, partition, offset))
 
-    def close(self) -> None:
+    def stop_senders(self) -> None:
         """Stop sending."""
         for lane in self._lanes.values():
-            lane.close()
+            lane.stop_sending()

@@ -29,7 +29,7 @@ class OffsetCommitRefusedError(OttlaError):
 
 
 class OffsetCommitter:
-    """Commits positions to the group's coordinator during `run`, and reports the acknowledgements they cover."""
+    """Commits positions during `run_offset_commits`, and reports the acknowledgements they cover."""
 
     def __init__(
         self, groups: GroupCoordinatorClient, caller: Caller, group: str, member: HostedGroupMember, news: asyncio.Event
@@ -55,7 +55,7 @@ class OffsetCommitter:
 
     @property
     def have_changed(self) -> bool:
-        """Return whether there are changes that `run` has not processed yet."""
+        """Return whether there are changes that `run_offset_commits` has not processed yet."""
         return self._changed.is_set()
 
     def add_ack(self, partition: Dispatcher, ack_id: str) -> None:
@@ -97,7 +97,7 @@ class OffsetCommitter:
         if code:
             raise OffsetCommitRefusedError(f"the coordinator refused the commit: {ErrorCode(code).name}")
 
-    async def run(self, workers: Collection[PartitionWorker]) -> None:
+    async def run_offset_commits(self, workers: Collection[PartitionWorker]) -> None:
         """Commit changed positions until cancelled. workers: a view that follows the assignment."""
         loop = asyncio.get_running_loop()
         while True:

@@ -61,7 +61,7 @@ class OutstandingRecords:
         if closed is not None:
             self._forget(closed, committed=committed)
 
-    def close(self) -> None:
+    def release_records(self) -> None:
         """Release the memory of all records."""
         for each in tuple(self._partitions.values()):
             self._forget(each, committed=False)
@@ -82,7 +82,7 @@ class OutstandingRecords:
 
     # Deliveries.
 
-    def take(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
+    def take_records(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
         """Return the next records. Only the first one may exceed `max_bytes`."""
         found: list[DeliveredRecord] = []
         size = 0

@@ -127,7 +127,7 @@ class PullService:
         """Return a new pull_id."""
         return self._deliveries.new_id()
 
-    async def take(self, wanted: Receive, max_wait_s: float) -> PullReply:
+    async def pull_records(self, wanted: Receive, max_wait_s: float) -> PullReply:
         """Return the next records. If the client disconnects and this is cancelled, other clients get them at once.
 
         Raises NotServingError when this node is about to stop. The client can continue at another node.
@@ -274,8 +274,8 @@ class PullService:
 
     async def _run(self, name: str, group: PulledGroup) -> None:
         try:
-            await group.run()
+            await group.run_until_idle()
         finally:
-            group.close()
+            group.close_group()
             if self._groups.get(name) is group:
                 del self._groups[name]

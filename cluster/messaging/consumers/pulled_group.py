@@ -102,7 +102,7 @@ class PulledGroup:
                 del self._too_large[ack_id]
             elif each.size <= max_bytes:
                 return [self._too_large.pop(ack_id)]
-        while found := consumer.take(max_bytes, max_records):
+        while found := consumer.take_records(max_bytes, max_records):
             if found[0].size <= max_bytes:
                 break
             self._too_large[found[0].ack_id] = found[0]
@@ -162,7 +162,7 @@ class PulledGroup:
                 self._lease(each, found[1])
         return lost
 
-    async def run(self) -> None:
+    async def run_until_idle(self) -> None:
         """Run until no client has pulled for a while."""
         loop = asyncio.get_running_loop()
         consumer = self._consumer
@@ -197,8 +197,8 @@ class PulledGroup:
         self._consumer.leave(max_wait_s)
         self._more.set()
 
-    def close(self) -> None:
-        """End all waits after `run` and release the partitions."""
+    def close_group(self) -> None:
+        """End all waits after `run_until_idle` and release the partitions."""
         if not self.is_over:
             self._consumer.leave(0)
         self._more.set()

@@ -45,7 +45,7 @@ class ServiceEpoch:
         await self._begun.wait()
         return self._number
 
-    async def run(self) -> None:
+    async def run_epochs(self) -> None:
         """Start epochs whenever possible, until cancelled."""
         while True:
             await self._revived.wait()

@@ -81,11 +81,11 @@ class DelayService:
         self._own_topic = InternalTopic(admin, DELAYS_TOPIC, PARTITIONS, configs)
         self._wanted = asyncio.Event()
 
-    async def run(self) -> None:
+    async def run_delay_service(self) -> None:
         """Store and deliver until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._leader.runtime.run())
-            tasks.create_task(self._deliverer.run())
+            tasks.create_task(self._leader.runtime.run_shards())
+            tasks.create_task(self._deliverer.send_due_records())
             tasks.create_task(self._make_topic())
 
     async def _make_topic(self) -> None:

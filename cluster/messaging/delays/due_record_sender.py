@@ -36,7 +36,7 @@ class DueRecordSender:
         self._way = DeliveryContext(publish, earlier, admin, clock)
         self._lanes: dict[tuple[CoordinatorShard[DelayStateMachine], str], PartitionDelivery] = {}
 
-    async def run(self) -> None:
+    async def send_due_records(self) -> None:
         """Run until cancelled."""
         alarm = self._leader.alarm
         async with asyncio.TaskGroup() as tasks:
@@ -81,6 +81,6 @@ class DueRecordSender:
 
     async def _run(self, key: tuple[CoordinatorShard[DelayStateMachine], str], lane: PartitionDelivery) -> None:
         try:
-            await lane.run()
+            await lane.run_delivery()
         finally:
             del self._lanes[key]

@@ -56,7 +56,7 @@ class DeliveryContext:
 
 
 class PartitionDelivery:
-    """Delivers the records that one coordinator stores for one partition. Add them to `waiting`, then call `run`."""
+    """Delivers the records that one coordinator stores for one partition: fill `waiting`, then `run_delivery`."""
 
     def __init__(self, shard: CoordinatorShard[DelayStateMachine], where: DelayTarget, way: DeliveryContext) -> None:
         self.waiting: deque[PendingDelivery] = deque()
@@ -65,7 +65,7 @@ class PartitionDelivery:
         self._way = way
         self._told = False
 
-    async def run(self) -> None:
+    async def run_delivery(self) -> None:
         """Run until nothing waits or another node coordinates the partition."""
         while self.waiting and not self._shard.closed.is_set():
             moved = False

@@ -64,7 +64,7 @@ class OrderedSender(Generic[ParcelT]):
             self._sending = self._tasks.create_task(self._send())
         return outcome
 
-    def close(self) -> None:
+    def stop_sending(self) -> None:
         """Stop sending."""
         if self._sending is not None:
             self._sending.cancel()

@@ -36,7 +36,7 @@ class _MessagingClient:
         random.Random(self._setup.seed).shuffle(self._stubs)
 
     async def disconnect(self) -> None:
-        await self._view.close()
+        await self._view.close_channels()
 
     @asynccontextmanager
     async def _node(self) -> AsyncIterator[Any]:

@@ -50,7 +50,7 @@ class OffsetRegisterClient:
                     # The history has the operation with an unknown result.
                     stub = None
         finally:
-            await self._view.close()
+            await self._view.close_channels()
 
     async def _operate(self, stub: Any, function: Literal["read", "write"]) -> None:
         start, value = self._recorder.now(), None
@@ -109,7 +109,7 @@ class MetadataRegisterClient:
                     await self._write_setting(stub, start, value)
                     await self._read_settings(stub, start)
         finally:
-            await self._view.close()
+            await self._view.close_channels()
 
     async def _write_setting(self, stub: Any, start: float, value: int) -> None:
         change = admin_pb2.ConfigChange(resource=self._topic, set={self._setting: str(FIRST_SETTING + value)})

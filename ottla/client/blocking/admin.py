@@ -13,7 +13,7 @@ class Admin:
     """`ottla.Admin` with blocking methods."""
 
     def __init__(self, bootstrap: str | Sequence[str] | None = None) -> None:
-        self._client = background.run(made(lambda: AsyncAdmin(bootstrap)))
+        self._client = background.run_blocking(made(lambda: AsyncAdmin(bootstrap)))
 
     def __enter__(self) -> Self:
         return self

@@ -32,7 +32,7 @@ class BackgroundLoop:
                 self._thread.start()
             return self._loop
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run_blocking(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the loop's thread and wait for its result. An interrupt cancels it. Raises ForkedError,
         and ClientError within that thread, which would wait for itself.
         """
@@ -58,7 +58,7 @@ class BackgroundLoop:
         if threading.current_thread() is self._thread:
             what()
         else:
-            self.run(made(what))
+            self.run_blocking(made(what))
 
 
 async def made(make: Callable[[], T]) -> T:

@@ -55,7 +55,7 @@ class Consumer:
                 rng=rng,
             ).start()
 
-        self._client = background.run(start())
+        self._client = background.run_blocking(start())
 
     def __enter__(self) -> Self:
         return self
@@ -63,13 +63,13 @@ class Consumer:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        background.run(self._client.__aexit__(kind, error, traceback))
+        background.run_blocking(self._client.__aexit__(kind, error, traceback))
 
     partitions_of = blocking(AsyncConsumer.partitions_of)
 
     def assign(self, partitions: Iterable[tuple[str, int]], *, start: Start | None = None) -> None:
         """Consume these partitions, instead of those assigned before."""
-        background.run(made(lambda: self._client.assign(partitions, start=start)))
+        background.run_blocking(made(lambda: self._client.assign(partitions, start=start)))
 
     subscribe = blocking(AsyncConsumer.subscribe)
 
@@ -139,4 +139,4 @@ class Consumer:
 
     def close(self, *, commit: bool = True) -> None:
         """Leave the group, and close."""
-        background.run(self._client.stop(commit=commit))
+        background.run_blocking(self._client.stop(commit=commit))

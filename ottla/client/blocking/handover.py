@@ -171,7 +171,7 @@ class Handover:
     def _append(self, record: _Handed) -> bool:
         """Pass a record to the producer. Return whether it was accepted."""
         future = record.future
-        if not future.take():
+        if not future.take_from_queue():
             return False
         try:
             delivery = self._producer.send_now(*record[1:])

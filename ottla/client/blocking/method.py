@@ -16,6 +16,6 @@ def blocking(method: Callable[Concatenate[ClientT, P], Coroutine[Any, Any, T]]) 
 
     @wraps(method)
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return background.run(method(self._client, *args, **kwargs))
+        return background.run_blocking(method(self._client, *args, **kwargs))
 
     return call

@@ -57,7 +57,7 @@ class Producer:
                 rng=rng,
             ).start()
 
-        self._producer = background.run(start())
+        self._producer = background.run_blocking(start())
         self._records = Handover(self._producer, background.loop)
 
     def __enter__(self) -> Self:
@@ -92,11 +92,11 @@ class Producer:
             self._producer.checked_size(key, value, headers)
             headers = tracing.headers(topic, headers)
         if not self._producer.knows(topic):
-            background.run(self._producer.learn_of(topic))
+            background.run_blocking(self._producer.learn_of(topic))
         try:
             return self._records.send(topic, key, value, partition, headers, timestamp_ms, due)
         except OUTDATED:
-            background.run(self._producer.learn_of(topic))
+            background.run_blocking(self._producer.learn_of(topic))
             return self._records.send(topic, key, value, partition, headers, timestamp_ms, due)
 
     def send_and_wait(
@@ -127,14 +127,14 @@ class Producer:
 
     def partitions_for(self, topic: str) -> int:
         """Return the number of partitions of a topic."""
-        return background.run(self._producer.partitions_for(topic))
+        return background.run_blocking(self._producer.partitions_for(topic))
 
     def flush(self) -> None:
         """Wait until every record sent so far is delivered or has failed. Raises UndeliveredError for failed records
         whose futures were discarded.
         """
-        background.run(self._records.flush())
+        background.run_blocking(self._records.flush())
 
     def close(self) -> None:
         """Deliver pending records, and close. Raises the same errors as `flush`."""
-        background.run(self._records.stop())
+        background.run_blocking(self._records.stop())

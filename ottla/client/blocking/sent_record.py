@@ -64,7 +64,7 @@ class SentRecord(Future[RecordMetadata]):
         if self._error is not None and not self._is_whole:
             self._home.unreported.add(1, self._error)
 
-    def take(self) -> bool:
+    def take_from_queue(self) -> bool:
         """Remove it from the queue. Return false if it was cancelled."""
         with self._home.lock:
             self._is_taken = True

@@ -65,7 +65,7 @@ class FetchLink:
         if self._call is not None:
             self._call.cancel()
 
-    async def run(self) -> None:
+    async def run_fetch_stream(self) -> None:
         """Run the stream until it breaks, and report that."""
         error: Exception = NoBrokerError(f"{self._node} ended the stream")
         try:

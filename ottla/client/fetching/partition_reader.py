@@ -128,7 +128,7 @@ class PartitionReader:
             )
         return position
 
-    def take(self, max_records: int) -> list[ConsumerRecord]:
+    def take_records(self, max_records: int) -> list[ConsumerRecord]:
         """Return received records, in order within each partition."""
         taken: list[ConsumerRecord] = []
         for (topic, partition), records in self.take_partitions(max_records):
@@ -206,7 +206,7 @@ class PartitionReader:
         self.error = error
         self.arrived.set()
 
-    async def run(self) -> None:
+    async def run_subscriptions(self) -> None:
         """Subscribe every partition without a stream at its current leader."""
         pause_s = REFRESH_PAUSE_S
         while True:
@@ -351,7 +351,7 @@ class PartitionReader:
                 self._broken,
             )
             self._links[leader.node_id] = link
-            self._background.spawn(link.run())
+            self._background.spawn(link.run_fetch_stream())
         self._subscriptions += 1
         link.subscribe(*where, position.next_offset, leader.epoch, self._subscriptions)
         position.link, position.subscription_id = link, self._subscriptions

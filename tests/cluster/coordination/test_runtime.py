@@ -113,7 +113,7 @@ class Node:
 def on_node(work: Callable[[Node], Awaitable[None]]) -> None:
     async def running() -> None:
         node = Node()
-        loading = asyncio.create_task(node.runtime.run())
+        loading = asyncio.create_task(node.runtime.run_shards())
         await asyncio.sleep(LOAD_S)
         await work(node)
         loading.cancel()
@@ -140,7 +140,7 @@ def test_the_next_coordinator_resumes_from_the_same_state() -> None:
     async def work(node: Node) -> None:
         await node.runtime.shard("a").ask(Add("a"))
         after = Node(node.partition)
-        loading = asyncio.create_task(after.runtime.run())
+        loading = asyncio.create_task(after.runtime.run_shards())
         await asyncio.sleep(LOAD_S)
         assert await after.runtime.shard("a").ask(Add("a")) == 2
         loading.cancel()

@@ -79,7 +79,7 @@ def run(work: Work) -> None:
     async def running() -> None:
         controller = Controller()
         lease = made(controller)
-        task = asyncio.get_running_loop().create_task(lease.run())
+        task = asyncio.get_running_loop().create_task(lease.run_lease_renewals())
         await until(lambda: lease.holds, 5.0, "a lease")
         await work(lease, controller)
         task.cancel()
@@ -277,7 +277,7 @@ def test_a_fatal_error_stops_the_broker(error: type[OttlaError]) -> None:
         controller.refusal = error("no")
         with pytest.raises(error):
             async with asyncio.timeout(10.0):
-                await made(controller).run()
+                await made(controller).run_lease_renewals()
 
     simulate(running())
 
@@ -289,7 +289,7 @@ def test_other_errors_are_retried() -> None:
         controller = Controller()
         controller.refusal = DuplicateBrokerRegistrationError("it lives")
         lease = made(controller)
-        task = asyncio.get_running_loop().create_task(lease.run())
+        task = asyncio.get_running_loop().create_task(lease.run_lease_renewals())
         await asyncio.sleep(1.0)
         assert not lease.registered.is_set()
         controller.refusal = None

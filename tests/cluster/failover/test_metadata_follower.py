@@ -61,12 +61,16 @@ def run(work: Work, on: SimDisk | None = None, *, begun: bool = True) -> None:
         follower = MetadataFollower(1, harness.manager, {}, SetClock())
         tasks = [
             asyncio.get_running_loop().create_task(each)
-            for each in (harness.manager.run(), follower.run(), harness.directory.run_removals())
+            for each in (
+                harness.manager.run_replication(),
+                follower.follow_metadata(),
+                harness.directory.run_removals(),
+            )
         ]
         if begun:
             follower.start_following()
         await work(follower, harness)
-        await harness.directory.close()
+        await harness.directory.close_directory()
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)

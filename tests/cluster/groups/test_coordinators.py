@@ -74,7 +74,7 @@ def on_node(work: Callable[[Node], Awaitable[None]]) -> None:
     async def running() -> None:
         node = Node()
         node.see(image(t=1, other=1))
-        loading = asyncio.create_task(node.all.run())
+        loading = asyncio.create_task(node.all.run_coordinators())
         await asyncio.sleep(LOAD_S)
         await work(node)
         loading.cancel()
@@ -171,7 +171,7 @@ def test_a_coordinator_drops_offsets_of_deleted_topics_after_loading() -> None:
         after = Node(node.partition)
         after.see(image(t=1))
         after.see(image())
-        loading = asyncio.create_task(after.all.run())
+        loading = asyncio.create_task(after.all.run_coordinators())
         await asyncio.sleep(LOAD_S)
         assert after.committed() == {}
         loading.cancel()

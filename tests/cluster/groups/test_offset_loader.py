@@ -32,7 +32,7 @@ def test_loading_gives_the_same_offsets_as_replaying_each_record(
     kept, one_by_one, loaded = OffsetLoader(), CommittedOffsets(), CommittedOffsets()
     for key, value in records:
         data = encode_key(key), encode_value(value)
-        kept.take(*data)
+        kept.load_record(*data)
         found = decode_record(*data)
         assert found is not None
         one_by_one.replay(*found)  # type: ignore[arg-type]

@@ -23,7 +23,7 @@ class Harness:
         return MetadataImage(quotas=self.rates)
 
     def take(self, count: int, client: str = "c", key: str = PRODUCER_BYTE_RATE) -> float:
-        return self.quotas.take(client, key, count)
+        return self.quotas.charge_quota(client, key, count)
 
 
 def of_client(name: str | None, rate: float = RATE) -> Harness:

@@ -44,7 +44,7 @@ class Idle:
         self.commits = SimpleNamespace(have_outcomes=False)
         self.partitions = SimpleNamespace(changes=0, claimed=0)
 
-    def take(self, _max_bytes: int, _records: int) -> tuple[()]:
+    def take_records(self, _max_bytes: int, _records: int) -> tuple[()]:
         return ()
 
     def abandon(self) -> None:

@@ -101,7 +101,7 @@ def test_each_of_many_partitions_gets_its_own_answer() -> None:
         for number in range(count)
     ]
     request = pb.ProduceRequest(partitions=parts, acks=pb.ACKS_LEADER)
-    results = asyncio.run(produce().take(ANYBODY, request))
+    results = asyncio.run(produce().append_request(ANYBODY, request))
     assert [each.partition for each in results] == list(range(count))
     assert [each.error is None for each in results] == [number % 3 > 0 for number in range(count)]
 

@@ -103,7 +103,7 @@ def with_listener(use: Use, *, opened: bool = True, origins: AllowedOrigins | No
             calls.open({PUBLISH: UnaryCall(pb.PublishRequest, publisher.one)})
         site = HttpRouter(AllowedHosts([]), {"/livez": LivePage()}, calls, origins)
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            serving = tasks.create_task(listener.run(site))
+            serving = tasks.create_task(listener.run_listener(site))
             await listener.opened.wait()
             try:
                 await use(listener.port, publisher, calls)
@@ -255,7 +255,7 @@ def test_a_stopping_node_answers_waiting_calls() -> None:
         client = await Client.to(port)
         client.send(HELLO)
         await publisher.wait_for(1)
-        await calls.close()
+        await calls.end_connect_calls()
         assert code(await client.answer()) == (503, "unavailable")
         assert code(await client.ask(HELLO)) == (503, "unavailable")
         assert (await client.ask(b"", {}, "/livez", "GET"))[0] == 200

@@ -106,12 +106,12 @@ async def with_listener(
         SimpleNamespace(broke=broke),  # type: ignore[arg-type]
     )
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(listener.run(dispatcher))
+        serving = tasks.create_task(listener.run_listener(dispatcher))
         try:
             await listener.opened.wait()
             await use(listener)
         finally:
-            listener.close()
+            listener.close_listener()
             await asyncio.wait([serving])
 
 
@@ -285,7 +285,7 @@ def test_a_broken_connection_is_reported_unless_the_listener_closes() -> None:
                 await broken.wait()
                 speaks.write(heartbeat(1))
                 await answers(stays, 1)
-                listener.close()
+                listener.close_listener()
                 assert await stays.read() == b""
             assert len(told) == 1
 
@@ -411,7 +411,7 @@ def test_a_listener_that_closes_waits_for_no_answer() -> None:
             async with connected(listener) as (reader, writer):
                 writer.write(heartbeat(1))
                 await begun.wait()
-                listener.close()
+                listener.close_listener()
                 assert await reader.read() == b""
 
         await with_listener(use, answer=forever)

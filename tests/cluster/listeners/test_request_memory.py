@@ -41,14 +41,14 @@ def test_a_stream_is_read_no_further_while_the_node_or_the_stream_is_full() -> N
             # The stream has too many bytes in progress, then too many requests, then the node has too much.
             for busy, sizes in ((stream, (STREAM_BYTES,)), (stream, (1, 1)), (other, (LIMIT_BYTES,))):
                 for size in sizes:
-                    busy.take(size)
+                    busy.count_request(size)
                 waiting = tasks.create_task(stream.room())
                 await asyncio.sleep(1)
                 assert not waiting.done()
                 for size in sizes:
                     busy.release(size)
                 await waiting
-        stream.close()
+        stream.release_stream_memory()
         assert stream.is_empty
         assert memory.held_bytes == 0
 

@@ -31,7 +31,7 @@ def test_a_node_that_reads_its_folder_is_alive_and_says_what_it_does() -> None:
         watch = HttpEndpoints(config, [endpoint, Endpoint("GRPC", "127.0.0.1", 0)])
         told = {"HTTP": endpoint._replace(host="a.example")}
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            running = tasks.create_task(watch.run(told))
+            running = tasks.create_task(watch.serve_endpoints(told))
             (listener,) = watch.listeners
             await listener.opened.wait()
             assert b" 200 OK" in await ask(listener.port, "/livez", "a.example")

@@ -53,7 +53,7 @@ class _Silent:
 
 def run(world: World, work: Callable[[World], Awaitable[None]]) -> None:
     async def running() -> None:
-        task = asyncio.get_running_loop().create_task(world.links.run())
+        task = asyncio.get_running_loop().create_task(world.links.maintain_links())
         await work(world)
         task.cancel()
         await asyncio.wait([task])

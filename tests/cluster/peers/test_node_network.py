@@ -65,8 +65,8 @@ async def two_nodes(service: Echo) -> AsyncIterator[tuple[NodeNetwork, Peer]]:
         async with asyncio.timeout(LIMIT_S):
             yield here, peer
     finally:
-        await here.close()
-        await there.close()
+        await here.close_network()
+        await there.close_network()
 
 
 def test_only_partition_data_share_a_queue_with_grpc_clients() -> None:
@@ -119,8 +119,8 @@ def test_a_node_that_has_another_port_after_its_restart_is_found() -> None:
             service.kinds.clear()
             assert await echoed(here, peer, "Raft") == b"x"
             assert service.kinds == {"Raft": TcpStream}
-            await here.close()
-            await again.close()
+            await here.close_network()
+            await again.close_network()
 
     asyncio.run(run())
 
@@ -137,7 +137,7 @@ def test_a_node_of_another_cluster_is_refused() -> None:
             with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
                 async with tcp.open(peer, port, "Raft"):
                     pass
-            await stranger.close()
+            await stranger.close_network()
 
     asyncio.run(run())
 
@@ -165,7 +165,7 @@ def test_a_node_that_has_stopped_asks_nobody() -> None:
         async with two_nodes(Echo()) as (here, peer):
             waiting = asyncio.ensure_future(here.call(peer, "Never", b"", LIMIT_S))
             assert await here.call(peer, "Ping", b"", LIMIT_S) == b""
-            await here.close()
+            await here.close_network()
             with pytest.raises(PeerGoneError):
                 await waiting
             for method in ("Ping", "Publish"):

@@ -43,7 +43,7 @@ class _Dying:
         self.probes += 1
         return Probe.ALIVE if self.probes == 1 else Probe.DEAD
 
-    async def close(self) -> None:
+    async def close_network(self) -> None:
         raise NotImplementedError
 
 
@@ -62,7 +62,7 @@ def test_a_peer_that_dies_while_a_stream_is_opened_is_told_at_once() -> None:
         links.on_death.add(hear)
         links.connect({2: "b:1"})
         async with asyncio.TaskGroup() as tasks:
-            running = tasks.create_task(links.run())
+            running = tasks.create_task(links.maintain_links())
             await died.wait()
             running.cancel()
         assert set(told) == {2}
@@ -119,7 +119,7 @@ async def _linked(network: _Asked) -> AsyncIterator[RaftLinks]:
     links = RaftLinks(network, 1, random.Random(1))
     links.connect({2: "b:1"})
     async with asyncio.TaskGroup() as tasks:
-        running = tasks.create_task(links.run())
+        running = tasks.create_task(links.maintain_links())
         await asyncio.sleep(0.1)
         assert not links.broken
         yield links

@@ -15,7 +15,7 @@ def test_appends_pause_while_free_space_is_below_the_reserve() -> None:
     async def run() -> None:
         small = disk()
         guard = DiskGuard(small, reserve_bytes=1000)
-        watching = asyncio.get_running_loop().create_task(guard.run())
+        watching = asyncio.get_running_loop().create_task(guard.run_disk_checks())
         partition = replica(1, on=small, guard=guard)
         lead(partition, 1, isr=(1,), min_isr=1)
         append(partition, b"a")

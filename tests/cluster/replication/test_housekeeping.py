@@ -139,7 +139,7 @@ def test_retention_does_not_wait_for_a_long_compaction() -> None:
     async def story() -> None:
         large.log.compact = compact  # type: ignore[method-assign]
         harness, _ = keeper(large, old, now_ms=NOW_MS + 2 * HOUR_MS)
-        running = asyncio.get_running_loop().create_task(harness.run())
+        running = asyncio.get_running_loop().create_task(harness.run_housekeeping())
         await asyncio.sleep(70)
         running.cancel()
 
@@ -157,8 +157,8 @@ def test_a_replica_that_goes_away_meanwhile_disturbs_nothing(steps: int) -> None
         for _ in range(steps):
             await asyncio.sleep(0)
         manager.partitions.pop(going.identity)
-        going.close()
-        await going.log.close(clean=False)
+        going.close_replica()
+        await going.log.close_log(clean=False)
         await tidying
         assert values(staying) == [b"6", b"7", b"8", b"9"]
 

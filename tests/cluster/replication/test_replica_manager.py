@@ -38,7 +38,7 @@ def run(work: Callable[[Harness], Awaitable[None]], on: SimDisk | None = None) -
 
     async def running() -> None:
         harness = await Harness.opened(on or disk())
-        task = asyncio.get_running_loop().create_task(harness.manager.run())
+        task = asyncio.get_running_loop().create_task(harness.manager.run_replication())
         try:
             await work(harness)
         finally:
@@ -59,7 +59,7 @@ def test_a_restart_does_not_forget_what_is_committed() -> None:
         harness.manager.request_flush(partition)
         await until(lambda: partition.high_watermark == 1, 5.0, "the commit")
         await harness.manager.save_high_watermarks()
-        await harness.directory.close()
+        await harness.directory.close_directory()
 
     async def second(harness: Harness) -> None:
         partition = await harness.have()

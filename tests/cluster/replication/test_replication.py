@@ -54,7 +54,7 @@ class Pair:
         self.pipes = there, here = pipes()
         self.led.partitions = {each.identity: each for each in self.leaders}
         session = LeaderSession(there, self.led, SetClock(), self.leading)
-        serving = asyncio.get_running_loop().create_task(session.run())
+        serving = asyncio.get_running_loop().create_task(session.serve_follower())
         try:
             yield here
         finally:
@@ -65,7 +65,7 @@ class Pair:
 
     async def run(self, work: Callable[[], object]) -> None:
         """Follow everything in the leaders' epochs while `work` runs, which may be a coroutine function."""
-        fetching = asyncio.get_running_loop().create_task(self.fetcher.run())
+        fetching = asyncio.get_running_loop().create_task(self.fetcher.fetch_from_leader())
         for leader, follower in zip(self.leaders, self.followers, strict=True):
             follower.become_follower(1, leader.leader_epoch)
             self.fetcher.follow(follower, leader.leader_epoch)
@@ -248,7 +248,7 @@ def test_a_log_that_starts_inside_a_batch_is_built_on_other_nodes(more: bytes) -
         for epoch in range(3):
             end = leader.log.end_offset_for_epoch(epoch)
             assert follower.log.end_offset_for_epoch(epoch) == end
-        await follower.log.close()
+        await follower.log.close_log()
         log = PartitionLog.open(on, "t-0", LogConfig(), clean=True, now_ms=NOW_MS)
         again = Partition(follower.identity, "t", log, 2)
         append(leader, b"after its restart")

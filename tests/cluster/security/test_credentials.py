@@ -89,7 +89,7 @@ def test_the_kafka_listener(loop: Any) -> None:
         listener = KafkaListener(Endpoint("KAFKA", HOST, 0), KafkaLimits(), credentials=_credentials())
         dispatcher: Any = SimpleNamespace(header=header, serve=serve, broke=lambda _: None)
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            serving = tasks.create_task(listener.run(dispatcher))
+            serving = tasks.create_task(listener.run_listener(dispatcher))
             await listener.opened.wait()
             await _only_who_trusts(listener.port, heartbeat(1))
             serving.cancel()
@@ -107,7 +107,7 @@ def test_the_http_listener(loop: Any) -> None:
         listener = HttpListener(Endpoint("HTTP", HOST, 0), _credentials())
         site = HttpRouter(AllowedHosts([]), {"/page": Long()})
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            serving = tasks.create_task(listener.run(site))
+            serving = tasks.create_task(listener.run_listener(site))
             await listener.opened.wait()
             await _only_who_trusts(listener.port, GET)
             serving.cancel()
@@ -140,7 +140,7 @@ def test_the_grpc_listener() -> None:
                 with pytest.raises(grpc.aio.AioRpcError) as refused:
                     await health(stranger)
                 assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
-        await listener.close()
+        await listener.close_listener()
 
     asyncio.run(run())
 
@@ -170,6 +170,6 @@ def test_the_peer_listener() -> None:
         with pytest.raises(PeerGoneError):
             await stranger.call(peer, "Echo", b"x", LIMIT_S)
         for each in (here, stranger, there):
-            await each.close()
+            await each.close_network()
 
     asyncio.run(run())

@@ -31,7 +31,7 @@ class Harness:
         """Up to where the reader gets."""
         offsets = []
         while self.subscriptions.ready:
-            news = self.subscriptions.take(1 << 20)
+            news = self.subscriptions.take_update(1 << 20)
             if news is not None:
                 assert news.result.error is None
                 offsets.append(news.result.next_offset)
@@ -63,7 +63,7 @@ def test_a_subscription_follows_a_replaced_replica() -> None:
     harness.subscriptions.add(at(0))
     harness.take_all()
     before, harness.partition = harness.partition, leading()
-    before.close()
+    before.close_replica()
     harness.take_all()
     append(harness.partition, b"a")
     assert harness.take_all() == [1]
@@ -77,7 +77,7 @@ def test_an_error_ends_the_subscription() -> None:
     harness.holds = False
     harness.partition.lease_ended()
     assert harness.subscriptions.ready
-    news = harness.subscriptions.take(1 << 20)
+    news = harness.subscriptions.take_update(1 << 20)
     assert news is not None
     assert isinstance(news.result.error, NotLeaderOrFollowerError)
     assert not harness.subscriptions.ready
@@ -88,6 +88,6 @@ def test_a_reader_that_left_is_not_notified() -> None:
     harness = Harness()
     harness.subscriptions.add(at(0))
     harness.subscriptions.add(FetchPosition("t", 1, 0, -1, 1 << 20))
-    harness.subscriptions.close()
+    harness.subscriptions.end_subscriptions()
     assert not len(harness.partition.on_commit)
     assert not harness.subscriptions.ready

@@ -63,7 +63,7 @@ async def running(folder: Path) -> AsyncIterator[OpenListener]:
     node = Node(load(None, {}, (f"log.dir={folder}", *SETTINGS)))
     with patch.object(GrpcListener, "start", start_and_tell):
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(node.run(), name="node")
+            tasks.create_task(node.run_node(), name="node")
             async with asyncio.timeout(LIMIT_S):
                 await node.serving.wait()
             yield found

@@ -21,14 +21,14 @@ class _Disk:
         self.durability.truncated(index)
 
     def take(self, term: int = 0, vote: int | None = None) -> Persist:
-        persist = self.durability.take(term, vote, self.log)
+        persist = self.durability.take_changes(term, vote, self.log)
         assert persist is not None
         return persist
 
 
 def test_without_changes_there_is_nothing_to_persist() -> None:
     disk = _Disk(1, 1)
-    assert disk.durability.take(0, None, disk.log) is None
+    assert disk.durability.take_changes(0, None, disk.log) is None
 
 
 def test_each_entry_and_hard_state_is_persisted_once() -> None:

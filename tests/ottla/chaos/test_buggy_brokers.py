@@ -170,7 +170,7 @@ def a_background_task_of_a_leader_fails(patch: pytest.MonkeyPatch) -> None:
             for each in housekeeping._replicas.partitions.values()
         )
 
-    patch.setattr(Housekeeping, "run", run)
+    patch.setattr(Housekeeping, "run_housekeeping", run)
 
 
 @found_by(QUIET, "slow-recovery", "downtime", "availability", "throughput")

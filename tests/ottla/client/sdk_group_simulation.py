@@ -68,7 +68,7 @@ class SdkClient(Client):
         if gone:
             state.released(gone)
         elif state.member_id:
-            state.take()
+            state.take_partitions()
         else:
             self.joins += 1
             state.join(f"{self.name}-{self.life}-{self.joins}")

@@ -27,7 +27,7 @@ def asked(*stale: bool) -> tuple[int, int]:
             return pb.GetMetadataResponse(controller_id=node_id, stale=is_stale)
 
         reply = await view.ask(answer)
-        await view.close()
+        await view.close_channels()
         return reply.controller_id, count
 
     return asyncio.run(ask())

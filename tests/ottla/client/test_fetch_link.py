@@ -38,7 +38,7 @@ def test_an_error_names_the_address_that_does_not_answer() -> None:
     async def run() -> None:
         async with grpc.aio.insecure_channel("127.0.0.1:1") as channel:
             link = FetchLink(1, "127.0.0.1:1", channel, 100, lambda *_: None, lambda _, error: errors.append(error))
-            await link.run()
+            await link.run_fetch_stream()
 
     asyncio.run(run())
     assert [str(each) for each in errors] == ["the connection to node 1 at 127.0.0.1:1 broke: connection refused"]

@@ -88,7 +88,7 @@ def test_heartbeats_continue_while_the_event_loop_is_blocked(coordinator: Coordi
         while -1 not in coordinator.epochs and time.perf_counter() < began_s + 60:
             time.sleep(0.01)  # noqa: ASYNC251 - as a careless program does
         heartbeats.stop()
-        await view.close()
+        await view.close_channels()
         # After max_poll_interval_ms the member leaves.
         assert time.perf_counter() - began_s >= 1
         assert coordinator.epochs[:3] == [7, 7, 7]

@@ -100,7 +100,7 @@ class Coordinator:
 
 
 async def _running(coordinator: Coordinator, work: Coroutine[Any, Any, None]) -> None:
-    heartbeats = asyncio.create_task(coordinator.member.run())
+    heartbeats = asyncio.create_task(coordinator.member.run_heartbeats())
     try:
         async with asyncio.timeout(10):
             await work
@@ -161,7 +161,7 @@ def test_a_member_that_leaves_while_it_joins_says_so_after_it_has_joined() -> No
             await coordinator.session.subscribe(["orders"], None)
             await coordinator.session.step(0.0)
             await asyncio.sleep(0.01)
-            leaving = asyncio.create_task(coordinator.session.close(commit=False))
+            leaving = asyncio.create_task(coordinator.session.close_session(commit=False))
             await asyncio.wait({leaving}, timeout=0.01)
             assert coordinator.asked == [0]
             coordinator.may_answer.set()

@@ -25,7 +25,7 @@ class Harness:
     """A producer that knows a topic and sends nothing; the test says what becomes of its batches."""
 
     def __init__(self, max_block_s: float = LIMIT_S) -> None:
-        self.producer = BACKGROUND.run(self._made(max_block_s))
+        self.producer = BACKGROUND.run_blocking(self._made(max_block_s))
         self.records = Handover(self.producer, BACKGROUND.loop)
 
     async def _made(self, max_block_s: float) -> Producer:
@@ -53,7 +53,7 @@ class Harness:
             # The outcomes are told in the next turn.
             await asyncio.sleep(0)
 
-        BACKGROUND.run(work())
+        BACKGROUND.run_blocking(work())
 
 
 @pytest.fixture
@@ -106,7 +106,7 @@ def test_a_callback_may_send_and_is_told_that_it_cannot_wait(harness: Harness) -
     def answered(_: Future[RecordMetadata]) -> None:
         told.append(harness.send())
         try:
-            BACKGROUND.run(harness.records.flush())
+            BACKGROUND.run_blocking(harness.records.flush())
         except ClientError as error:
             told.append(str(error))
         try:
@@ -186,16 +186,16 @@ def test_flush_and_close_report_unobserved_failures(harness: Harness, caplog: py
     heard = harness.send()
     harness.settle(refused)
     assert heard.exception(0) is refused
-    BACKGROUND.run(harness.records.flush())
+    BACKGROUND.run_blocking(harness.records.flush())
 
     for _ in range(3):
         harness.send()
     harness.settle(refused)
     with pytest.raises(UndeliveredError, match=r"3 records were not delivered.*no room on the disk"):
-        BACKGROUND.run(harness.records.flush())
+        BACKGROUND.run_blocking(harness.records.flush())
     assert len(caplog.records) == 1
     # It is told once.
-    BACKGROUND.run(harness.records.stop())
+    BACKGROUND.run_blocking(harness.records.stop())
 
 
 def test_the_last_record_is_sent_before_closing(harness: Harness) -> None:
@@ -214,14 +214,14 @@ def test_the_last_record_is_sent_before_closing(harness: Harness) -> None:
     async def end(saying: asyncio.Task[None]) -> None:
         await saying
 
-    saying = BACKGROUND.run(begin())
+    saying = BACKGROUND.run_blocking(begin())
     harness.settle()
     assert sent[0].result(0).offset == 0
-    BACKGROUND.run(end(saying))
+    BACKGROUND.run_blocking(end(saying))
 
 
 def test_send_after_close_raises_an_error(harness: Harness) -> None:
-    BACKGROUND.run(harness.records.stop())
+    BACKGROUND.run_blocking(harness.records.stop())
     with pytest.raises(ClosedError):
         harness.send()
 
@@ -234,7 +234,7 @@ def test_an_abandoned_close_leaves_no_future_pending(harness: Harness) -> None:
             await harness.records.stop()
 
     with pytest.raises(TimeoutError):
-        BACKGROUND.run(close())
+        BACKGROUND.run_blocking(close())
     assert isinstance(sent.exception(LIMIT_S), ClosedError)
 
 

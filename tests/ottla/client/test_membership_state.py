@@ -51,7 +51,7 @@ def test_a_partition_is_reported_as_owned_until_it_is_released() -> None:
     member = _member()
     member.answered(member.request(), _answer(1, t=[0, 1]))
     assert not member.request().owned, "the program has not polled yet"
-    assert member.take() == _parts(0, 1)
+    assert member.take_partitions() == _parts(0, 1)
     member.answered(member.request(), _answer(2, t=[1]))
     assert member.to_release == _parts(0)
     assert list(member.request().owned) == [pb.AssignedTopic(topic="t", partitions=[0, 1])]
@@ -69,32 +69,32 @@ def test_a_partition_that_is_taken_and_given_back_between_two_polls_is_read_agai
     """Its topic may be another one of the same name, where the old position means nothing."""
     member = _member()
     member.answered(member.request(), _answer(1, t=[0]))
-    member.take()
+    member.take_partitions()
     member.answered(member.request(), _answer(2))
     member.answered(member.request(), _answer(3, t=[0]))
     assert member.to_release == _parts(0)
     member.released(_parts(0))
-    assert member.take() == _parts(0)
+    assert member.take_partitions() == _parts(0)
 
 
 def test_a_joining_member_is_notified_once_of_an_empty_assignment() -> None:
     member = _member()
     member.answered(member.request(), _answer(1))
     assert member.has_change
-    assert member.take() == []
+    assert member.take_partitions() == []
     member.answered(member.request(), _answer(2))
-    assert member.take() is None
+    assert member.take_partitions() is None
 
 
 def test_unsubscribed_topics_are_released_at_once() -> None:
     member = _member("t", "u")
     member.answered(member.request(), _answer(1, t=[0], u=[0]))
-    member.take()
+    member.take_partitions()
     member.subscribe(["u"])
     assert member.has_news
     assert member.to_release == _parts(0)
     member.released(_parts(0))
-    assert member.take() is None, "the last answer was to the old subscription"
+    assert member.take_partitions() is None, "the last answer was to the old subscription"
 
 
 def test_a_member_whose_pattern_matches_no_topic_yet_can_join() -> None:
@@ -128,7 +128,7 @@ def test_a_static_member_says_that_it_will_be_back() -> None:
 def test_a_fenced_member_lets_go_of_everything_before_it_joins_again() -> None:
     member = _member()
     member.answered(member.request(), _answer(1, t=[0, 1]))
-    member.take()
+    member.take_partitions()
     member.fenced(member.request())
     assert member.to_release == _parts(0, 1)
     assert not member.is_member

@@ -58,7 +58,7 @@ def test_records_that_cannot_be_read_are_an_error_that_says_where_to_go_on(shape
     behind = 1 + int.from_bytes(bad[23:27], "big") + 1
     came(POISONED, batch(b"before"), bad, placed(batch(b"behind"), behind))
     came(OTHER, batch(b"other"))
-    assert [record.value for record in reader.take(99) if record.key is None] == [b"before", b"other"]
+    assert [record.value for record in reader.take_records(99) if record.key is None] == [b"before", b"other"]
     for _ in range(2):
         with pytest.raises(UnreadableRecordsError) as told:
             reader.raise_error()
@@ -66,10 +66,10 @@ def test_records_that_cannot_be_read_are_an_error_that_says_where_to_go_on(shape
         assert reader.positions[POISONED].link is None
         assert reader.positions[POISONED].next_offset <= behind
         came(POISONED, bad)
-        assert reader.take(99) == []
+        assert reader.take_records(99) == []
     reader.seek(POISONED, told.value.next_offset)
     came(POISONED, placed(batch(b"behind"), behind))
-    assert [record.value for record in reader.take(99)] == [b"behind"]
+    assert [record.value for record in reader.take_records(99)] == [b"behind"]
     assert link.returned == sent
 
 
@@ -94,14 +94,14 @@ def test_data_of_an_earlier_subscription_is_not_returned(restart: str) -> None:
     subscribe(1)
     came(1, b"0", 0)
     came(1, b"1", 1)
-    assert [record.value for record in reader.take(1)] == [b"0"]
+    assert [record.value for record in reader.take_records(1)] == [b"0"]
     if restart == "resume":
         reader.pause(OTHER)
         came(1, b"2", 2)
         # Another partition needs the buffer, which ends the subscription.
         reader.assign([OTHER, POISONED], 0)
         reader.positions[POISONED].link = link
-        assert reader.take(99) == []
+        assert reader.take_records(99) == []
         reader.resume(OTHER)
     else:
         reader.seek(OTHER, 0)
@@ -110,7 +110,7 @@ def test_data_of_an_earlier_subscription_is_not_returned(restart: str) -> None:
     start = reader.positions[OTHER].next_offset
     for offset in range(start, 3):
         came(2, b"%d" % offset, offset)
-    assert [record.value for record in reader.take(99)] == [b"%d" % offset for offset in range(start, 3)]
+    assert [record.value for record in reader.take_records(99)] == [b"%d" % offset for offset in range(start, 3)]
 
 
 @pytest.mark.parametrize("shares_buffer", [False, True])
@@ -128,10 +128,10 @@ def test_a_paused_partition_keeps_its_records_unless_another_one_needs_the_buffe
         news = pb.PartitionFetched(topic="t", partition=0, batches=placed(batch(b"x"), offset), subscription_id=1)
         reader._fetched(links[0], news, 100)
     reader.pause(paused)
-    assert reader.take(99) == []
+    assert reader.take_records(99) == []
     assert links[0].returned == (300 if shares_buffer else 0)
     assert (reader.positions[paused].link is None) == shares_buffer
     reader.arrived.clear()
     reader.resume(paused)
     assert reader.arrived.is_set()
-    assert [record.offset for record in reader.take(99)] == ([] if shares_buffer else [0, 1, 2])
+    assert [record.offset for record in reader.take_records(99)] == ([] if shares_buffer else [0, 1, 2])

@@ -44,7 +44,7 @@ def in_flight(queue: PartitionQueue, count: int) -> list[Batch]:
     found = []
     for _ in range(count):
         queue.append(0.0, 1, 1, 0, None, b"x", ())
-        found.append(queue.take())
+        found.append(queue.take_batch())
     return found
 
 
@@ -61,7 +61,7 @@ def test_an_in_flight_batch_is_not_resent_after_an_earlier_one_is_given_up() -> 
         assert queue.ambiguous == [second]
         queue.finished(second)
         queue.start_over((7, 1))
-        assert queue.take() is third
+        assert queue.take_batch() is third
         assert (third.identity, third.sequence) == ((7, 1), 0)
 
     asyncio.run(run())

@@ -12,7 +12,7 @@ from tests.timeouts import LIMIT_S
 
 
 def lifecycles() -> list[asyncio.Task[None]]:
-    return [each for each in asyncio.all_tasks() if "Lifecycle.run" in repr(each.get_coro())]
+    return [each for each in asyncio.all_tasks() if "Lifecycle.run_broker" in repr(each.get_coro())]
 
 
 @pytest.mark.parametrize("in_folder", [False, True])

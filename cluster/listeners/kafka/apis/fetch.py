@@ -91,7 +91,7 @@ class KafkaFetch:
         yield_budget = YieldBudget()
         found = sum(len(each.records) for _, each in results)
         await yield_budget.pause()
-        throttle_s = self._quotas.take(client.caller.client_id, CONSUMER_BYTE_RATE, found)
+        throttle_s = self._quotas.charge_quota(client.caller.client_id, CONSUMER_BYTE_RATE, found)
         if throttle_s:
             mute(throttle_s)
         leaders = {each.leader_id for _, each in results if each.leader_id >= 0}

@@ -52,7 +52,7 @@ class KafkaProduce:
         connection's next request begins. Raises WireError.
         """
         request = decode_produce(frame[header.body_at :], header.api_version)
-        throttle_s = self._quotas.take(client.caller.client_id, PRODUCER_BYTE_RATE, len(frame))
+        throttle_s = self._quotas.charge_quota(client.caller.client_id, PRODUCER_BYTE_RATE, len(frame))
         if throttle_s:
             slot.mute(throttle_s)
 

@@ -16,7 +16,7 @@ def test_a_consumer_that_ends_abruptly_releases_its_open_partitions() -> None:
         dispatcher: Any = Mock(source=("g", "t", 0))
         await records.open_partition(dispatcher, Mock()).drain(0)
         assert memory.partitions == 1
-        records.close()
+        records.release_records()
         assert (records._latest, memory.partitions) == ({}, 0)
 
     simulate(run())

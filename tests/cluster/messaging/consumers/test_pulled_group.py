@@ -38,7 +38,7 @@ def test_an_idle_group_leaves_once_without_blocking(monkeypatch: pytest.MonkeyPa
     async def run() -> None:
         consumer: Any = Leaver()
         group = PulledGroup(consumer, ["orders"])
-        await group.run()
+        await group.run_until_idle()
         assert group.is_over
 
     asyncio.run(run())

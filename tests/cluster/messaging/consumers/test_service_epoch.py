@@ -56,7 +56,7 @@ class Owner:
 @asynccontextmanager
 async def running(service_epoch: ServiceEpoch) -> AsyncIterator[None]:
     """With each lease."""
-    task = asyncio.create_task(service_epoch.run())
+    task = asyncio.create_task(service_epoch.run_epochs())
     yield
     task.cancel()
 
@@ -114,7 +114,7 @@ def test_a_member_is_certain_when_its_coordinator_has_confirmed_it() -> None:
         wanted = GroupSubscription("g", ("t",), "", None, 1000)
         terms = (coordinator, JoinLimiter(), service_epoch, ANYBODY, "m", wanted)
         member = HostedGroupMember(*terms, random.Random(1))
-        task = asyncio.create_task(member.run(reader))
+        task = asyncio.create_task(member.run_heartbeats(reader))
         groups.may.set()
         service_epoch.service_changed(True)
         await asyncio.sleep(PAUSE_S)
