@@ -21,7 +21,7 @@ from pathlib import Path
 import uvloop
 
 from benchmarks.in_process import Turns, one_node
-from ottla.cluster.counters import RequestDurations, Traffic
+from ottla.cluster.counters import RequestDurations, TrafficCounters
 
 PARTITIONS = 1_250
 SCRAPES = 20
@@ -38,7 +38,7 @@ def count_one() -> None:
     REQUESTS.took("Produce", time.perf_counter_ns() - began_ns)
 
 
-TRAFFIC, REQUESTS = Traffic(), RequestDurations()
+TRAFFIC, REQUESTS = TrafficCounters(), RequestDurations()
 
 
 def _fetch(url: str) -> bytes:

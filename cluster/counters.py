@@ -23,7 +23,7 @@ class TopicCounters:
             setattr(self, name, getattr(self, name) + getattr(other, name))
 
 
-class Traffic:
+class TrafficCounters:
     """Counts client requests for each topic of this node."""
 
     def __init__(self) -> None:
@@ -90,7 +90,7 @@ class NodeCounters:
 
     def __init__(self) -> None:
         self.requests = RequestDurations()
-        self.traffic = Traffic()
+        self.traffic = TrafficCounters()
         self.isr_changes = IsrChanges()
         self.commits = Durations()
         """Time until metadata records are committed and applied."""

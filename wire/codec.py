@@ -19,11 +19,11 @@ from ottla.wire.primitives import (
     write_compact_bytes,
     write_uvarint,
 )
-from ottla.wire.schema import Field, Message
+from ottla.wire.schema import Field, KafkaMessage
 
 Reader = Callable[[memoryview, int], tuple[Any, int]]
 Writer = Callable[[bytearray, Any], None]
-M = TypeVar("M", bound=Message)
+M = TypeVar("M", bound=KafkaMessage)
 
 _FIXED = {
     "int8": struct.Struct(">b"),
@@ -64,7 +64,7 @@ def encoded(part: M, version: int, flexible: bool) -> M:
     return cast("M", _Encoded(encode(part, version, flexible)))
 
 
-def encode(message: Message, version: int, flexible: bool) -> bytearray:
+def encode(message: KafkaMessage, version: int, flexible: bool) -> bytearray:
     """Encode a message."""
     out = bytearray()
     writer_of(type(message), version, flexible)(out, message)
@@ -72,13 +72,13 @@ def encode(message: Message, version: int, flexible: bool) -> bytearray:
 
 
 @cache
-def reader_of(message: type[Message], version: int, flexible: bool) -> Reader:
+def reader_of(message: type[KafkaMessage], version: int, flexible: bool) -> Reader:
     """Return a function that reads one version of a class."""
     present = [each for each in message.FIELDS if each.since <= version <= each.until]
     plain = [(each.name, _field_reader(each, version, flexible)) for each in present if each.tag < 0]
     tagged = {each.tag: (each.name, _field_reader(each, version, flexible)) for each in present if each.tag >= 0}
 
-    def read(data: memoryview, position: int) -> tuple[Message, int]:
+    def read(data: memoryview, position: int) -> tuple[KafkaMessage, int]:
         values: dict[str, Any] = {}
         for name, read_field in plain:
             values[name], position = read_field(data, position)
@@ -178,7 +178,7 @@ def _read_uuid(data: memoryview, position: int) -> tuple[UUID | None, int]:
 
 
 @cache
-def writer_of(message: type[Message], version: int, flexible: bool) -> Writer:
+def writer_of(message: type[KafkaMessage], version: int, flexible: bool) -> Writer:
     """Return a function that writes one version of a class."""
     present = [each for each in message.FIELDS if each.since <= version <= each.until]
     plain = [(each.name, _field_writer(each, version, flexible)) for each in present if each.tag < 0]
@@ -189,7 +189,7 @@ def writer_of(message: type[Message], version: int, flexible: bool) -> Writer:
         if each.tag >= 0
     )
 
-    def write(out: bytearray, value: Message) -> None:
+    def write(out: bytearray, value: KafkaMessage) -> None:
         for name, write_field in plain:
             write_field(out, getattr(value, name))
         if not flexible:

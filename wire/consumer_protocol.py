@@ -9,16 +9,16 @@ from typing import ClassVar, TypeVar
 
 from ottla.wire.codec import reader_of, writer_of
 from ottla.wire.errors import WireError
-from ottla.wire.schema import Field, Message
+from ottla.wire.schema import Field, KafkaMessage
 
 PROTOCOL_TYPE = "consumer"
 VERSION = 3
 _VERSION = struct.Struct(">h")
 
-M = TypeVar("M", bound=Message)
+M = TypeVar("M", bound=KafkaMessage)
 
 
-class SubscribedPartitions(Message):
+class SubscribedPartitions(KafkaMessage):
     """Partitions of one topic."""
 
     topic: str = ""
@@ -30,7 +30,7 @@ class SubscribedPartitions(Message):
     )
 
 
-class ConsumerProtocolSubscription(Message):
+class ConsumerProtocolSubscription(KafkaMessage):
     """A member's subscription. owned_partitions, generation_id: the partitions that it owns, and the generation in
     which it got them; -1: not given.
     """
@@ -50,7 +50,7 @@ class ConsumerProtocolSubscription(Message):
     )
 
 
-class ConsumerProtocolAssignment(Message):
+class ConsumerProtocolAssignment(KafkaMessage):
     """The partitions that are assigned to a member."""
 
     assigned_partitions: tuple[SubscribedPartitions, ...] = ()
@@ -73,7 +73,7 @@ def version_of(data: bytes) -> int:
     return int(min(version, VERSION))
 
 
-def write(message: Message, version: int) -> bytes:
+def write(message: KafkaMessage, version: int) -> bytes:
     """Encode one of these messages, preceded by its version."""
     out = bytearray(_VERSION.pack(version))
     writer_of(type(message), version, False)(out, message)

@@ -26,16 +26,16 @@ class Field(NamedTuple):
     nullable_since: int = NEVER
     tag: int = -1
     array: bool = False
-    item: "type[Message] | None" = None
+    item: "type[KafkaMessage] | None" = None
 
 
-class Message(msgspec.Struct, kw_only=True, gc=False):
+class KafkaMessage(msgspec.Struct, kw_only=True, gc=False):
     """A message, or a part of one. Fields that do not exist in the peer's version keep their defaults."""
 
     FIELDS: ClassVar[tuple[Field, ...]] = ()
 
 
-class Request(Message):
+class Request(KafkaMessage):
     """A request's body. VERSIONS: the first and last supported version; FLEXIBLE: the first flexible version
     (KIP-482).
     """
@@ -45,7 +45,7 @@ class Request(Message):
     FLEXIBLE: ClassVar[int] = NEVER
 
 
-class Response(Message):
+class Response(KafkaMessage):
     """A response's body."""
 
     API_KEY: ClassVar[int] = -1

@@ -4,7 +4,7 @@ import asyncio
 
 from ottla.cluster.event_loop.backoff import Backoff
 from ottla.cluster.failover.controller_locator import ControllerLocator
-from ottla.cluster.peers.network import PeerGoneError, Traffic
+from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import NotControllerError
@@ -18,7 +18,7 @@ MOVING = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.BROKER_NOT_AVAILABLE})
 """The codes of a node that is not the active controller any more, and of one that does not answer."""
 
 ASK_CONTROLLER: RpcMethod[ControllerRequest, ControllerAnswer] = RpcMethod(
-    "Controller", ControllerRequest, ControllerAnswer, Traffic.CONTROL
+    "Controller", ControllerRequest, ControllerAnswer, TrafficClass.CONTROL
 )
 """Sent to the active controller."""
 

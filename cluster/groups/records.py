@@ -12,13 +12,13 @@ from ottla.cluster.groups.consumer.records import CONSUMER_KINDS, ConsumerKey, C
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.codec import decode, encode
 from ottla.wire.errors import WireError
-from ottla.wire.schema import Field, Message
+from ottla.wire.schema import Field, KafkaMessage
 
 _PREFIX = struct.Struct(">h")
 OFFSET_KINDS = (0, 1)
 
 
-class OffsetCommitKey(Message):
+class OffsetCommitKey(KafkaMessage):
     """The key of a group's offset in a partition."""
 
     group: str = ""
@@ -33,7 +33,7 @@ class OffsetCommitKey(Message):
     )
 
 
-class OffsetCommitValue(Message):
+class OffsetCommitValue(KafkaMessage):
     """A committed offset. commit_timestamp: milliseconds since the Unix epoch."""
 
     offset: int = 0

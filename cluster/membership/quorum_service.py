@@ -11,7 +11,7 @@ from ottla.clock import Clock
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.membership.admission import JoinQuorum, VoterError, next_change
 from ottla.cluster.membership.introductions import request_introduction
-from ottla.cluster.peers.network import Peer, PeerNetwork, Traffic
+from ottla.cluster.peers.network import Peer, PeerNetwork, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.authorizer import CLUSTER, Authorizer, Operation
 from ottla.cluster.security.caller import Caller
@@ -86,7 +86,7 @@ class _QuorumReply(Struct, frozen=True):
 
 
 _Request = _Describe | _Add | _Remove | _Transfer | JoinQuorum
-ASK_QUORUM: RpcMethod[_Request, _QuorumReply] = RpcMethod("Quorum", _Request, _QuorumReply, Traffic.CONTROL)
+ASK_QUORUM: RpcMethod[_Request, _QuorumReply] = RpcMethod("Quorum", _Request, _QuorumReply, TrafficClass.CONTROL)
 """Sent to the leader of the metadata quorum, which is the active controller."""
 
 

@@ -11,7 +11,7 @@ from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.views import members_count
 from ottla.cluster.metrics.scrape_times import ScrapeTimes
-from ottla.cluster.peers.network import Traffic
+from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -90,7 +90,7 @@ class ReporterReply(Struct, frozen=True):
 
 ReporterQuery = GetNodeReport | GetScrapeAge | GetRecordTimestamps
 ASK_REPORTER: RpcMethod[ReporterQuery, ReporterReply] = RpcMethod(
-    "Reporter", ReporterQuery, ReporterReply, Traffic.CONTROL
+    "Reporter", ReporterQuery, ReporterReply, TrafficClass.CONTROL
 )
 """Sent to any node."""
 

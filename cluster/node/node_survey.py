@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from ottla.cluster.counters import NodeCounters, Traffic
+from ottla.cluster.counters import NodeCounters, TrafficCounters
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_counts import count_cluster
 from ottla.cluster.metrics.node_facts import NodeFacts, QuorumFacts, ReplicaCounts, ReplicaFacts
@@ -115,7 +115,7 @@ class NodeSurvey:
         return min(max(1 - (self._busy[1] - used_s) / passed_s, 0.0), 1.0)
 
 
-def _keep_topics(traffic: Traffic, partitions: Sequence[Partition]) -> None:
+def _keep_topics(traffic: TrafficCounters, partitions: Sequence[Partition]) -> None:
     here = {each.topic for each in partitions}
     if len(traffic.topics) > len(here) or traffic.topics.keys() - here:
         traffic.keep(here)

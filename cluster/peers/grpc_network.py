@@ -25,7 +25,7 @@ from ottla.cluster.peers.network import (
     PeerService,
     PeerStream,
     Probe,
-    Traffic,
+    TrafficClass,
     check_greeting,
 )
 from ottla.cluster.peers.ports import bind_grpc
@@ -116,7 +116,7 @@ class GrpcPeerNetwork:
         await run_uncancelled(server.start())
 
     async def call(
-        self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: Traffic = Traffic.CONTROL
+        self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: TrafficClass = TrafficClass.CONTROL
     ) -> bytes:
         """Send one request and return the reply. Raises PeerGoneError, PeerRefusedError."""
         way = _PeerChannel(peer.address, CALLS)

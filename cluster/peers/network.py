@@ -47,7 +47,7 @@ class Probe(Enum):
     SILENT = "silent"
 
 
-class Traffic(Enum):
+class TrafficClass(Enum):
     """The class of a request. Requests of one class share a connection and may wait for each other."""
 
     CONTROL = "Control"
@@ -113,7 +113,7 @@ class PeerNetwork(Protocol):
         ...
 
     async def call(
-        self, peer: Peer, method: str, request: bytes, timeout_s: float, traffic: Traffic = Traffic.CONTROL, /
+        self, peer: Peer, method: str, request: bytes, timeout_s: float, traffic: TrafficClass = TrafficClass.CONTROL, /
     ) -> bytes:
         """Send one request and return the reply. Raises PeerGoneError, PeerRefusedError."""
         ...

@@ -20,7 +20,7 @@ from ottla.cluster.peers.network import (
     PeerService,
     PeerStream,
     Probe,
-    Traffic,
+    TrafficClass,
 )
 from ottla.cluster.peers.request_stream import RequestStream
 from ottla.cluster.peers.tcp_streams import TcpStreams
@@ -33,7 +33,7 @@ log = get_logger("peers")
 PORT = "TcpPort"
 """The call that returns the port of a node's TCP streams."""
 PORT_S = 1.0
-REQUEST_STREAMS = frozenset(each.value for each in Traffic)
+REQUEST_STREAMS = frozenset(each.value for each in TrafficClass)
 OVER_GRPC = frozenset({"Replicate"})
 BLOCKED_S = 60.0
 """Time until TCP is tried again after a peer's TCP port was unreachable."""
@@ -94,7 +94,7 @@ class NodeNetwork:
             raise
 
     async def call(
-        self, peer: Peer, method: str, request: bytes, timeout_s: float, traffic: Traffic = Traffic.CONTROL
+        self, peer: Peer, method: str, request: bytes, timeout_s: float, traffic: TrafficClass = TrafficClass.CONTROL
     ) -> bytes:
         """Send one request over the peer's request stream and return the reply."""
         if method == INTRODUCE:

@@ -16,7 +16,7 @@ import msgspec
 
 from ottla.cluster.event_loop.backoff import Backoff
 from ottla.cluster.peers.address_book import AddressBook
-from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, Traffic
+from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, TrafficClass
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError, Refusal
 
@@ -32,7 +32,7 @@ ReplyT_co = TypeVar("ReplyT_co", covariant=True)
 class RpcMethod(Generic[RequestT, ReplyT]):
     """Declares one kind of request."""
 
-    def __init__(self, name: str, request: Any, reply: type[ReplyT], traffic: Traffic) -> None:
+    def __init__(self, name: str, request: Any, reply: type[ReplyT], traffic: TrafficClass) -> None:
         """name: unique. request: a msgspec struct, or a union of tagged structs."""
         self.name = name
         self.traffic = traffic

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from ottla.cluster.counters import Traffic
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import UnknownLeaderEpochError
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -76,9 +76,9 @@ class Fetched(NamedTuple):
 class FetchService:
     """Reads committed records for consumers and waits for new ones."""
 
-    def __init__(self, partitions: ServedPartitions, traffic: Traffic | None = None) -> None:
+    def __init__(self, partitions: ServedPartitions, traffic: TrafficCounters | None = None) -> None:
         self._find = partitions.find
-        self._traffic = traffic or Traffic()
+        self._traffic = traffic or TrafficCounters()
 
     def partition(self, caller: Caller, topic: str, index: int) -> Partition:
         """Return a partition that the caller may read. Raises the errors of ServedPartitions.find."""

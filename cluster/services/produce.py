@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from ottla.clock import Clock
-from ottla.cluster.counters import Traffic
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import InvalidRequiredAcksError, ReplicasTimedOutError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.replication.partition import Appended, Partition
@@ -65,8 +65,8 @@ def merge_rejected(results: list[Produced], refused: Mapping[int, Produced]) -> 
 class ProduceService:
     """Appends records to partitions that this broker leads, and waits until they are committed."""
 
-    def __init__(self, partitions: ServedPartitions, clock: Clock, traffic: Traffic | None = None) -> None:
-        self._traffic = traffic or Traffic()
+    def __init__(self, partitions: ServedPartitions, clock: Clock, traffic: TrafficCounters | None = None) -> None:
+        self._traffic = traffic or TrafficCounters()
         self._find = partitions.find
         self._request_flush = partitions.request_flush
         self._now_ms = clock.now_ms

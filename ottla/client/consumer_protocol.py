@@ -13,9 +13,9 @@ from ottla.wire.consumer_protocol import (
     read,
 )
 from ottla.wire.errors import WireError
-from ottla.wire.schema import Message
+from ottla.wire.schema import KafkaMessage
 
-M = TypeVar("M", bound=Message)
+M = TypeVar("M", bound=KafkaMessage)
 
 
 def decode_subscription(data: bytes) -> ConsumerProtocolSubscription:

@@ -14,7 +14,7 @@ from ottla.client.records import TopicPartition
 from ottla.embedded.node import Address
 from ottla.embedded.nodes import QUICK
 from ottla.embedded.process_journal import ProcessJournal
-from ottla.lab.nodes import ClusterState, PartitionState
+from ottla.lab.nodes import ClusterState, PartitionInfo
 from ottla.lab.outside.brokers import Brokers
 from ottla.lab.outside.nodes import OutsideNodes
 from ottla.local import processes
@@ -113,9 +113,7 @@ def newest_state(known: Mapping[int, GetMetadataResponse]) -> ClusterState:
     newest = max(known.values(), key=lambda each: (each.metadata_offset, not each.stale))
     controller = newest.controller_id if newest.controller_id in known else -1
     partitions = {
-        TopicPartition(topic.name, each.partition): PartitionState(
-            each.leader_id, tuple(each.isr), tuple(each.replicas)
-        )
+        TopicPartition(topic.name, each.partition): PartitionInfo(each.leader_id, tuple(each.isr), tuple(each.replicas))
         for topic in newest.topics
         for each in topic.partitions
     }

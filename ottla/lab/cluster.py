@@ -21,7 +21,7 @@ from ottla.lab.active_fault import ActiveFault, F
 from ottla.lab.faults import Cut, FullDisk, Intercept, Isolate, Kill, Pause, PowerCut, Slow
 from ottla.lab.interception import Interception, Reply
 from ottla.lab.loop_thread import LoopThread
-from ottla.lab.nodes import Nodes, PartitionState
+from ottla.lab.nodes import Nodes, PartitionInfo
 from ottla.lab.topics import TopicClient
 from ottla.lab.waiting import ConditionWait, TimedOutError
 from ottla.records.key_partition import partition_for_key
@@ -341,7 +341,7 @@ class Cluster:
         self.wait_until(lambda: self.leader_of(topic, partition, key=key) >= 0)
         return self.leader_of(topic, partition, key=key)
 
-    def _partitions(self) -> Mapping[TopicPartition, PartitionState]:
+    def _partitions(self) -> Mapping[TopicPartition, PartitionInfo]:
         return self._thread.run(self._nodes.state()).partitions
 
     def _partition(self, topic: str, partition: int, key: bytes | str | None) -> TopicPartition:
@@ -351,7 +351,7 @@ class Cluster:
         data = key.encode() if isinstance(key, str) else key
         return TopicPartition(topic, partition_for_key(data, max(count, 1)))
 
-    def _state(self, where: TopicPartition) -> PartitionState:
+    def _state(self, where: TopicPartition) -> PartitionInfo:
         found = self._partitions().get(where)
         if found is None:
             raise UnknownPartitionError(

@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 
 from ottla.client.records import TopicPartition
 from ottla.cluster.node.broker import Broker
-from ottla.lab.nodes import ClusterState, PartitionState
+from ottla.lab.nodes import ClusterState, PartitionInfo
 
 
 def state_of(brokers: Sequence[Broker], full_disks: Collection[int] = ()) -> ClusterState:
@@ -20,7 +20,7 @@ def state_of(brokers: Sequence[Broker], full_disks: Collection[int] = ()) -> Clu
     return ClusterState(
         latest.quorum.leader_id(),
         {
-            TopicPartition(topic.name, number): PartitionState(found.leader, found.isr, found.replicas)
+            TopicPartition(topic.name, number): PartitionInfo(found.leader, found.isr, found.replicas)
             for topic, number, found in newest.image.partitions()
         },
         frozenset(each.node_id for each in brokers if each.told.stale),

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from math import inf
 
-from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerService, PeerStream, Probe, Traffic
+from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerService, PeerStream, Probe, TrafficClass
 
 MAX_WAIT_S = 5.0
 
@@ -96,7 +96,7 @@ class LinkedNetwork:
         await self._network.serve(service)
 
     async def call(
-        self, peer: Peer, method: str, request: bytes, timeout_s: float, traffic: Traffic = Traffic.CONTROL
+        self, peer: Peer, method: str, request: bytes, timeout_s: float, traffic: TrafficClass = TrafficClass.CONTROL
     ) -> bytes:
         """Call a peer. The request and the reply pass the links within `timeout_s`."""
         try:

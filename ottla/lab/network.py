@@ -22,7 +22,7 @@ from ottla.cluster.peers.network import (
     PeerService,
     PeerStream,
     Probe,
-    Traffic,
+    TrafficClass,
     check_greeting,
 )
 from ottla.lab.links import Links
@@ -146,7 +146,7 @@ class SimPeerNetwork:
         self._network.listeners[self._address] = self
 
     async def call(
-        self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: Traffic = Traffic.CONTROL
+        self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: TrafficClass = TrafficClass.CONTROL
     ) -> bytes:
         """Send a request and return the reply. Either may be lost, which raises PeerGoneError."""
         try:

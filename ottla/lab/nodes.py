@@ -14,7 +14,7 @@ class FaultUnavailableError(OttlaError):
     code = ErrorCode.UNSUPPORTED_VERSION
 
 
-class PartitionState(NamedTuple):
+class PartitionInfo(NamedTuple):
     """The current state of a partition. leader: -1 while there is none. isr: the in-sync replicas."""
 
     leader: int
@@ -30,7 +30,7 @@ class ClusterState(NamedTuple):
     """
 
     controller: int
-    partitions: Mapping[TopicPartition, PartitionState]
+    partitions: Mapping[TopicPartition, PartitionInfo]
     without_lease: frozenset[int] = frozenset()
 
 

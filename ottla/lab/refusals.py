@@ -15,9 +15,9 @@ from ottla.lab.interception import spelled
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.messages.fetch import FetchResponse
 from ottla.wire.messages.metadata import MetadataResponse
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
-M = TypeVar("M", bound=Message)
+M = TypeVar("M", bound=KafkaMessage)
 
 OF_SESSIONS = (
     ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
@@ -85,17 +85,17 @@ def _refused(kind: type[M], asked: object, version: int, code: ErrorCode, *, by_
         return kind(**values)
     for field in fields:
         if field.array and field.item is not None:
-            assert isinstance(asked, Message)
+            assert isinstance(asked, KafkaMessage)
             values[field.name] = tuple(_refused(field.item, each, version, code) for each in _parts(asked, version))
             break
     return kind(**values)
 
 
-def _present(kind: type[Message], version: int) -> Sequence[Field]:
+def _present(kind: type[KafkaMessage], version: int) -> Sequence[Field]:
     return [each for each in kind.FIELDS if each.since <= version <= each.until]
 
 
-def _parts(asked: Message, version: int) -> Sequence[object]:
+def _parts(asked: KafkaMessage, version: int) -> Sequence[object]:
     """Return the items of the first array of a request. They are what the request is about."""
     first = next(each for each in _present(type(asked), version) if each.array)
     found: Sequence[object] | None = getattr(asked, first.name)
@@ -104,7 +104,7 @@ def _parts(asked: Message, version: int) -> Sequence[object]:
 
 def _about(fields: Sequence[Field], asked: object) -> Iterator[tuple[str, Any]]:
     """Yield the fields that identify a part of the response, copied from the matching part of the request."""
-    if not isinstance(asked, Message):
+    if not isinstance(asked, KafkaMessage):
         kind = "string" if isinstance(asked, str) else "int32"
         yield (next(each.name for each in fields if each.kind == kind and each.name not in INSTEAD), asked)
         return

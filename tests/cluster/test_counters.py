@@ -1,11 +1,11 @@
 """What is counted, and what must not be."""
 
-from ottla.cluster.counters import IsrChanges, Traffic
+from ottla.cluster.counters import IsrChanges, TrafficCounters
 from ottla.histogram import Durations
 
 
 def test_nonexistent_topics_create_no_counters() -> None:
-    traffic = Traffic()
+    traffic = TrafficCounters()
     for number in range(1000):
         traffic.refused(f"made-up-{number}").failed_fetches += 1
     assert not traffic.topics
@@ -14,7 +14,7 @@ def test_nonexistent_topics_create_no_counters() -> None:
 
 def test_the_sum_over_all_topics_never_goes_back() -> None:
     """Else Prometheus takes the deletion of a topic for a restart, and the rate jumps."""
-    traffic = Traffic()
+    traffic = TrafficCounters()
     traffic.served("old").bytes_in += 7
     traffic.served("new").bytes_in += 1
     traffic.keep(["new"])

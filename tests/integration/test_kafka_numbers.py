@@ -16,7 +16,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.wire.codec import encode
 from ottla.wire.messages.api_versions import ApiVersionsRequest
-from ottla.wire.schema import Field, Message, Request
+from ottla.wire.schema import Field, KafkaMessage, Request
 from tests.integration.node_logs import assert_quiet
 from tests.storage.batches import batch
 from tests.timeouts import LIMIT_S
@@ -70,7 +70,7 @@ def _extremes(field: Field) -> tuple[Any, ...]:
     return (-(2 ** (width - 1)), -2, -1, 0, 1, min(70_000, 2 ** (width - 1) - 1), 2 ** (width - 1) - 1)
 
 
-def _filled(kind: type[Message], version: int, given: dict[str, Any], path: str = "") -> Message:
+def _filled(kind: type[KafkaMessage], version: int, given: dict[str, Any], path: str = "") -> KafkaMessage:
     """One of everything that a version has, and what is `given` at its place."""
     values = {}
     for field in kind.FIELDS:
@@ -93,7 +93,7 @@ def _of_kind(kind: str) -> Any:
     return {"string": TOPIC, "bytes": b"", "bool": False, "uuid": UUID(int=7)}.get(kind, 0)
 
 
-def _places(kind: type[Message], version: int, path: str = "") -> Iterator[tuple[str, Field]]:
+def _places(kind: type[KafkaMessage], version: int, path: str = "") -> Iterator[tuple[str, Field]]:
     for field in kind.FIELDS:
         if field.since <= version <= field.until:
             if field.item is not None:
@@ -130,7 +130,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         made.down()
 
 
-async def _ask(address: str, request: Message, version: int, wait_s: float) -> bool:
+async def _ask(address: str, request: KafkaMessage, version: int, wait_s: float) -> bool:
     """Whether there is an answer."""
     assert isinstance(request, Request)
     flexible = version >= request.FLEXIBLE
@@ -156,7 +156,7 @@ def test_no_number_and_no_text_does_harm(cluster: LocalCluster, kind: type[Reque
         turn = asyncio.Semaphore(AT_ONCE)
         made = 0
 
-        async def ask(request: Message) -> None:
+        async def ask(request: KafkaMessage) -> None:
             async with turn:
                 await _ask(address, request, version, WAIT_S)
 

@@ -11,8 +11,8 @@ from pathlib import Path
 from tests.tracked import ROOT, written_python
 
 PRODUCT = ("cluster", "kraft", "ottla", "records", "storage", "wire")
-SAME_NAMES_MAX = 8
-"""Class names with two meanings. Half of them are the blocking clients of `ottla.sync`."""
+SAME_NAMES_MAX = 3
+"""Class names that are defined twice: Admin, Consumer and Producer, which `ottla.sync` has as blocking clients."""
 SAME_METHODS_MAX = {"read": 47, "send": 40, "close": 36, "open": 30, "end": 27, "stop": 27, "add": 26, "start": 26}
 """The most frequent names of public methods, and how many classes may define each. A search for them finds too much."""
 OTHER_METHODS_MAX = 25
@@ -59,7 +59,7 @@ def test_a_class_name_has_one_meaning() -> None:
     for path, node in _product_classes():
         places[node.name].append(str(path.relative_to(ROOT)))
     same = {name: found for name, found in places.items() if len(found) > 1}
-    assert len(same) <= SAME_NAMES_MAX, same
+    assert len(same) == SAME_NAMES_MAX, same
 
 
 def test_no_sentence_begins_with_a_bare_who() -> None:

@@ -13,7 +13,7 @@ from kio.schema.index import PayloadEntityType, api_key_map
 from kio.static.constants import EntityType
 
 from ottla.wire.api_versions import MESSAGES
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 ERROR_CODES = [int(each) for each in KioErrorCode]
 
@@ -41,7 +41,7 @@ def kio_entity(message: type[Request] | type[Response], version: int) -> Any:
     )
 
 
-def sample(message: type[Message], version: int, rng: random.Random) -> Message:
+def sample(message: type[KafkaMessage], version: int, rng: random.Random) -> KafkaMessage:
     """Return a random message with the fields of `version`."""
     return message(
         **{field.name: _value(field, version, rng) for field in message.FIELDS if field.since <= version <= field.until}

@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class EntityData(Message):
+class EntityData(KafkaMessage):
     """Kafka's EntityData."""
 
     entity_type: str = ""
@@ -17,7 +17,7 @@ class EntityData(Message):
     )
 
 
-class OpData(Message):
+class OpData(KafkaMessage):
     """Kafka's OpData."""
 
     key: str = ""
@@ -31,7 +31,7 @@ class OpData(Message):
     )
 
 
-class EntryData(Message):
+class EntryData(KafkaMessage):
     """Kafka's EntryData."""
 
     entity: tuple[EntityData, ...] = ()
@@ -58,7 +58,7 @@ class AlterClientQuotasRequest(Request):
     )
 
 
-class ResponseEntityData(Message):
+class ResponseEntityData(KafkaMessage):
     """Kafka's ResponseEntityData."""
 
     entity_type: str = ""
@@ -70,7 +70,7 @@ class ResponseEntityData(Message):
     )
 
 
-class ResponseEntryData(Message):
+class ResponseEntryData(KafkaMessage):
     """Kafka's ResponseEntryData."""
 
     error_code: int = 0

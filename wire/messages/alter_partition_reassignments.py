@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class ReassignablePartition(Message):
+class ReassignablePartition(KafkaMessage):
     """Kafka's ReassignablePartition."""
 
     partition_index: int = 0
@@ -17,7 +17,7 @@ class ReassignablePartition(Message):
     )
 
 
-class ReassignableTopic(Message):
+class ReassignableTopic(KafkaMessage):
     """Kafka's ReassignableTopic."""
 
     name: str = ""
@@ -46,7 +46,7 @@ class AlterPartitionReassignmentsRequest(Request):
     )
 
 
-class ReassignablePartitionResponse(Message):
+class ReassignablePartitionResponse(KafkaMessage):
     """Kafka's ReassignablePartitionResponse."""
 
     partition_index: int = 0
@@ -60,7 +60,7 @@ class ReassignablePartitionResponse(Message):
     )
 
 
-class ReassignableTopicResponse(Message):
+class ReassignableTopicResponse(KafkaMessage):
     """Kafka's ReassignableTopicResponse."""
 
     name: str = ""

@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class ApiVersionsRequest(Request):
@@ -20,7 +20,7 @@ class ApiVersionsRequest(Request):
     )
 
 
-class ApiVersion(Message):
+class ApiVersion(KafkaMessage):
     """Kafka's ApiVersion."""
 
     api_key: int = 0
@@ -34,7 +34,7 @@ class ApiVersion(Message):
     )
 
 
-class SupportedFeatureKey(Message):
+class SupportedFeatureKey(KafkaMessage):
     """Kafka's SupportedFeatureKey."""
 
     name: str = ""
@@ -48,7 +48,7 @@ class SupportedFeatureKey(Message):
     )
 
 
-class FinalizedFeatureKey(Message):
+class FinalizedFeatureKey(KafkaMessage):
     """Kafka's FinalizedFeatureKey."""
 
     name: str = ""

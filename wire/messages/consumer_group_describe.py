@@ -5,7 +5,7 @@ from uuid import UUID
 
 import msgspec
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class ConsumerGroupDescribeRequest(Request):
@@ -23,7 +23,7 @@ class ConsumerGroupDescribeRequest(Request):
     )
 
 
-class TopicPartitions(Message):
+class TopicPartitions(KafkaMessage):
     """Kafka's TopicPartitions."""
 
     topic_id: UUID | None = None
@@ -37,7 +37,7 @@ class TopicPartitions(Message):
     )
 
 
-class Assignment(Message):
+class Assignment(KafkaMessage):
     """Kafka's Assignment."""
 
     topic_partitions: tuple[TopicPartitions, ...] = ()
@@ -45,7 +45,7 @@ class Assignment(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("topic_partitions", "struct", 0, 1, array=True, item=TopicPartitions),)
 
 
-class Member(Message):
+class Member(KafkaMessage):
     """Kafka's Member."""
 
     member_id: str = ""
@@ -75,7 +75,7 @@ class Member(Message):
     )
 
 
-class DescribedGroup(Message):
+class DescribedGroup(KafkaMessage):
     """Kafka's DescribedGroup."""
 
     error_code: int = 0

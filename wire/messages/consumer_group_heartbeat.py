@@ -3,10 +3,10 @@
 from typing import ClassVar
 from uuid import UUID
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class TopicPartitions(Message):
+class TopicPartitions(KafkaMessage):
     """Kafka's TopicPartitions."""
 
     topic_id: UUID | None = None
@@ -49,7 +49,7 @@ class ConsumerGroupHeartbeatRequest(Request):
     )
 
 
-class ResponseTopicPartitions(Message):
+class ResponseTopicPartitions(KafkaMessage):
     """Kafka's ResponseTopicPartitions."""
 
     topic_id: UUID | None = None
@@ -61,7 +61,7 @@ class ResponseTopicPartitions(Message):
     )
 
 
-class Assignment(Message):
+class Assignment(KafkaMessage):
     """Kafka's Assignment."""
 
     topic_partitions: tuple[ResponseTopicPartitions, ...] = ()

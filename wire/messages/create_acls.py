@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class AclCreation(Message):
+class AclCreation(KafkaMessage):
     """Kafka's AclCreation."""
 
     resource_type: int = 0
@@ -38,7 +38,7 @@ class CreateAclsRequest(Request):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("creations", "struct", 1, 3, array=True, item=AclCreation),)
 
 
-class AclCreationResult(Message):
+class AclCreationResult(KafkaMessage):
     """Kafka's AclCreationResult."""
 
     error_code: int = 0

@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class CreatePartitionsAssignment(Message):
+class CreatePartitionsAssignment(KafkaMessage):
     """Kafka's CreatePartitionsAssignment."""
 
     broker_ids: tuple[int, ...] = ()
@@ -13,7 +13,7 @@ class CreatePartitionsAssignment(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("broker_ids", "int32", 0, 3, array=True),)
 
 
-class CreatePartitionsTopic(Message):
+class CreatePartitionsTopic(KafkaMessage):
     """Kafka's CreatePartitionsTopic."""
 
     name: str = ""
@@ -44,7 +44,7 @@ class CreatePartitionsRequest(Request):
     )
 
 
-class CreatePartitionsTopicResult(Message):
+class CreatePartitionsTopicResult(KafkaMessage):
     """Kafka's CreatePartitionsTopicResult."""
 
     name: str = ""

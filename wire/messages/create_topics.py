@@ -3,10 +3,10 @@
 from typing import ClassVar
 from uuid import UUID
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class CreatableReplicaAssignment(Message):
+class CreatableReplicaAssignment(KafkaMessage):
     """Kafka's CreatableReplicaAssignment."""
 
     partition_index: int = 0
@@ -18,7 +18,7 @@ class CreatableReplicaAssignment(Message):
     )
 
 
-class CreatableTopicConfig(Message):
+class CreatableTopicConfig(KafkaMessage):
     """Kafka's CreatableTopicConfig."""
 
     name: str = ""
@@ -30,7 +30,7 @@ class CreatableTopicConfig(Message):
     )
 
 
-class CreatableTopic(Message):
+class CreatableTopic(KafkaMessage):
     """Kafka's CreatableTopic."""
 
     name: str = ""
@@ -65,7 +65,7 @@ class CreateTopicsRequest(Request):
     )
 
 
-class CreatableTopicConfigs(Message):
+class CreatableTopicConfigs(KafkaMessage):
     """Kafka's CreatableTopicConfigs."""
 
     name: str = ""
@@ -83,7 +83,7 @@ class CreatableTopicConfigs(Message):
     )
 
 
-class CreatableTopicResult(Message):
+class CreatableTopicResult(KafkaMessage):
     """Kafka's CreatableTopicResult."""
 
     name: str = ""

@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class DeleteAclsFilter(Message):
+class DeleteAclsFilter(KafkaMessage):
     """Kafka's DeleteAclsFilter."""
 
     resource_type_filter: int = 0
@@ -38,7 +38,7 @@ class DeleteAclsRequest(Request):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("filters", "struct", 1, 3, array=True, item=DeleteAclsFilter),)
 
 
-class DeleteAclsMatchingAcl(Message):
+class DeleteAclsMatchingAcl(KafkaMessage):
     """Kafka's DeleteAclsMatchingAcl."""
 
     error_code: int = 0
@@ -64,7 +64,7 @@ class DeleteAclsMatchingAcl(Message):
     )
 
 
-class DeleteAclsFilterResult(Message):
+class DeleteAclsFilterResult(KafkaMessage):
     """Kafka's DeleteAclsFilterResult."""
 
     error_code: int = 0

@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class DeleteGroupsRequest(Request):
@@ -16,7 +16,7 @@ class DeleteGroupsRequest(Request):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("groups_names", "string", 0, 2, array=True),)
 
 
-class DeletableGroupResult(Message):
+class DeletableGroupResult(KafkaMessage):
     """Kafka's DeletableGroupResult."""
 
     group_id: str = ""

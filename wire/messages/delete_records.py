@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class DeleteRecordsPartition(Message):
+class DeleteRecordsPartition(KafkaMessage):
     """Kafka's DeleteRecordsPartition."""
 
     partition_index: int = 0
@@ -14,7 +14,7 @@ class DeleteRecordsPartition(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("partition_index", "int32", 0, 2), Field("offset", "int64", 0, 2))
 
 
-class DeleteRecordsTopic(Message):
+class DeleteRecordsTopic(KafkaMessage):
     """Kafka's DeleteRecordsTopic."""
 
     name: str = ""
@@ -41,7 +41,7 @@ class DeleteRecordsRequest(Request):
     )
 
 
-class DeleteRecordsPartitionResult(Message):
+class DeleteRecordsPartitionResult(KafkaMessage):
     """Kafka's DeleteRecordsPartitionResult."""
 
     partition_index: int = 0
@@ -55,7 +55,7 @@ class DeleteRecordsPartitionResult(Message):
     )
 
 
-class DeleteRecordsTopicResult(Message):
+class DeleteRecordsTopicResult(KafkaMessage):
     """Kafka's DeleteRecordsTopicResult."""
 
     name: str = ""

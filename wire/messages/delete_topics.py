@@ -3,10 +3,10 @@
 from typing import ClassVar
 from uuid import UUID
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class DeleteTopicState(Message):
+class DeleteTopicState(KafkaMessage):
     """Kafka's DeleteTopicState."""
 
     name: str | None = None
@@ -35,7 +35,7 @@ class DeleteTopicsRequest(Request):
     )
 
 
-class DeletableTopicResult(Message):
+class DeletableTopicResult(KafkaMessage):
     """Kafka's DeletableTopicResult."""
 
     name: str | None = None

@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class DescribeAclsRequest(Request):
@@ -30,7 +30,7 @@ class DescribeAclsRequest(Request):
     )
 
 
-class AclDescription(Message):
+class AclDescription(KafkaMessage):
     """Kafka's AclDescription."""
 
     principal: str = ""
@@ -46,7 +46,7 @@ class AclDescription(Message):
     )
 
 
-class DescribeAclsResource(Message):
+class DescribeAclsResource(KafkaMessage):
     """Kafka's DescribeAclsResource."""
 
     resource_type: int = 0

@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class ComponentData(Message):
+class ComponentData(KafkaMessage):
     """Kafka's ComponentData."""
 
     entity_type: str = ""
@@ -34,7 +34,7 @@ class DescribeClientQuotasRequest(Request):
     )
 
 
-class EntityData(Message):
+class EntityData(KafkaMessage):
     """Kafka's EntityData."""
 
     entity_type: str = ""
@@ -46,7 +46,7 @@ class EntityData(Message):
     )
 
 
-class ValueData(Message):
+class ValueData(KafkaMessage):
     """Kafka's ValueData."""
 
     key: str = ""
@@ -55,7 +55,7 @@ class ValueData(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("key", "string", 0, 1), Field("value", "float64", 0, 1))
 
 
-class EntryData(Message):
+class EntryData(KafkaMessage):
     """Kafka's EntryData."""
 
     entity: tuple[EntityData, ...] = ()

@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class DescribeClusterRequest(Request):
@@ -22,7 +22,7 @@ class DescribeClusterRequest(Request):
     )
 
 
-class DescribeClusterBroker(Message):
+class DescribeClusterBroker(KafkaMessage):
     """Kafka's DescribeClusterBroker."""
 
     broker_id: int = 0

@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class DescribeConfigsResource(Message):
+class DescribeConfigsResource(KafkaMessage):
     """Kafka's DescribeConfigsResource."""
 
     resource_type: int = 0
@@ -36,7 +36,7 @@ class DescribeConfigsRequest(Request):
     )
 
 
-class DescribeConfigsSynonym(Message):
+class DescribeConfigsSynonym(KafkaMessage):
     """Kafka's DescribeConfigsSynonym."""
 
     name: str = ""
@@ -50,7 +50,7 @@ class DescribeConfigsSynonym(Message):
     )
 
 
-class DescribeConfigsResourceResult(Message):
+class DescribeConfigsResourceResult(KafkaMessage):
     """Kafka's DescribeConfigsResourceResult."""
 
     name: str = ""
@@ -74,7 +74,7 @@ class DescribeConfigsResourceResult(Message):
     )
 
 
-class DescribeConfigsResult(Message):
+class DescribeConfigsResult(KafkaMessage):
     """Kafka's DescribeConfigsResult."""
 
     error_code: int = 0

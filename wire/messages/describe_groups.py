@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class DescribeGroupsRequest(Request):
@@ -20,7 +20,7 @@ class DescribeGroupsRequest(Request):
     )
 
 
-class DescribedGroupMember(Message):
+class DescribedGroupMember(KafkaMessage):
     """Kafka's DescribedGroupMember."""
 
     member_id: str = ""
@@ -40,7 +40,7 @@ class DescribedGroupMember(Message):
     )
 
 
-class DescribedGroup(Message):
+class DescribedGroup(KafkaMessage):
     """Kafka's DescribedGroup."""
 
     error_code: int = 0

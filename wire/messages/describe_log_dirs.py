@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class DescribableLogDirTopic(Message):
+class DescribableLogDirTopic(KafkaMessage):
     """Kafka's DescribableLogDirTopic."""
 
     topic: str = ""
@@ -30,7 +30,7 @@ class DescribeLogDirsRequest(Request):
     )
 
 
-class DescribeLogDirsPartition(Message):
+class DescribeLogDirsPartition(KafkaMessage):
     """Kafka's DescribeLogDirsPartition."""
 
     partition_index: int = 0
@@ -46,7 +46,7 @@ class DescribeLogDirsPartition(Message):
     )
 
 
-class DescribeLogDirsTopic(Message):
+class DescribeLogDirsTopic(KafkaMessage):
     """Kafka's DescribeLogDirsTopic."""
 
     name: str = ""
@@ -58,7 +58,7 @@ class DescribeLogDirsTopic(Message):
     )
 
 
-class DescribeLogDirsResult(Message):
+class DescribeLogDirsResult(KafkaMessage):
     """Kafka's DescribeLogDirsResult."""
 
     error_code: int = 0

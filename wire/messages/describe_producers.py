@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class TopicRequest(Message):
+class TopicRequest(KafkaMessage):
     """Kafka's TopicRequest."""
 
     name: str = ""
@@ -28,7 +28,7 @@ class DescribeProducersRequest(Request):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("topics", "struct", 0, 0, array=True, item=TopicRequest),)
 
 
-class ProducerState(Message):
+class ProducerState(KafkaMessage):
     """Kafka's ProducerState."""
 
     producer_id: int = 0
@@ -48,7 +48,7 @@ class ProducerState(Message):
     )
 
 
-class PartitionResponse(Message):
+class PartitionResponse(KafkaMessage):
     """Kafka's PartitionResponse."""
 
     partition_index: int = 0
@@ -64,7 +64,7 @@ class PartitionResponse(Message):
     )
 
 
-class TopicResponse(Message):
+class TopicResponse(KafkaMessage):
     """Kafka's TopicResponse."""
 
     name: str = ""

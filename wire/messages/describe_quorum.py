@@ -3,10 +3,10 @@
 from typing import ClassVar
 from uuid import UUID
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class PartitionData(Message):
+class PartitionData(KafkaMessage):
     """Kafka's PartitionData."""
 
     partition_index: int = 0
@@ -14,7 +14,7 @@ class PartitionData(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("partition_index", "int32", 0, 2),)
 
 
-class TopicData(Message):
+class TopicData(KafkaMessage):
     """Kafka's TopicData."""
 
     topic_name: str = ""
@@ -37,7 +37,7 @@ class DescribeQuorumRequest(Request):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("topics", "struct", 0, 2, array=True, item=TopicData),)
 
 
-class ReplicaState(Message):
+class ReplicaState(KafkaMessage):
     """Kafka's ReplicaState."""
 
     replica_id: int = 0
@@ -55,7 +55,7 @@ class ReplicaState(Message):
     )
 
 
-class ResponsePartitionData(Message):
+class ResponsePartitionData(KafkaMessage):
     """Kafka's ResponsePartitionData."""
 
     partition_index: int = 0
@@ -79,7 +79,7 @@ class ResponsePartitionData(Message):
     )
 
 
-class ResponseTopicData(Message):
+class ResponseTopicData(KafkaMessage):
     """Kafka's ResponseTopicData."""
 
     topic_name: str = ""
@@ -91,7 +91,7 @@ class ResponseTopicData(Message):
     )
 
 
-class Listener(Message):
+class Listener(KafkaMessage):
     """Kafka's Listener."""
 
     name: str = ""
@@ -105,7 +105,7 @@ class Listener(Message):
     )
 
 
-class Node(Message):
+class Node(KafkaMessage):
     """Kafka's Node."""
 
     node_id: int = 0

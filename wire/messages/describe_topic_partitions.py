@@ -3,10 +3,10 @@
 from typing import ClassVar
 from uuid import UUID
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class TopicRequest(Message):
+class TopicRequest(KafkaMessage):
     """Kafka's TopicRequest."""
 
     name: str = ""
@@ -14,7 +14,7 @@ class TopicRequest(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("name", "string", 0, 0),)
 
 
-class Cursor(Message):
+class Cursor(KafkaMessage):
     """Kafka's Cursor."""
 
     topic_name: str = ""
@@ -40,7 +40,7 @@ class DescribeTopicPartitionsRequest(Request):
     )
 
 
-class DescribeTopicPartitionsResponsePartition(Message):
+class DescribeTopicPartitionsResponsePartition(KafkaMessage):
     """Kafka's DescribeTopicPartitionsResponsePartition."""
 
     error_code: int = 0
@@ -66,7 +66,7 @@ class DescribeTopicPartitionsResponsePartition(Message):
     )
 
 
-class DescribeTopicPartitionsResponseTopic(Message):
+class DescribeTopicPartitionsResponseTopic(KafkaMessage):
     """Kafka's DescribeTopicPartitionsResponseTopic."""
 
     error_code: int = 0
@@ -86,7 +86,7 @@ class DescribeTopicPartitionsResponseTopic(Message):
     )
 
 
-class ResponseCursor(Message):
+class ResponseCursor(KafkaMessage):
     """Kafka's ResponseCursor."""
 
     topic_name: str = ""

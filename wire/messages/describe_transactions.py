@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class DescribeTransactionsRequest(Request):
@@ -16,7 +16,7 @@ class DescribeTransactionsRequest(Request):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("transactional_ids", "string", 0, 0, array=True),)
 
 
-class TopicData(Message):
+class TopicData(KafkaMessage):
     """Kafka's TopicData."""
 
     topic: str = ""
@@ -28,7 +28,7 @@ class TopicData(Message):
     )
 
 
-class TransactionState(Message):
+class TransactionState(KafkaMessage):
     """Kafka's TransactionState."""
 
     error_code: int = 0

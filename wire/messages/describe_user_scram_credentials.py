@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class UserName(Message):
+class UserName(KafkaMessage):
     """Kafka's UserName."""
 
     name: str = ""
@@ -24,7 +24,7 @@ class DescribeUserScramCredentialsRequest(Request):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("users", "struct", 0, 0, nullable_since=0, array=True, item=UserName),)
 
 
-class CredentialInfo(Message):
+class CredentialInfo(KafkaMessage):
     """Kafka's CredentialInfo."""
 
     mechanism: int = 0
@@ -33,7 +33,7 @@ class CredentialInfo(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("mechanism", "int8", 0, 0), Field("iterations", "int32", 0, 0))
 
 
-class DescribeUserScramCredentialsResult(Message):
+class DescribeUserScramCredentialsResult(KafkaMessage):
     """Kafka's DescribeUserScramCredentialsResult."""
 
     user: str = ""

@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class TopicPartitions(Message):
+class TopicPartitions(KafkaMessage):
     """Kafka's TopicPartitions."""
 
     topic: str = ""
@@ -34,7 +34,7 @@ class ElectLeadersRequest(Request):
     )
 
 
-class PartitionResult(Message):
+class PartitionResult(KafkaMessage):
     """Kafka's PartitionResult."""
 
     partition_id: int = 0
@@ -48,7 +48,7 @@ class PartitionResult(Message):
     )
 
 
-class ReplicaElectionResult(Message):
+class ReplicaElectionResult(KafkaMessage):
     """Kafka's ReplicaElectionResult."""
 
     topic: str = ""

@@ -5,10 +5,10 @@ from uuid import UUID
 
 import msgspec
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class ReplicaState(Message):
+class ReplicaState(KafkaMessage):
     """Kafka's ReplicaState."""
 
     replica_id: int = -1
@@ -20,7 +20,7 @@ class ReplicaState(Message):
     )
 
 
-class FetchPartition(Message):
+class FetchPartition(KafkaMessage):
     """Kafka's FetchPartition."""
 
     partition: int = 0
@@ -44,7 +44,7 @@ class FetchPartition(Message):
     )
 
 
-class FetchTopic(Message):
+class FetchTopic(KafkaMessage):
     """Kafka's FetchTopic."""
 
     topic_id: UUID | None = None
@@ -58,7 +58,7 @@ class FetchTopic(Message):
     )
 
 
-class ForgottenTopic(Message):
+class ForgottenTopic(KafkaMessage):
     """Kafka's ForgottenTopic."""
 
     topic_id: UUID | None = None
@@ -107,7 +107,7 @@ class FetchRequest(Request):
     )
 
 
-class EpochEndOffset(Message):
+class EpochEndOffset(KafkaMessage):
     """Kafka's EpochEndOffset."""
 
     epoch: int = -1
@@ -116,7 +116,7 @@ class EpochEndOffset(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("epoch", "int32", 12, 18), Field("end_offset", "int64", 12, 18))
 
 
-class LeaderIdAndEpoch(Message):
+class LeaderIdAndEpoch(KafkaMessage):
     """Kafka's LeaderIdAndEpoch."""
 
     leader_id: int = -1
@@ -125,7 +125,7 @@ class LeaderIdAndEpoch(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("leader_id", "int32", 12, 18), Field("leader_epoch", "int32", 12, 18))
 
 
-class SnapshotId(Message):
+class SnapshotId(KafkaMessage):
     """Kafka's SnapshotId."""
 
     end_offset: int = -1
@@ -134,7 +134,7 @@ class SnapshotId(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("end_offset", "int64", 12, 18), Field("epoch", "int32", 12, 18))
 
 
-class AbortedTransaction(Message):
+class AbortedTransaction(KafkaMessage):
     """Kafka's AbortedTransaction."""
 
     producer_id: int = 0
@@ -143,7 +143,7 @@ class AbortedTransaction(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("producer_id", "int64", 4, 18), Field("first_offset", "int64", 4, 18))
 
 
-class PartitionData(Message):
+class PartitionData(KafkaMessage):
     """Kafka's PartitionData."""
 
     partition_index: int = 0
@@ -173,7 +173,7 @@ class PartitionData(Message):
     )
 
 
-class FetchableTopicResponse(Message):
+class FetchableTopicResponse(KafkaMessage):
     """Kafka's FetchableTopicResponse."""
 
     topic_id: UUID | None = None
@@ -187,7 +187,7 @@ class FetchableTopicResponse(Message):
     )
 
 
-class NodeEndpoint(Message):
+class NodeEndpoint(KafkaMessage):
     """Kafka's NodeEndpoint."""
 
     node_id: int = 0

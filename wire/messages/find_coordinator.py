@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class FindCoordinatorRequest(Request):
@@ -22,7 +22,7 @@ class FindCoordinatorRequest(Request):
     )
 
 
-class Coordinator(Message):
+class Coordinator(KafkaMessage):
     """Kafka's Coordinator."""
 
     key: str = ""

@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class AlterableConfig(Message):
+class AlterableConfig(KafkaMessage):
     """Kafka's AlterableConfig."""
 
     name: str = ""
@@ -19,7 +19,7 @@ class AlterableConfig(Message):
     )
 
 
-class AlterConfigsResource(Message):
+class AlterConfigsResource(KafkaMessage):
     """Kafka's AlterConfigsResource."""
 
     resource_type: int = 0
@@ -48,7 +48,7 @@ class IncrementalAlterConfigsRequest(Request):
     )
 
 
-class AlterConfigsResourceResponse(Message):
+class AlterConfigsResourceResponse(KafkaMessage):
     """Kafka's AlterConfigsResourceResponse."""
 
     error_code: int = 0

@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class JoinGroupRequestProtocol(Message):
+class JoinGroupRequestProtocol(KafkaMessage):
     """Kafka's JoinGroupRequestProtocol."""
 
     name: str = ""
@@ -41,7 +41,7 @@ class JoinGroupRequest(Request):
     )
 
 
-class JoinGroupResponseMember(Message):
+class JoinGroupResponseMember(KafkaMessage):
     """Kafka's JoinGroupResponseMember."""
 
     member_id: str = ""

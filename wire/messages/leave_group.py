@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class MemberIdentity(Message):
+class MemberIdentity(KafkaMessage):
     """Kafka's MemberIdentity."""
 
     member_id: str = ""
@@ -36,7 +36,7 @@ class LeaveGroupRequest(Request):
     )
 
 
-class MemberResponse(Message):
+class MemberResponse(KafkaMessage):
     """Kafka's MemberResponse."""
 
     member_id: str = ""

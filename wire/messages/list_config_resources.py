@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class ListConfigResourcesRequest(Request):
@@ -16,7 +16,7 @@ class ListConfigResourcesRequest(Request):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("resource_types", "int8", 1, 1, array=True),)
 
 
-class ConfigResource(Message):
+class ConfigResource(KafkaMessage):
     """Kafka's ConfigResource."""
 
     resource_name: str = ""

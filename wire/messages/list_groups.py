@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class ListGroupsRequest(Request):
@@ -20,7 +20,7 @@ class ListGroupsRequest(Request):
     )
 
 
-class ListedGroup(Message):
+class ListedGroup(KafkaMessage):
     """Kafka's ListedGroup."""
 
     group_id: str = ""

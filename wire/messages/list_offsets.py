@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class ListOffsetsPartition(Message):
+class ListOffsetsPartition(KafkaMessage):
     """Kafka's ListOffsetsPartition."""
 
     partition_index: int = 0
@@ -19,7 +19,7 @@ class ListOffsetsPartition(Message):
     )
 
 
-class ListOffsetsTopic(Message):
+class ListOffsetsTopic(KafkaMessage):
     """Kafka's ListOffsetsTopic."""
 
     name: str = ""
@@ -50,7 +50,7 @@ class ListOffsetsRequest(Request):
     )
 
 
-class ListOffsetsPartitionResponse(Message):
+class ListOffsetsPartitionResponse(KafkaMessage):
     """Kafka's ListOffsetsPartitionResponse."""
 
     partition_index: int = 0
@@ -68,7 +68,7 @@ class ListOffsetsPartitionResponse(Message):
     )
 
 
-class ListOffsetsTopicResponse(Message):
+class ListOffsetsTopicResponse(KafkaMessage):
     """Kafka's ListOffsetsTopicResponse."""
 
     name: str = ""

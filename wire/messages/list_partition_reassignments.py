@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class ListPartitionReassignmentsTopics(Message):
+class ListPartitionReassignmentsTopics(KafkaMessage):
     """Kafka's ListPartitionReassignmentsTopics."""
 
     name: str = ""
@@ -32,7 +32,7 @@ class ListPartitionReassignmentsRequest(Request):
     )
 
 
-class OngoingPartitionReassignment(Message):
+class OngoingPartitionReassignment(KafkaMessage):
     """Kafka's OngoingPartitionReassignment."""
 
     partition_index: int = 0
@@ -48,7 +48,7 @@ class OngoingPartitionReassignment(Message):
     )
 
 
-class OngoingTopicReassignment(Message):
+class OngoingTopicReassignment(KafkaMessage):
     """Kafka's OngoingTopicReassignment."""
 
     name: str = ""

@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
 class ListTransactionsRequest(Request):
@@ -24,7 +24,7 @@ class ListTransactionsRequest(Request):
     )
 
 
-class TransactionState(Message):
+class TransactionState(KafkaMessage):
     """Kafka's TransactionState."""
 
     transactional_id: str = ""

@@ -3,10 +3,10 @@
 from typing import ClassVar
 from uuid import UUID
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class MetadataRequestTopic(Message):
+class MetadataRequestTopic(KafkaMessage):
     """Kafka's MetadataRequestTopic."""
 
     topic_id: UUID | None = None
@@ -37,7 +37,7 @@ class MetadataRequest(Request):
     )
 
 
-class MetadataResponseBroker(Message):
+class MetadataResponseBroker(KafkaMessage):
     """Kafka's MetadataResponseBroker."""
 
     node_id: int = 0
@@ -53,7 +53,7 @@ class MetadataResponseBroker(Message):
     )
 
 
-class MetadataResponsePartition(Message):
+class MetadataResponsePartition(KafkaMessage):
     """Kafka's MetadataResponsePartition."""
 
     error_code: int = 0
@@ -75,7 +75,7 @@ class MetadataResponsePartition(Message):
     )
 
 
-class MetadataResponseTopic(Message):
+class MetadataResponseTopic(KafkaMessage):
     """Kafka's MetadataResponseTopic."""
 
     error_code: int = 0

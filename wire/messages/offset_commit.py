@@ -3,10 +3,10 @@
 from typing import ClassVar
 from uuid import UUID
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class OffsetCommitRequestPartition(Message):
+class OffsetCommitRequestPartition(KafkaMessage):
     """Kafka's OffsetCommitRequestPartition."""
 
     partition_index: int = 0
@@ -22,7 +22,7 @@ class OffsetCommitRequestPartition(Message):
     )
 
 
-class OffsetCommitRequestTopic(Message):
+class OffsetCommitRequestTopic(KafkaMessage):
     """Kafka's OffsetCommitRequestTopic."""
 
     topic_id: UUID | None = None
@@ -59,7 +59,7 @@ class OffsetCommitRequest(Request):
     )
 
 
-class OffsetCommitResponsePartition(Message):
+class OffsetCommitResponsePartition(KafkaMessage):
     """Kafka's OffsetCommitResponsePartition."""
 
     partition_index: int = 0
@@ -71,7 +71,7 @@ class OffsetCommitResponsePartition(Message):
     )
 
 
-class OffsetCommitResponseTopic(Message):
+class OffsetCommitResponseTopic(KafkaMessage):
     """Kafka's OffsetCommitResponseTopic."""
 
     topic_id: UUID | None = None

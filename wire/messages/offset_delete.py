@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import NEVER, Field, Message, Request, Response
+from ottla.wire.schema import NEVER, Field, KafkaMessage, Request, Response
 
 
-class OffsetDeleteRequestPartition(Message):
+class OffsetDeleteRequestPartition(KafkaMessage):
     """Kafka's OffsetDeleteRequestPartition."""
 
     partition_index: int = 0
@@ -13,7 +13,7 @@ class OffsetDeleteRequestPartition(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("partition_index", "int32", 0, 0),)
 
 
-class OffsetDeleteRequestTopic(Message):
+class OffsetDeleteRequestTopic(KafkaMessage):
     """Kafka's OffsetDeleteRequestTopic."""
 
     name: str = ""
@@ -40,7 +40,7 @@ class OffsetDeleteRequest(Request):
     )
 
 
-class OffsetDeleteResponsePartition(Message):
+class OffsetDeleteResponsePartition(KafkaMessage):
     """Kafka's OffsetDeleteResponsePartition."""
 
     partition_index: int = 0
@@ -49,7 +49,7 @@ class OffsetDeleteResponsePartition(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("partition_index", "int32", 0, 0), Field("error_code", "int16", 0, 0))
 
 
-class OffsetDeleteResponseTopic(Message):
+class OffsetDeleteResponseTopic(KafkaMessage):
     """Kafka's OffsetDeleteResponseTopic."""
 
     name: str = ""

@@ -3,10 +3,10 @@
 from typing import ClassVar
 from uuid import UUID
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class OffsetFetchRequestTopics(Message):
+class OffsetFetchRequestTopics(KafkaMessage):
     """Kafka's OffsetFetchRequestTopics."""
 
     topic_id: UUID | None = None
@@ -20,7 +20,7 @@ class OffsetFetchRequestTopics(Message):
     )
 
 
-class OffsetFetchRequestGroup(Message):
+class OffsetFetchRequestGroup(KafkaMessage):
     """Kafka's OffsetFetchRequestGroup."""
 
     group_id: str = ""
@@ -36,7 +36,7 @@ class OffsetFetchRequestGroup(Message):
     )
 
 
-class OffsetFetchRequestTopic(Message):
+class OffsetFetchRequestTopic(KafkaMessage):
     """Kafka's OffsetFetchRequestTopic."""
 
     name: str = ""
@@ -67,7 +67,7 @@ class OffsetFetchRequest(Request):
     )
 
 
-class OffsetFetchResponsePartitions(Message):
+class OffsetFetchResponsePartitions(KafkaMessage):
     """Kafka's OffsetFetchResponsePartitions."""
 
     partition_index: int = 0
@@ -85,7 +85,7 @@ class OffsetFetchResponsePartitions(Message):
     )
 
 
-class OffsetFetchResponseTopics(Message):
+class OffsetFetchResponseTopics(KafkaMessage):
     """Kafka's OffsetFetchResponseTopics."""
 
     topic_id: UUID | None = None
@@ -99,7 +99,7 @@ class OffsetFetchResponseTopics(Message):
     )
 
 
-class OffsetFetchResponseGroup(Message):
+class OffsetFetchResponseGroup(KafkaMessage):
     """Kafka's OffsetFetchResponseGroup."""
 
     group_id: str = ""
@@ -113,7 +113,7 @@ class OffsetFetchResponseGroup(Message):
     )
 
 
-class OffsetFetchResponsePartition(Message):
+class OffsetFetchResponsePartition(KafkaMessage):
     """Kafka's OffsetFetchResponsePartition."""
 
     partition_index: int = 0
@@ -131,7 +131,7 @@ class OffsetFetchResponsePartition(Message):
     )
 
 
-class OffsetFetchResponseTopic(Message):
+class OffsetFetchResponseTopic(KafkaMessage):
     """Kafka's OffsetFetchResponseTopic."""
 
     name: str = ""

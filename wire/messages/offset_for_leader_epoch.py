@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class OffsetForLeaderPartition(Message):
+class OffsetForLeaderPartition(KafkaMessage):
     """Kafka's OffsetForLeaderPartition."""
 
     partition: int = 0
@@ -19,7 +19,7 @@ class OffsetForLeaderPartition(Message):
     )
 
 
-class OffsetForLeaderTopic(Message):
+class OffsetForLeaderTopic(KafkaMessage):
     """Kafka's OffsetForLeaderTopic."""
 
     topic: str = ""
@@ -46,7 +46,7 @@ class OffsetForLeaderEpochRequest(Request):
     )
 
 
-class EpochEndOffset(Message):
+class EpochEndOffset(KafkaMessage):
     """Kafka's EpochEndOffset."""
 
     error_code: int = 0
@@ -62,7 +62,7 @@ class EpochEndOffset(Message):
     )
 
 
-class OffsetForLeaderTopicResult(Message):
+class OffsetForLeaderTopicResult(KafkaMessage):
     """Kafka's OffsetForLeaderTopicResult."""
 
     topic: str = ""

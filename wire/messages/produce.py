@@ -4,10 +4,10 @@ from typing import ClassVar
 
 import msgspec
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class PartitionProduceData(Message):
+class PartitionProduceData(KafkaMessage):
     """Kafka's PartitionProduceData."""
 
     index: int = 0
@@ -19,7 +19,7 @@ class PartitionProduceData(Message):
     )
 
 
-class TopicProduceData(Message):
+class TopicProduceData(KafkaMessage):
     """Kafka's TopicProduceData."""
 
     name: str = ""
@@ -50,7 +50,7 @@ class ProduceRequest(Request):
     )
 
 
-class BatchIndexAndErrorMessage(Message):
+class BatchIndexAndErrorMessage(KafkaMessage):
     """Kafka's BatchIndexAndErrorMessage."""
 
     batch_index: int = 0
@@ -62,7 +62,7 @@ class BatchIndexAndErrorMessage(Message):
     )
 
 
-class LeaderIdAndEpoch(Message):
+class LeaderIdAndEpoch(KafkaMessage):
     """Kafka's LeaderIdAndEpoch."""
 
     leader_id: int = -1
@@ -71,7 +71,7 @@ class LeaderIdAndEpoch(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("leader_id", "int32", 10, 11), Field("leader_epoch", "int32", 10, 11))
 
 
-class PartitionProduceResponse(Message):
+class PartitionProduceResponse(KafkaMessage):
     """Kafka's PartitionProduceResponse."""
 
     index: int = 0
@@ -95,7 +95,7 @@ class PartitionProduceResponse(Message):
     )
 
 
-class TopicProduceResponse(Message):
+class TopicProduceResponse(KafkaMessage):
     """Kafka's TopicProduceResponse."""
 
     name: str = ""
@@ -107,7 +107,7 @@ class TopicProduceResponse(Message):
     )
 
 
-class NodeEndpoint(Message):
+class NodeEndpoint(KafkaMessage):
     """Kafka's NodeEndpoint."""
 
     node_id: int = 0

@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message, Request, Response
+from ottla.wire.schema import Field, KafkaMessage, Request, Response
 
 
-class SyncGroupRequestAssignment(Message):
+class SyncGroupRequestAssignment(KafkaMessage):
     """Kafka's SyncGroupRequestAssignment."""
 
     member_id: str = ""

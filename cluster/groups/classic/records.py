@@ -2,10 +2,10 @@
 
 from typing import ClassVar
 
-from ottla.wire.schema import Field, Message
+from ottla.wire.schema import Field, KafkaMessage
 
 
-class GroupMetadataKey(Message):
+class GroupMetadataKey(KafkaMessage):
     """The key of a classic group."""
 
     group: str = ""
@@ -14,7 +14,7 @@ class GroupMetadataKey(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 0, 2),)
 
 
-class MemberMetadata(Message):
+class MemberMetadata(KafkaMessage):
     """A member of the generation. Timeouts are in milliseconds."""
 
     member_id: str = ""
@@ -38,7 +38,7 @@ class MemberMetadata(Message):
     )
 
 
-class GroupMetadataValue(Message):
+class GroupMetadataValue(KafkaMessage):
     """A generation of a classic group."""
 
     protocol_type: str = ""

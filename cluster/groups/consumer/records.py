@@ -7,13 +7,13 @@ assignment, the regular expressions, and for each member the subscription, the t
 from typing import ClassVar
 from uuid import UUID
 
-from ottla.wire.schema import Field, Message
+from ottla.wire.schema import Field, KafkaMessage
 
 OWN_TIMES_TAG = 10_000
 """Far from the numbers that Kafka's next releases will use."""
 
 
-class TopicPartitions(Message):
+class TopicPartitions(KafkaMessage):
     """Partitions of one topic."""
 
     topic_id: UUID | None = None
@@ -25,11 +25,11 @@ class TopicPartitions(Message):
     )
 
 
-class _GroupKey(Message):
+class _GroupKey(KafkaMessage):
     group: str = ""
 
 
-class _MemberKey(Message):
+class _MemberKey(KafkaMessage):
     group: str = ""
     member_id: str = ""
 
@@ -41,7 +41,7 @@ class ConsumerGroupMetadataKey(_GroupKey):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 3, 3),)
 
 
-class ConsumerGroupMetadataValue(Message):
+class ConsumerGroupMetadataValue(KafkaMessage):
     """The group epoch. metadata_hash: of the subscribed topics, so that a change is noticed even after a failover."""
 
     epoch: int = 0
@@ -59,7 +59,7 @@ class ConsumerGroupMemberMetadataKey(_MemberKey):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 5, 5), Field("member_id", "string", 5, 5))
 
 
-class ClassicProtocol(Message):
+class ClassicProtocol(KafkaMessage):
     """One of the assignors that a member with the classic protocol supports."""
 
     name: str = ""
@@ -68,7 +68,7 @@ class ClassicProtocol(Message):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("name", "string", 0, 0), Field("metadata", "bytes", 0, 0))
 
 
-class ClassicMemberMetadata(Message):
+class ClassicMemberMetadata(KafkaMessage):
     """Additional fields of a member with the classic protocol."""
 
     session_timeout_ms: int = 0
@@ -80,7 +80,7 @@ class ClassicMemberMetadata(Message):
     )
 
 
-class OwnTimes(Message):
+class OwnTimes(KafkaMessage):
     """The times of a member that does not use those of its group."""
 
     session_timeout_ms: int = 0
@@ -92,7 +92,7 @@ class OwnTimes(Message):
     )
 
 
-class ConsumerGroupMemberMetadataValue(Message):
+class ConsumerGroupMemberMetadataValue(KafkaMessage):
     """A member and its subscription. rebalance_timeout_ms: -1 if it was never sent.
 
     classic_member_metadata: of a member with the classic protocol. own_times: Kafka does not have this field, and skips
@@ -133,7 +133,7 @@ class ConsumerGroupTargetAssignmentMetadataKey(_GroupKey):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 6, 6),)
 
 
-class ConsumerGroupTargetAssignmentMetadataValue(Message):
+class ConsumerGroupTargetAssignmentMetadataValue(KafkaMessage):
     """The group epoch that the target assignment was computed for."""
 
     assignment_epoch: int = 0
@@ -150,7 +150,7 @@ class ConsumerGroupTargetAssignmentMemberKey(_MemberKey):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 7, 7), Field("member_id", "string", 7, 7))
 
 
-class ConsumerGroupTargetAssignmentMemberValue(Message):
+class ConsumerGroupTargetAssignmentMemberValue(KafkaMessage):
     """A member's target assignment."""
 
     topic_partitions: tuple[TopicPartitions, ...] = ()
@@ -167,7 +167,7 @@ class ConsumerGroupCurrentMemberAssignmentKey(_MemberKey):
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("group", "string", 8, 8), Field("member_id", "string", 8, 8))
 
 
-class ConsumerGroupCurrentMemberAssignmentValue(Message):
+class ConsumerGroupCurrentMemberAssignmentValue(KafkaMessage):
     """A member's current assignment.
 
     state: a MemberState. The member owns partitions that are pending revocation until it reports their release.
@@ -190,7 +190,7 @@ class ConsumerGroupCurrentMemberAssignmentValue(Message):
     )
 
 
-class ConsumerGroupRegularExpressionKey(Message):
+class ConsumerGroupRegularExpressionKey(KafkaMessage):
     """The key of a regular expression that a member has subscribed to."""
 
     group: str = ""
@@ -203,7 +203,7 @@ class ConsumerGroupRegularExpressionKey(Message):
     )
 
 
-class ConsumerGroupRegularExpressionValue(Message):
+class ConsumerGroupRegularExpressionValue(KafkaMessage):
     """The matched topics. version: the metadata log's offset. timestamp: milliseconds since the Unix epoch."""
 
     topics: tuple[str, ...] = ()

@@ -11,7 +11,7 @@ from ottla.cpu_threads import run_in_cpu_thread
 from ottla.records.buffer import Buffer
 from ottla.wire.codec import decode, encode
 from ottla.wire.headers import RequestHeader, response_header
-from ottla.wire.schema import Message, Request, Response
+from ottla.wire.schema import KafkaMessage, Request, Response
 
 RequestT = TypeVar("RequestT", bound=Request)
 T = TypeVar("T")
@@ -93,7 +93,7 @@ async def serve(entry: KafkaApi, client: Client, header: RequestHeader, frame: m
     return answer
 
 
-def long_lists(message: Message) -> Iterator[list[Any]]:
+def long_lists(message: KafkaMessage) -> Iterator[list[Any]]:
     """Yield copies of a message's long lists, so that they can be freed in pieces after the message."""
     for name in message.__struct_fields__:
         value = getattr(message, name)
@@ -103,7 +103,7 @@ def long_lists(message: Message) -> Iterator[list[Any]]:
             yield list(value)
         else:
             for each in value:
-                if isinstance(each, Message):
+                if isinstance(each, KafkaMessage):
                     yield from long_lists(each)
 
 

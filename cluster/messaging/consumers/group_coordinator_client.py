@@ -9,7 +9,7 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.offsets import OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.peers.network import Traffic
+from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
@@ -76,7 +76,7 @@ class _CoordinatorAnswer(msgspec.Struct, frozen=True, array_like=True):
 
 
 ASK_COORDINATOR: RpcMethod[_CoordinatorQuery, _CoordinatorAnswer] = RpcMethod(
-    "GroupCoordinator", _CoordinatorQuery, _CoordinatorAnswer, Traffic.CLIENTS
+    "GroupCoordinator", _CoordinatorQuery, _CoordinatorAnswer, TrafficClass.CLIENTS
 )
 """Sent to the coordinator of a group."""
 

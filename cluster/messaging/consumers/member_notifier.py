@@ -10,7 +10,7 @@ import msgspec
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.coordinators import Coordinators, HostedMember
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry, NotServingError
-from ottla.cluster.peers.network import PeerGoneError, Traffic
+from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.node_log import get_logger
 
@@ -38,7 +38,7 @@ class MemberNotification(msgspec.Struct, frozen=True, array_like=True):
 
 
 NOTIFY_MEMBERS: RpcMethod[MemberNotification, list[str]] = RpcMethod(
-    "NotifyMembers", MemberNotification, list[str], Traffic.CLIENTS
+    "NotifyMembers", MemberNotification, list[str], TrafficClass.CLIENTS
 )
 """Sent by coordinators to the nodes that host members. The reply names expected members that are missing."""
 

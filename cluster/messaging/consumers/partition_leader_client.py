@@ -2,7 +2,7 @@
 
 import msgspec
 
-from ottla.cluster.peers.network import Traffic
+from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
@@ -54,7 +54,7 @@ class LeaderAnswer(msgspec.Struct, frozen=True):
 
 LeaderQuery = ReadBatches | GetOffsetRange | DeleteRecordsBefore
 ASK_LEADER: RpcMethod[LeaderQuery, LeaderAnswer] = RpcMethod(
-    "PartitionLeader", LeaderQuery, LeaderAnswer, Traffic.CLIENTS
+    "PartitionLeader", LeaderQuery, LeaderAnswer, TrafficClass.CLIENTS
 )
 """Sent to the leader of a partition."""
 

@@ -19,7 +19,7 @@ from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
 from ottla.cluster.messaging.consumers.pulled_group import PulledGroup
-from ottla.cluster.peers.network import PeerGoneError, Traffic
+from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
@@ -97,7 +97,7 @@ class PullReply(msgspec.Struct, frozen=True):
     lost: Sequence[str] = ()
 
 
-PULL: RpcMethod[PullQuery, PullReply] = RpcMethod("Pull", PullQuery, PullReply, Traffic.CLIENTS)
+PULL: RpcMethod[PullQuery, PullReply] = RpcMethod("Pull", PullQuery, PullReply, TrafficClass.CLIENTS)
 """Sent to the coordinator of a group, or to the node that has leased records."""
 
 

@@ -21,7 +21,7 @@ from ottla.cluster.messaging.publishing.publish_service import (
     retriable_refusal,
     retry_until_committed,
 )
-from ottla.cluster.peers.network import PeerGoneError, Traffic
+from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic import InternalTopic
@@ -41,7 +41,7 @@ AGAIN_S = 1.0
 
 
 STORE_DELAYED: RpcMethod[DelayedBatches, CommittedBatches] = RpcMethod(
-    "StoreDelayed", DelayedBatches, CommittedBatches, Traffic.CLIENTS
+    "StoreDelayed", DelayedBatches, CommittedBatches, TrafficClass.CLIENTS
 )
 """Sent to the leader of a partition of `__delayed_records`."""
 

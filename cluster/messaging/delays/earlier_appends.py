@@ -11,7 +11,7 @@ import msgspec
 
 from ottla.cluster.errors import NotCaughtUpError, ReplicasTimedOutError
 from ottla.cluster.messaging.delays.records import DelayTarget
-from ottla.cluster.peers.network import PeerGoneError, Traffic
+from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.served_partitions import ServedPartitions
@@ -40,7 +40,7 @@ class FoundAppends(msgspec.Struct, frozen=True, array_like=True):
 
 
 FIND_APPENDS: RpcMethod[FindAppends, FoundAppends] = RpcMethod(
-    "FindAppends", FindAppends, FoundAppends, Traffic.CLIENTS
+    "FindAppends", FindAppends, FoundAppends, TrafficClass.CLIENTS
 )
 """Sent to the leader of a partition."""
 

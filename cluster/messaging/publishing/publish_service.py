@@ -15,7 +15,7 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.publishing.grouped_appends import GroupedAppends
 from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
-from ottla.cluster.peers.network import PeerGoneError, PeerRequestTooLargeError, Traffic
+from ottla.cluster.peers.network import PeerGoneError, PeerRequestTooLargeError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.authorizer import Authorizer, Operation, Resource, ResourceKind
 from ottla.cluster.security.caller import Caller
@@ -61,7 +61,7 @@ class CommittedBatches(msgspec.Struct, frozen=True, array_like=True):
 
 
 PUBLISH: RpcMethod[PublishBatches, CommittedBatches] = RpcMethod(
-    "Publish", PublishBatches, CommittedBatches, Traffic.CLIENTS
+    "Publish", PublishBatches, CommittedBatches, TrafficClass.CLIENTS
 )
 """Sent to the leader of a partition."""
 

@@ -10,9 +10,9 @@ from ottla.cluster.groups.classic.records import MemberMetadata
 from ottla.cluster.groups.records import decode_record
 from ottla.wire.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription, read, version_of
 from ottla.wire.errors import WireError
-from ottla.wire.schema import Field, Message
+from ottla.wire.schema import Field, KafkaMessage
 
-_OF_MEMBERS: dict[str, type[Message]] = {
+_OF_MEMBERS: dict[str, type[KafkaMessage]] = {
     "subscription": ConsumerProtocolSubscription,
     "assignment": ConsumerProtocolAssignment,
 }
@@ -29,12 +29,12 @@ def key_and_value(key: bytes, value: bytes | None) -> tuple[str, str] | None:
     return told, _written("version", int.from_bytes(value[:2]), found.value)
 
 
-def _written(what: str, number: int, message: Message) -> str:
+def _written(what: str, number: int, message: KafkaMessage) -> str:
     facts = {what: str(number), "data": _fields(message, number)}
     return json.dumps(facts, separators=(",", ":"), ensure_ascii=False)
 
 
-def _fields(message: Message, version: int) -> dict[str, Any]:
+def _fields(message: KafkaMessage, version: int) -> dict[str, Any]:
     found = {}
     for field in message.FIELDS:
         if field.since <= version <= field.until:
@@ -55,10 +55,10 @@ def _value(field: Field, value: Any, version: int) -> Any:
     plain: Callable[[Any], Any] | None = _PLAIN.get(type(value))
     if plain is not None:
         return plain(value)
-    return _fields(value, version) if isinstance(value, Message) else value
+    return _fields(value, version) if isinstance(value, KafkaMessage) else value
 
 
-def _protocol(kind: type[Message], data: bytes) -> Any:
+def _protocol(kind: type[KafkaMessage], data: bytes) -> Any:
     """Decode the members' subscriptions and assignments; return the bytes of other protocols unchanged."""
     try:
         return _fields(read(kind, data), version_of(data)) if data else None

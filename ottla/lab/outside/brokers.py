@@ -11,7 +11,7 @@ from ottla.client.kafka.connection import connected
 from ottla.client.kafka.listeners import address_of
 from ottla.client.records import TopicPartition
 from ottla.errors import ErrorCode
-from ottla.lab.nodes import PartitionState
+from ottla.lab.nodes import PartitionInfo
 from ottla.v1 import common_pb2
 from ottla.wire.errors import WireError
 from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
@@ -93,10 +93,10 @@ def _metadata_request(topics: Sequence[str] | None) -> MetadataRequest:
     return MetadataRequest(topics=None if topics is None else wanted, allow_auto_topic_creation=False)
 
 
-def states(found: MetadataResponse) -> dict[TopicPartition, PartitionState]:
+def states(found: MetadataResponse) -> dict[TopicPartition, PartitionInfo]:
     """Return the state of all partitions in a Metadata response."""
     return {
-        TopicPartition(topic.name or "", each.partition_index): PartitionState(
+        TopicPartition(topic.name or "", each.partition_index): PartitionInfo(
             each.leader_id, each.isr_nodes, each.replica_nodes
         )
         for topic in found.topics

@@ -15,7 +15,7 @@ from ottla.client.errors import ClientError, NoBrokerError, NoPartitionError
 from ottla.client.json_records import JsonRecord
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.errors import ErrorCode
-from ottla.lab.nodes import PartitionState
+from ottla.lab.nodes import PartitionInfo
 from ottla.lab.outside.brokers import TIMEOUT_S, Brokers, broker_error, check, retry_while_unavailable, states
 from ottla.lab.topics import too_few
 from ottla.records.key_partition import partition_for_key
@@ -77,10 +77,10 @@ class Partitions:
         self._producer.purge()
         await asyncio.to_thread(self._producer.close)
 
-    async def of(self, topics: Sequence[str]) -> dict[TopicPartition, PartitionState]:
+    async def of(self, topics: Sequence[str]) -> dict[TopicPartition, PartitionInfo]:
         """Return the partitions of topics. All of the topics must exist."""
 
-        async def ask() -> dict[TopicPartition, PartitionState]:
+        async def ask() -> dict[TopicPartition, PartitionInfo]:
             found = await self._brokers.metadata(topics)
             for topic in found.topics:
                 check(topic.error_code, None, f"topic {topic.name}")
@@ -88,7 +88,7 @@ class Partitions:
 
         return await retry_while_unavailable(ask)
 
-    async def known(self, topics: Collection[str]) -> dict[TopicPartition, PartitionState]:
+    async def known(self, topics: Collection[str]) -> dict[TopicPartition, PartitionInfo]:
         """Return the partitions of those topics that exist."""
         return states(await self._brokers.metadata(sorted(topics)))
 

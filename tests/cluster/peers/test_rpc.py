@@ -7,13 +7,13 @@ import msgspec
 import pytest
 
 from ottla.cluster.errors import NotCaughtUpError
-from ottla.cluster.peers.network import Peer, PeerGoneError, PeerRefusedError, Traffic
+from ottla.cluster.peers.network import Peer, PeerGoneError, PeerRefusedError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint, RpcMethod
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
 
 METHOD = "Half"
-HALVE: RpcMethod[int, int] = RpcMethod(METHOD, int, int, Traffic.CLIENTS)
+HALVE: RpcMethod[int, int] = RpcMethod(METHOD, int, int, TrafficClass.CLIENTS)
 
 
 class Halving:
@@ -35,8 +35,8 @@ class Wires:
     def find(self, node_id: int) -> Peer | None:
         return Peer(node_id, "") if node_id in self.nodes else None
 
-    async def call(self, peer: Peer, method: str, request: bytes, _timeout_s: float, traffic: Traffic) -> bytes:
-        assert traffic is Traffic.CLIENTS
+    async def call(self, peer: Peer, method: str, request: bytes, _timeout_s: float, traffic: TrafficClass) -> bytes:
+        assert traffic is TrafficClass.CLIENTS
         if self.refuses:
             raise PeerRefusedError("of another cluster")
         return b"\xc1" if self.garbles else await self.nodes[peer.node_id].endpoints[method].serve(request)

@@ -8,7 +8,7 @@ from ottla.client.records import TopicPartition
 from ottla.embedded.process_nodes import newest_state
 from ottla.lab.faults import in_sync
 from ottla.lab.known_state import state_of
-from ottla.lab.nodes import ClusterState, PartitionState
+from ottla.lab.nodes import ClusterState, PartitionInfo
 from ottla.lab.outside.brokers import Brokers
 from ottla.lab.outside.nodes import OutsideNodes
 from ottla.v1 import admin_pb2 as pb
@@ -30,7 +30,7 @@ def answer(offset: int, controller: int, *isr: int, stale: bool = False) -> pb.G
 
 def test_a_resumed_node_does_not_hide_what_happened_while_it_was_paused() -> None:
     state = newest_state({1: answer(7, 1, 1, 2, 3, stale=True), 2: answer(9, 2, 2, 3), 3: answer(8, 2, 2, 1, 3)})
-    assert state == ClusterState(2, {WHERE: PartitionState(2, (2, 3), ALL)}, frozenset({1}))
+    assert state == ClusterState(2, {WHERE: PartitionInfo(2, (2, 3), ALL)}, frozenset({1}))
 
 
 def test_a_stale_controller_is_ignored_at_equal_offsets() -> None:
@@ -72,8 +72,8 @@ class ScriptedNodes(OutsideNodes):
 
 def test_a_node_is_in_sync_again_only_after_the_controller_has_confirmed_it() -> None:
     """Until then the controller may still be about to take it out of the in-sync replicas."""
-    before = {WHERE: PartitionState(2, ALL, ALL)}
-    without = {WHERE: PartitionState(2, (2, 3), ALL)}
+    before = {WHERE: PartitionInfo(2, ALL, ALL)}
+    without = {WHERE: PartitionInfo(2, (2, 3), ALL)}
     nodes = ScriptedNodes(ClusterState(2, before, frozenset({1})), ClusterState(2, without), ClusterState(2, before))
     asyncio.run(in_sync(nodes, [1]))
     assert nodes.left == []

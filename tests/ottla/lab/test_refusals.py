@@ -14,14 +14,14 @@ from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchRespons
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from ottla.wire.messages.metadata import MetadataResponse, MetadataResponseBroker, MetadataResponseTopic
 from ottla.wire.messages.produce import ProduceRequest, ProduceResponse
-from ottla.wire.schema import Message, Response
+from ottla.wire.schema import KafkaMessage, Response
 from tests.wire.samples import sample
 
 CODE = ErrorCode.COORDINATOR_NOT_AVAILABLE
 REFUSED = [each for each in ApiKey if each not in (*LEFT_ALONE, ApiKey.METADATA)]
 
 
-def codes(message: Message) -> Iterator[int]:
+def codes(message: KafkaMessage) -> Iterator[int]:
     """All errors that an answer tells, wherever they stand."""
     for field in message.FIELDS:
         found = getattr(message, field.name)
