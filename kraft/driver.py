@@ -158,7 +158,7 @@ class RaftDriver:
         self._check_running()
         term, index = self._node.propose(commands, self._now_ms())
         self._wake.set()
-        return self._proposals.park(term, index)
+        return self._proposals.add_waiter(term, index)
 
     def propose_membership(self, change: MembershipChange) -> Awaitable[int]:
         """Change the membership by one step. The result is available when the change is committed and applied here.
@@ -168,7 +168,7 @@ class RaftDriver:
         self._check_running()
         term, index = self._node.propose_membership(change, self._now_ms())
         self._wake.set()
-        return self._proposals.park(term, index)
+        return self._proposals.add_waiter(term, index)
 
     def read(self) -> Awaitable[int]:
         """Begin a linearizable read. The awaitable completes when everything committed before this call is applied on
@@ -179,7 +179,7 @@ class RaftDriver:
         self._check_running()
         read_id = self._node.request_read(self._now_ms())
         self._wake.set()
-        return self._reads.park(read_id)
+        return self._reads.add_waiter(read_id)
 
     def transfer_leadership(self, target: int | None = None) -> None:
         """Transfer leadership to a voter (None: the most up-to-date one); aborted after an election timeout.

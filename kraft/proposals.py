@@ -18,7 +18,7 @@ class Proposals:
     def __len__(self) -> int:
         return len(self._pending)
 
-    def park(self, term: int, index: int) -> asyncio.Future[int]:
+    def add_waiter(self, term: int, index: int) -> asyncio.Future[int]:
         """Return a future that returns the index when our entry is applied, and raises NotLeaderError when another
         entry took its place.
         """
@@ -63,7 +63,7 @@ class PendingReads:
         self._asked: dict[int, asyncio.Future[int]] = {}
         self._confirmed: list[tuple[int, asyncio.Future[int]]] = []
 
-    def park(self, read_id: int) -> asyncio.Future[int]:
+    def add_waiter(self, read_id: int) -> asyncio.Future[int]:
         """Return a future that completes when the state may be read, with the index that the read reflects."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._asked[read_id] = future

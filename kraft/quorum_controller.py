@@ -350,7 +350,7 @@ class QuorumController:
             if result.records:
                 self._unsettled.add(request.node_id)
                 self._wake.set()
-            reply = self._with_news(request, result.reply)
+            reply = self._with_clocks_and_disks(request, result.reply)
             result = msgspec.structs.replace(result, reply=reply)
         if not result.records:
             return ControllerAnswer(pending.offset, result.reply)
@@ -386,7 +386,7 @@ class QuorumController:
     def _next_offset(self) -> int:
         return self._driver.node.last_index + 1
 
-    def _with_news(self, request: BrokerHeartbeat, reply: Reply) -> Reply:
+    def _with_clocks_and_disks(self, request: BrokerHeartbeat, reply: Reply) -> Reply:
         """Add to a heartbeat reply what all brokers must know about each other's clocks and disks."""
         assert self._pending is not None
         assert isinstance(reply, HeartbeatReply), reply

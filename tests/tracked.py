@@ -21,7 +21,7 @@ def _listed() -> list[Path]:
 
 
 def tracked() -> list[Path]:
-    """Every file once: not through the links that lead to rooms."""
+    """Every file once: not through the links that lead to packages."""
     return [path for path in _listed() if path.is_file()]
 
 

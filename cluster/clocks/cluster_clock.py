@@ -43,7 +43,7 @@ class ClusterClock(LoopClock):
         """The offsets of the brokers whose clocks are wrong, as last reported by the controller."""
         self._judged = CorrectedTime()
         self._judged_ms = self._correction_ms = 0
-        self._told = False
+        self._has_warned = False
 
     def wall_ms(self) -> int:
         """Return the time for record timestamps and retention, in ms since the epoch."""
@@ -72,12 +72,12 @@ class ClusterClock(LoopClock):
         self._judged.compared(reply.median_ms, self.shown_ms(), now_ms, alone=reply.alone)
         self._judge(self.shown_ms())
         off_ms = self.off_ms.get(node_id, 0)
-        if off_ms and not self._told:
+        if off_ms and not self._has_warned:
             log.warning(
                 "this node's clock differs from the others': set it (chronyc makestep); until then this node deletes "
                 "nothing because of its age",
                 seconds=round(off_ms / 1000),
             )
-        elif self._told and not off_ms:
+        elif self._has_warned and not off_ms:
             log.info("this node's clock agrees with the others' again")
-        self._told = bool(off_ms)
+        self._has_warned = bool(off_ms)

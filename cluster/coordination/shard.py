@@ -45,7 +45,7 @@ class CoordinatorShard(Generic[MachineT]):
         self.partition = partition
         self.leader_epoch = partition.leader_epoch
         self.machine = machine
-        self._places: TracksOffsets | None = machine if isinstance(machine, TracksOffsets) else None
+        self._offset_tracker: TracksOffsets | None = machine if isinstance(machine, TracksOffsets) else None
         self._replicas = replicas
         self._clock = clock
         self._tickets: dict[PendingReply[Any], asyncio.Future[Any]] = {}
@@ -96,8 +96,8 @@ class CoordinatorShard(Generic[MachineT]):
             for record in decode_batches(found.batches):
                 if record.key is None:
                     continue
-                if self._places is not None:
-                    self._places.next_at(record.offset)
+                if self._offset_tracker is not None:
+                    self._offset_tracker.next_at(record.offset)
                 self.machine.read(record.key, record.value, now)
                 taken += 1
                 if taken == RECORDS_PER_STEP:
@@ -207,8 +207,8 @@ class CoordinatorShard(Generic[MachineT]):
         """Apply a committed step. offset: the offset of its first record, or -1 if it has none."""
         if self.closed.is_set():
             return
-        if self._places is not None:
-            self._places.next_at(offset)
+        if self._offset_tracker is not None:
+            self._offset_tracker.next_at(offset)
         self.machine.replay(step.records)
         self._send(step.answers)
         if step.kept is not None:

@@ -228,7 +228,7 @@ class BrokerLease:
         self._soon.clear()
 
     async def _register(self) -> None:
-        told = ""
+        logged_reason = ""
         while True:
             request = self._incarnation.registration()
             try:
@@ -236,9 +236,9 @@ class BrokerLease:
             except OttlaError as error:
                 if error.code in (ErrorCode.INCONSISTENT_CLUSTER_ID, ErrorCode.UNSUPPORTED_VERSION):
                     raise
-                if str(error) != told:
-                    told = str(error)
-                    log.warning("not registered yet", reason=told)
+                if str(error) != logged_reason:
+                    logged_reason = str(error)
+                    log.warning("not registered yet", reason=logged_reason)
                 await asyncio.sleep(REGISTER_PAUSE_S)
                 continue
             assert isinstance(reply, BrokerRegistered), reply

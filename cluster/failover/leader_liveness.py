@@ -26,9 +26,9 @@ class LeaderLiveness:
 
     def metadata_changed(self, _old: MetadataImage, _new: MetadataImage) -> None:
         """Wake the waiting requests because there is a newer image."""
-        self.news()
+        self.wake_waiters()
 
-    def news(self) -> None:
+    def wake_waiters(self) -> None:
         """Wake the waiting requests because a connection was made or lost."""
         for event in self._waiting:
             event.set()
@@ -40,17 +40,17 @@ class LeaderLiveness:
             await self._links.verify(sorted(wanted))
             if self._all_live(leaders):
                 return
-        news = asyncio.Event()
-        self._waiting[news] = None
+        changed = asyncio.Event()
+        self._waiting[changed] = None
         try:
             async with asyncio.timeout(limit_s):
                 while not self._all_live(leaders):
-                    news.clear()
-                    await news.wait()
+                    changed.clear()
+                    await changed.wait()
         except TimeoutError:
             pass
         finally:
-            del self._waiting[news]
+            del self._waiting[changed]
 
     def _all_live(self, leaders: Callable[[MetadataImage], Iterable[int]]) -> bool:
         broken = self._links.broken

@@ -23,12 +23,12 @@ class _AttendingMember:
     """An attending member. called: whether a requested heartbeat has not arrived yet."""
 
     def __init__(self) -> None:
-        self.has_news = asyncio.Event()
+        self.needs_heartbeat = asyncio.Event()
         self.called = False
 
     def call(self) -> None:
         self.called = True
-        self.has_news.set()
+        self.needs_heartbeat.set()
 
 
 class _AttendingGroup:
@@ -59,7 +59,7 @@ class AttendingMembers:
         # Something may have changed since the member's last heartbeat.
         self.group_changed(coordinator, group_id)
         try:
-            yield member.has_news
+            yield member.needs_heartbeat
         finally:
             if group.members.get(member_id) is member:
                 del group.members[member_id]
@@ -99,7 +99,7 @@ class AttendingMembers:
 
 def _call(members: dict[str, _AttendingMember], state: ConsumerGroupState) -> None:
     for member_id, member in members.items():
-        if not member.called and state.has_news_for(member_id):
+        if not member.called and state.needs_heartbeat(member_id):
             member.call()
         if member.called and state.epoch > state.assignment_epoch:
             # Its heartbeat computes a new target assignment, after which the others are checked again.

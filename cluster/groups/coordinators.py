@@ -68,7 +68,7 @@ class Coordinators:
         self._telling_s = 0.0
         self._attending = AttendingMembers()
         self._runtime.on_kept.add(self._kept)
-        self.on_news: Callbacks[Mapping[int, Sequence[str]]] = Callbacks()
+        self.on_heartbeats_needed: Callbacks[Mapping[int, Sequence[str]]] = Callbacks()
         """Runs with the hosted members that should send a heartbeat, by node."""
 
     async def run_coordinators(self) -> None:
@@ -128,17 +128,17 @@ class Coordinators:
 
     def _tell(self) -> None:
         began_s = real_time.perf_counter()
-        news: dict[int, list[str]] = {}
+        members_by_node: dict[int, list[str]] = {}
         groups, self._to_tell = self._to_tell, {}
         for group_id, coordinator in groups.items():
             group = coordinator.groups.consumer.groups.get(group_id)
             if group is not None:
                 for host, member_id in to_wake(group.committed):
-                    news.setdefault(host.node_id, []).append(member_id)
+                    members_by_node.setdefault(host.node_id, []).append(member_id)
                 self._attending.group_changed(coordinator, group_id)
         self._telling_s = 0.0 if IS_SIMULATED.get() else real_time.perf_counter() - began_s
-        if news:
-            self.on_news.run(news)
+        if members_by_node:
+            self.on_heartbeats_needed.run(members_by_node)
 
     @contextmanager
     def attending(self, group_id: str, member_id: str) -> Iterator[asyncio.Event]:

@@ -78,7 +78,7 @@ class ClusterJoiner:
         self._dialled_from: dict[int, str] = {}
         self._wake = asyncio.Event()
         self._enrolled = False
-        self._told_s = -REPEAT_S
+        self._logged_s = -REPEAT_S
         self._waits_since_s = 0.0
         self.enrolled = asyncio.Event()
         """Set once this node is a member, with a vote if it should have one."""
@@ -251,7 +251,7 @@ class ClusterJoiner:
         now_s = asyncio.get_running_loop().time()
         if reason != self._controller.waits_for:
             self._controller.waits_for, self._waits_since_s = reason, now_s
-            self._told_s = -REPEAT_S
-        if now_s - self._waits_since_s > SETTLING_S and now_s - self._told_s > REPEAT_S:
+            self._logged_s = -REPEAT_S
+        if now_s - self._waits_since_s > SETTLING_S and now_s - self._logged_s > REPEAT_S:
             log.warning("waiting", node=self._me.node_id, reason=reason)
-            self._told_s = now_s
+            self._logged_s = now_s

@@ -93,7 +93,7 @@ class BrokerEnvironment(NamedTuple):
     network: PeerNetwork
     rng: random.Random
     wall_clock: SystemClock
-    measures: NodeCounters
+    counters: NodeCounters
 
 
 class Broker:
@@ -124,7 +124,7 @@ class Broker:
         self._make_replicas()
         self._make_groups()
         self._make_handlers()
-        self._make_measures()
+        self._make_reporting()
         self._connect()
 
     @classmethod
@@ -196,7 +196,7 @@ class Broker:
             self.links,
             self.clock,
             environment.disk,
-            environment.measures.commits,
+            environment.counters.commits,
         )
         self.controller_client = ControllerClient(self.rpc, self.controller_location, self.controller, self.metadata)
 
@@ -234,7 +234,7 @@ class Broker:
             # The same value as in `BrokerLeases`: the lease that a new controller grants to its predecessor.
             suspect_ms=config.broker_heartbeat_interval_ms,
         )
-        self.told = AdvertisedMetadata(self.node_id, self.lease, self.metadata, self.clock)
+        self.advertised_metadata = AdvertisedMetadata(self.node_id, self.lease, self.metadata, self.clock)
         self.leader_liveness = LeaderLiveness(self.metadata, self.links)
         self.recently_fenced = RecentlyFenced(self.clock)
 
@@ -247,7 +247,7 @@ class Broker:
             self.environment.rng,
             incarnation=self.incarnation,
             addresses=self.addresses,
-            isr_changes=self.environment.measures.isr_changes,
+            isr_changes=self.environment.counters.isr_changes,
             controller=IsrChannel(self.controller_client, self.incarnation, self.metadata),
         )
         self.partitions = ServedPartitions(self.node_id, self.metadata, self.lease, self.replicas, self.authorizer)
@@ -269,7 +269,7 @@ class Broker:
 
     def _make_handlers(self) -> None:
         """Create the services for client requests, which all listeners share."""
-        traffic = self.environment.measures.traffic
+        traffic = self.environment.counters.traffic
         self.produce = ProduceService(self.partitions, self.clock, traffic)
         self.fetch = FetchService(self.partitions, traffic)
         self.offsets = OffsetService(self.partitions)
@@ -280,7 +280,7 @@ class Broker:
             self.metadata,
             self.config.static,
             self.follower,
-            self.told,
+            self.advertised_metadata,
             self.authorizer,
         )
         settings = TopicSettings(self.node_id, self.config.static)
@@ -294,7 +294,9 @@ class Broker:
         self.groups = GroupService(
             self.coordinators, self.metadata, self.group_settings, self.clock, self.authorizer, self.lease
         )
-        self.group_location = CoordinatorLocator(self.admin, self.told, self.leader_liveness, self.authorizer)
+        self.group_location = CoordinatorLocator(
+            self.admin, self.advertised_metadata, self.leader_liveness, self.authorizer
+        )
         self._make_deliveries()
         self.producer_ids = ProducerIdManager(self.controller_client, self.incarnation, self.authorizer)
 
@@ -321,9 +323,9 @@ class Broker:
         self.pulls = PullService(
             self.deliveries, self.coordinators, self.groups, self.group_location, self.admin, self.rpc
         )
-        self.group_news = MemberNotifier(self.coordinators, self.deliveries, self.rpc)
+        self.member_notifier = MemberNotifier(self.coordinators, self.deliveries, self.rpc)
 
-    def _make_measures(self) -> None:
+    def _make_reporting(self) -> None:
         """Create the parts that report measurements of this node and the cluster."""
         self.reporter = Reporter(self.node_id, self.replicas, self.coordinators)
         self.survey = ClusterSurvey(self.reporter, self.rpc, self.metadata, self.clock)
@@ -333,14 +335,14 @@ class Broker:
         self.controller.on_deposed.add(self.lease.deposed)
         self.links.on_death.add(self.driver.peer_unreachable)
         self.links.on_death.add(self.controller.peer_unreachable)
-        self.links.on_change.add(self.leader_liveness.news)
+        self.links.on_change.add(self.leader_liveness.wake_waiters)
         self.controller.in_use = self.replicas.in_use
         self.metadata.on_change.add(self.recently_fenced.metadata_changed)
         self.metadata.on_change.add(self.follower.metadata_changed)
         self.metadata.on_change.add(self.leader_liveness.metadata_changed)
         self.follower.on_roles.add(self.coordinators.roles_changed)
         self.follower.on_roles.add(self.pulls.roles_changed)
-        self.coordinators.on_news.add(self.group_news.tell)
+        self.coordinators.on_heartbeats_needed.add(self.member_notifier.tell)
         self.follower.on_roles.add(self.delay_leader.runtime.roles_changed)
         self.lease.on_registration.add(self.replicas.registered_again)
         self.lease.on_begin.add(self.follower.lease_began)

@@ -25,19 +25,19 @@ MESSAGING = f"/{pb.DESCRIPTOR.services_by_name['MessagingService'].full_name}"
 
 
 class HttpEndpoints:
-    """Owns the HTTP listeners of a node and their pages. measures: the node's counters."""
+    """Owns the HTTP listeners of a node and their pages."""
 
     def __init__(self, config: NodeConfig, endpoints: Iterable[Endpoint]) -> None:
         """Bind the HTTP listeners. Raises ListenerError."""
-        self.measures = NodeCounters()
+        self.counters = NodeCounters()
         self.listeners = [HttpListener(each) for each in endpoints if each.is_http]
         self._config = config
         self._pages: dict[str, HttpPage] = {"/livez": LivePage(), "/readyz": StartingPage()}
         self._calls = ConnectCalls()
 
-    async def serve_endpoints(self, told: Mapping[str, Endpoint]) -> None:
-        """Serve until cancelled. told: the advertised endpoints, whose host names requests may use."""
-        names = [each.host for each in told.values()]
+    async def serve_endpoints(self, advertised: Mapping[str, Endpoint]) -> None:
+        """Serve until cancelled. advertised: the advertised endpoints, whose host names requests may use."""
+        names = [each.host for each in advertised.values()]
         hosts = AllowedHosts([*names, *self._config.http_allowed_hosts.split(",")])
         origins = AllowedOrigins(self._config.http_allowed_origins.replace(",", " ").split())
         site = HttpRouter(hosts, self._pages, self._calls, origins)
@@ -52,7 +52,7 @@ class HttpEndpoints:
         def connections() -> dict[str, int]:
             return {each.endpoint.name: each.connections for each in kafka}
 
-        node = NodeSurvey(broker, disk, self.measures, connections)
+        node = NodeSurvey(broker, disk, self.counters, connections)
         self._pages |= {
             "/readyz": ReadyPage(broker.readiness),
             "/metrics": MetricsPage(NodeMetrics(node, self._config.metrics_names)),
@@ -60,7 +60,7 @@ class HttpEndpoints:
             "/metrics/targets": TargetsPage(broker.metadata),
             "/public_metrics": MetricsPage(RedpandaMetrics(node, broker.survey)),
         }
-        publish = GrpcPublish(broker.publish, broker.clock, self.measures.requests, broker.delays)
+        publish = GrpcPublish(broker.publish, broker.clock, self.counters.requests, broker.delays)
         pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer)
         self._calls.open(
             {

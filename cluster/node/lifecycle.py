@@ -42,7 +42,7 @@ class Lifecycle:
                         broker.delays.run_delay_service(),
                         broker.housekeeping.run_housekeeping(),
                         broker.deliveries.run_consumers(),
-                        broker.group_news.run_member_sweeps(),
+                        broker.member_notifier.run_member_sweeps(),
                         self._live(),
                     )
                 ]

@@ -79,7 +79,7 @@ class Node:
             node_listeners = NodeListeners(
                 [GrpcListener(each, memory=self._request_memory) for each in found if each.is_grpc],
                 [
-                    KafkaListener(each, KafkaLimits.of(config, memory), watch.measures.requests)
+                    KafkaListener(each, KafkaLimits.of(config, memory), watch.counters.requests)
                     for each in found
                     if each.is_kafka
                 ],
@@ -89,16 +89,18 @@ class Node:
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.kafka}
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.http}
             peer_listen = listeners(config)[PEER]
-            told = advertised(config, ports, socket.gethostname())
-            self._config = _with_own_voter(config, told)
-            network = NodeNetwork(config.node_id, peer_listen.address, self._cluster_id, advertised=told[PEER].address)
+            endpoints = advertised(config, ports, socket.gethostname())
+            self._config = _with_own_voter(config, endpoints)
+            network = NodeNetwork(
+                config.node_id, peer_listen.address, self._cluster_id, advertised=endpoints[PEER].address
+            )
             environment = BrokerEnvironment(
-                disk, self._machine.wired(network), random.Random(), self._machine.wall_clock, watch.measures
+                disk, self._machine.wired(network), random.Random(), self._machine.wall_clock, watch.counters
             )
             async with asyncio.TaskGroup() as tasks:
-                watching = tasks.create_task(watch.serve_endpoints(told))
+                watching = tasks.create_task(watch.serve_endpoints(endpoints))
                 try:
-                    await self._serve(environment, node_listeners, told, watch)
+                    await self._serve(environment, node_listeners, endpoints, watch)
                 finally:
                     for listener in node_listeners.kafka:
                         listener.free_port()
@@ -111,14 +113,14 @@ class Node:
         self,
         environment: BrokerEnvironment,
         node_listeners: NodeListeners,
-        told: dict[str, Endpoint],
+        endpoints: dict[str, Endpoint],
         watch: HttpEndpoints,
     ) -> None:
-        broker = self.broker = await Broker.open(self._config, environment, told)
+        broker = self.broker = await Broker.open(self._config, environment, endpoints)
         watch.opened(broker, environment.disk, node_listeners.kafka)
         try:
-            services = kafka_services(broker, environment, told)
-            await self._live(broker, node_listeners, services, watch.measures)
+            services = kafka_services(broker, environment, endpoints)
+            await self._live(broker, node_listeners, services, watch.counters)
         finally:
             await run_uncancelled(self._end_calls(node_listeners, watch))
 
@@ -135,19 +137,19 @@ class Node:
         asyncio.get_running_loop().call_later(max_wait_s, log_pending_tasks)
 
     async def _live(
-        self, broker: Broker, node_listeners: NodeListeners, services: KafkaServices, measures: NodeCounters
+        self, broker: Broker, node_listeners: NodeListeners, services: KafkaServices, counters: NodeCounters
     ) -> None:
         life = Lifecycle(broker)
         async with asyncio.TaskGroup() as tasks:
             living = tasks.create_task(life.run_broker())
             for listener in node_listeners.grpc:
                 found = grpc_services(
-                    broker, listener.endpoint.name, measures.requests, services.log_dir, self._request_memory
+                    broker, listener.endpoint.name, counters.requests, services.log_dir, self._request_memory
                 )
                 await listener.start(*found)
                 log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
             beside = [
-                tasks.create_task(self._announce(broker, node_listeners, measures.loop_delays)),
+                tasks.create_task(self._announce(broker, node_listeners, counters.loop_delays)),
                 tasks.create_task(self._stop_when_asked(broker, life, node_listeners)),
                 *(tasks.create_task(self._open(broker, kafka, services)) for kafka in node_listeners.kafka),
             ]
@@ -241,8 +243,8 @@ def grpc_services(
     return log_service, admin, groups, messaging
 
 
-def kafka_services(broker: Broker, environment: BrokerEnvironment, told: dict[str, Endpoint]) -> KafkaServices:
-    """Collect what the Kafka listeners of a broker need. told: its advertised listeners."""
+def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: dict[str, Endpoint]) -> KafkaServices:
+    """Collect what the Kafka listeners of a broker need. endpoints: its advertised listeners."""
     return KafkaServices(
         produce=broker.produce,
         fetch=broker.fetch,
@@ -260,7 +262,7 @@ def kafka_services(broker: Broker, environment: BrokerEnvironment, told: dict[st
         clock=broker.clock,
         rng=environment.rng,
         config=broker.config,
-        advertised=told,
+        advertised=endpoints,
         log_dir=LogDirService(
             broker.config.log_dir,
             broker.replicas.partitions,
@@ -272,9 +274,9 @@ def kafka_services(broker: Broker, environment: BrokerEnvironment, told: dict[st
     )
 
 
-def _with_own_voter(config: NodeConfig, told: dict[str, Endpoint]) -> NodeConfig:
+def _with_own_voter(config: NodeConfig, endpoints: dict[str, Endpoint]) -> NodeConfig:
     """Complete the settings with the node's own address: without configured voters it is the only voter."""
-    if addresses := open_to_network(told.values()):
+    if addresses := open_to_network(endpoints.values()):
         log.warning(
             "reachable from the network without authentication: any client that connects has full access",
             addresses=addresses,
@@ -282,5 +284,5 @@ def _with_own_voter(config: NodeConfig, told: dict[str, Endpoint]) -> NodeConfig
     if not config.alone:
         return config
     log.info("neither node.id nor controller.quorum.voters is set: starting a single-node cluster")
-    voter = f"{config.node_id}@{told[PEER].address}"
+    voter = f"{config.node_id}@{endpoints[PEER].address}"
     return msgspec.structs.replace(config, controller_quorum_voters=voter)

@@ -26,11 +26,11 @@ class NodeSurvey:
     """Collects the facts of a node at most once a second. connections: the current number for each listener."""
 
     def __init__(
-        self, broker: Broker, disk: Disk, measures: NodeCounters, connections: Callable[[], Mapping[str, int]]
+        self, broker: Broker, disk: Disk, counters: NodeCounters, connections: Callable[[], Mapping[str, int]]
     ) -> None:
         self._disk = disk
         self._broker = broker
-        self._measures = measures
+        self._counters = counters
         self._connections = connections
         self._looking = asyncio.Lock()
         self._facts: NodeFacts | None = None
@@ -57,12 +57,12 @@ class NodeSurvey:
     async def _look(self, now_s: float) -> NodeFacts:
         broker = self._broker
         partitions = list(broker.replicas.partitions.values())
-        _keep_topics(self._measures.traffic, partitions)
+        _keep_topics(self._counters.traffic, partitions)
         replicas = [_replica(each) async for each in in_slices(partitions)]
         # Copies, because a histogram that is written in several steps must be consistent.
-        counted = self._measures.requests.durations
+        counted = self._counters.requests.durations
         requests = {name: each.copy() for name, each in counted.items()}
-        recent = self._recent({**requests, COMMIT: self._measures.commits}, now_s)
+        recent = self._recent({**requests, COMMIT: self._counters.commits}, now_s)
         stray_logs = await broker.replicas.stray_logs.all()
         quorum = self._quorum(recent.pop(COMMIT), now_s)
         return NodeFacts(
@@ -75,12 +75,12 @@ class NodeSurvey:
             self._controller_id(),
             await count_cluster(broker.image, broker.follower.min_insync_replicas),
             quorum,
-            dict(self._measures.traffic.topics),
-            self._measures.traffic.total(),
-            self._measures.isr_changes,
+            dict(self._counters.traffic.topics),
+            self._counters.traffic.total(),
+            self._counters.isr_changes,
             requests,
             recent,
-            self._measures.loop_delays.copy(),
+            self._counters.loop_delays.copy(),
             self._idle(),
             self._connections(),
             await asyncio.to_thread(process_facts),

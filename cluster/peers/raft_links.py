@@ -153,7 +153,7 @@ class _Link:
         self._on_change = on_change
         self._refused = refused
         self.refusal: str | None = None
-        self._told_refusal: str | None = None
+        self._logged_refusal: str | None = None
         self.task: asyncio.Task[None] | None = None
         self._network = network
         self._rng = rng
@@ -273,8 +273,8 @@ class _Link:
         except PeerRefusedError as error:
             self.refusal = str(error)
             self._refused.set()
-            if self.refusal != self._told_refusal:
-                self._told_refusal = self.refusal
+            if self.refusal != self._logged_refusal:
+                self._logged_refusal = self.refusal
                 log.error("peer refuses this node", peer=self.peer.node_id, reason=self.refusal)
         else:
             return True

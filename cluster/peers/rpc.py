@@ -1,6 +1,6 @@
 """Requests between nodes. Each kind is declared once, next to its handler:
 
-    PULL = RpcMethod("Pull", PullQuery, PullReply, Traffic.CLIENTS)
+    PULL = RpcMethod("Pull", PullQuery, PullReply, TrafficClass.CLIENTS)
     ...
     self._pulls = rpc.register(PULL, handler, coordinators)
     reply = await self._pulls.ask_target(query, timeout_s)

@@ -21,7 +21,7 @@ class Grants:
         self._wake = wake
         self._left: dict[TopicIdPartition, int] = {}
         self._line = QuotaLine(quota, self._grant)
-        self._news: dict[TopicIdPartition, int] = {}
+        self._unsent: dict[TopicIdPartition, int] = {}
 
     def add_subscription(self, identity: TopicIdPartition) -> int:
         """Register a new subscription and return its first grant in bytes, or NO_LIMIT."""
@@ -36,13 +36,13 @@ class Grants:
     def end(self, identity: TopicIdPartition) -> None:
         """Forget a subscription that has ended."""
         self._left.pop(identity, None)
-        self._news.pop(identity, None)
+        self._unsent.pop(identity, None)
         self._line.leave(identity)
 
     def clear(self) -> None:
         """Forget all grants after the stream broke."""
         self._left.clear()
-        self._news.clear()
+        self._unsent.clear()
         self._line.clear()
 
     def used(self, identity: TopicIdPartition, count: int) -> None:
@@ -61,10 +61,10 @@ class Grants:
         else:
             self._line.join(identity)
 
-    def news(self) -> Mapping[TopicIdPartition, int]:
+    def take_unsent(self) -> Mapping[TopicIdPartition, int]:
         """Return the grants made since the last call."""
-        news, self._news = self._news, {}
-        return news
+        unsent, self._unsent = self._unsent, {}
+        return unsent
 
     def _grant(self, identity: TopicIdPartition) -> None:
         granted = self._reserved()
@@ -72,7 +72,7 @@ class Grants:
             self._line.join(identity)
             return
         self._left[identity] = granted
-        self._news[identity] = granted
+        self._unsent[identity] = granted
         self._wake()
 
     def _reserved(self) -> int:

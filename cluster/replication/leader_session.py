@@ -212,23 +212,23 @@ class LeaderSession:
                     await asyncio.sleep(0)
 
     def _next_frame(self) -> bytes | None:
-        news, self._refusals = (self._refusals[:PARTITIONS_MAX], self._refusals[PARTITIONS_MAX:])
+        updates, self._refusals = (self._refusals[:PARTITIONS_MAX], self._refusals[PARTITIONS_MAX:])
         room = FRAME_BYTES
-        for _ in range(PARTITIONS_MAX - len(news)):
+        for _ in range(PARTITIONS_MAX - len(updates)):
             if not self._ready or room <= 0 or self._bytes_in_flight >= WINDOW_BYTES:
                 break
             number = next(iter(self._ready))
             del self._ready[number]
             self._late.pop(number, None)
-            data = self._news_of(self._subscriptions[number], room)
+            data = self._next_data(self._subscriptions[number], room)
             if data is not None:
-                news.append(data)
+                updates.append(data)
                 room -= len(data.batches)
                 self._bytes_sent += len(data.batches)
                 self._bytes_in_flight += len(data.batches)
-        return encode(LeaderFrame(news)) if news else None
+        return encode(LeaderFrame(updates)) if updates else None
 
-    def _news_of(self, subscription: _Subscription, room: int) -> PartitionData | None:
+    def _next_data(self, subscription: _Subscription, room: int) -> PartitionData | None:
         """Return the updates for one partition, at most `room` bytes; reschedules the subscription if there is more."""
         partition = subscription.partition
         number = subscription.number

@@ -104,7 +104,7 @@ class ReplicaFetcher:
         self._introduce = False
         self._sign_due = False
         self._appended_bytes = 0
-        self._told_appended_bytes = 0
+        self._reported_appended_bytes = 0
         self._wake = asyncio.Event()
         self._grants = Grants(quota, self._wake.set)
         self._wanted = asyncio.Event()
@@ -159,7 +159,7 @@ class ReplicaFetcher:
 
     async def fetch_from_leader(self) -> None:
         """Keep a stream to the leader until cancelled, with growing pauses between failed attempts."""
-        pause_s, told = RECONNECT_MIN_S, False
+        pause_s, has_warned = RECONNECT_MIN_S, False
         loop = asyncio.get_running_loop()
         while True:
             await self._wanted.wait()
@@ -177,8 +177,8 @@ class ReplicaFetcher:
             if loop.time() - began > 1.0:
                 pause_s = RECONNECT_MIN_S
             # Log the end of an established stream and the first failed attempt, but not the retries.
-            tell = log.info if stood or not told else log.debug
-            told = True
+            tell = log.info if stood or not has_warned else log.debug
+            has_warned = True
             tell("replication stream ended", leader=self._peer.node_id, reason=reason)
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
             pause_s = min(pause_s * 2, RECONNECT_MAX_S)
@@ -199,7 +199,7 @@ class ReplicaFetcher:
         self._no_room.clear()
         self._grants.clear()
         self._diverged.clear()
-        self._appended_bytes = self._told_appended_bytes = 0
+        self._appended_bytes = self._reported_appended_bytes = 0
 
     async def _live(self) -> None:
         """Send a keepalive periodically."""
@@ -225,11 +225,12 @@ class ReplicaFetcher:
         if self._to_subscribe or self._to_ack:
             self._wake.set()
         grants = [
-            ReplicationGrant(self._following[identity].number, count) for identity, count in self._grants.news().items()
+            ReplicationGrant(self._following[identity].number, count)
+            for identity, count in self._grants.take_unsent().items()
         ]
         appended = 0
-        if self._appended_bytes > self._told_appended_bytes:
-            appended = self._told_appended_bytes = self._appended_bytes
+        if self._appended_bytes > self._reported_appended_bytes:
+            appended = self._reported_appended_bytes = self._appended_bytes
         if not (subscribe or unsubscribe or acks or grants or appended or self._sign_due):
             return None
         self._sign_due = False
@@ -280,7 +281,7 @@ class ReplicaFetcher:
                     self._cut_wanted.set()
             # Smaller amounts are sent with the next acknowledgement: a frame for every record would double what the
             # leader reads.
-            if self._appended_bytes - self._told_appended_bytes >= TELL_APPENDED_BYTES:
+            if self._appended_bytes - self._reported_appended_bytes >= TELL_APPENDED_BYTES:
                 self._wake.set()
 
     def _take(self, following: _Following, data: PartitionDataIn) -> None:

@@ -44,7 +44,7 @@ READ_INDEX_S = 0.5
 class AdminService:
     """Answers queries about the cluster and passes changes on to the controller.
 
-    `told` is the metadata that clients get, including the advertised leaders.
+    `advertised_metadata` is the metadata that clients get, including the advertised leaders.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class AdminService:
         metadata: Metadata,
         static: Mapping[str, str],
         follower: MetadataFollower,
-        told: AdvertisedMetadata,
+        advertised_metadata: AdvertisedMetadata,
         authorizer: Authorizer,
     ) -> None:
         self._node_id = node_id
@@ -62,7 +62,7 @@ class AdminService:
         self._static = static
         self._follower = follower
         self._metadata = metadata
-        self.told = told
+        self.advertised_metadata = advertised_metadata
         self._authorizer = authorizer
 
     @property

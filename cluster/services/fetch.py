@@ -264,11 +264,11 @@ class _PartialFetch:
 class _ChangedPartitions:
     """Collects the partitions that have changed since they were read, until a timeout."""
 
-    __slots__ = ("_indexes", "_news", "_timer", "too_late")
+    __slots__ = ("_indexes", "_timer", "_wakeup", "too_late")
 
     def __init__(self, max_wait_s: float) -> None:
         self._indexes: dict[int, None] = {}
-        self._news: asyncio.Future[None] | None = None
+        self._wakeup: asyncio.Future[None] | None = None
         self._timer = asyncio.get_running_loop().call_later(max_wait_s, self._time_is_up)
         self.too_late = False
 
@@ -280,8 +280,8 @@ class _ChangedPartitions:
     async def take_changed(self) -> Iterable[int]:
         """Wait for changes and return the partitions; none after the timeout."""
         if not self._indexes and not self.too_late:
-            self._news = asyncio.get_running_loop().create_future()
-            await self._news
+            self._wakeup = asyncio.get_running_loop().create_future()
+            await self._wakeup
         taken, self._indexes = self._indexes, {}
         return taken
 
@@ -294,8 +294,8 @@ class _ChangedPartitions:
         self._wake()
 
     def _wake(self) -> None:
-        if self._news is not None and not self._news.done():
-            self._news.set_result(None)
+        if self._wakeup is not None and not self._wakeup.done():
+            self._wakeup.set_result(None)
 
 
 def _elsewhere(partition: Partition, request: FetchPosition, near: Callable[[int], bool]) -> Fetched | None:

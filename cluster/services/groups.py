@@ -136,12 +136,12 @@ class GroupService:
         Raises InvalidGroupIdError, NotCoordinatorError.
         """
         shard = self._shard(caller, group_id)
-        with self._coordinators.attending(group_id, member_id) as has_news:
+        with self._coordinators.attending(group_id, member_id) as needs_heartbeat:
 
             async def call_member() -> None:
                 while True:
-                    await has_news.wait()
-                    has_news.clear()
+                    await needs_heartbeat.wait()
+                    needs_heartbeat.clear()
                     await call()
 
             async def until_closed() -> None:

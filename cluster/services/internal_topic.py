@@ -30,7 +30,7 @@ class InternalTopic:
         self._admin = admin
         self._partitions = partitions
         self._configs = configs
-        self._told = self._asking = False
+        self._has_warned = self._asking = False
 
     async def create(self) -> None:
         """Create the topic with the configured replication factor, or with one replica per broker if there are fewer
@@ -68,11 +68,11 @@ class InternalTopic:
                 reply = await self._admin.change(THIS_BROKER, CreateTopics(topics=(wanted,)), CREATE_S)
             except OttlaError as error:
                 # Clients retry all the time, so this is logged once.
-                if not self._told:
+                if not self._has_warned:
                     log.warning("internal topic not created yet", topic=self.name, reason=str(error))
-                self._told = True
+                self._has_warned = True
                 return
-            self._told = False
+            self._has_warned = False
             assert isinstance(reply, TopicsCreated), reply
             refusal = reply.topics[0].refusal
             if refusal is None or not refusal.retriable:

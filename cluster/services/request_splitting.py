@@ -52,9 +52,9 @@ def merge_replies(request: ControllerRequest, replies: Sequence[Reply]) -> Reply
     """Combine the replies to the parts into the reply to the whole request."""
     if len(replies) == 1:
         return replies[0]
-    _, told = _LISTS[type(request)]
-    whole = tuple(each for reply in replies for each in getattr(reply, told))
-    return structs.replace(replies[0], **{told: whole})
+    _, reply_field = _LISTS[type(request)]
+    whole = tuple(each for reply in replies for each in getattr(reply, reply_field))
+    return structs.replace(replies[0], **{reply_field: whole})
 
 
 def _check_partitions(request: CreateTopics) -> None:

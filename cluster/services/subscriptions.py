@@ -22,12 +22,12 @@ class PartitionUpdate(NamedTuple):
 class _Cursor:
     """The reader's position in one partition, and the replica that notifies it of new records."""
 
-    __slots__ = ("_news", "_partition", "request", "told_high_watermark")
+    __slots__ = ("_on_change", "_partition", "request", "sent_high_watermark")
 
-    def __init__(self, request: FetchPosition, news: Callable[[], None]) -> None:
+    def __init__(self, request: FetchPosition, on_change: Callable[[], None]) -> None:
         self.request = request
-        self.told_high_watermark = -1
-        self._news = news
+        self.sent_high_watermark = -1
+        self._on_change = on_change
         self._partition: Partition | None = None
 
     def listen_to(self, partition: Partition | None) -> None:
@@ -35,9 +35,9 @@ class _Cursor:
         if partition is self._partition:
             return
         if self._partition is not None:
-            self._partition.on_commit.discard(self._news)
+            self._partition.on_commit.discard(self._on_change)
         if partition is not None:
-            partition.on_commit.add(self._news)
+            partition.on_commit.add(self._on_change)
         self._partition = partition
 
 
@@ -71,13 +71,13 @@ class FetchSubscriptions:
         self.drop(*key)
         self.over = False
 
-        def news() -> None:
+        def on_change() -> None:
             self._ready[key] = None
             self._wake()
 
-        cursor = self._cursors[key] = _Cursor(request, news)
+        cursor = self._cursors[key] = _Cursor(request, on_change)
         self._listen(cursor)
-        news()
+        on_change()
 
     def _listen(self, cursor: _Cursor) -> None:
         request = cursor.request
@@ -114,26 +114,26 @@ class FetchSubscriptions:
         elif len(result.batches):
             cursor.request = asked._replace(offset=result.next_offset)
             self._ready[key] = None
-        elif result.high_watermark == cursor.told_high_watermark:
+        elif result.high_watermark == cursor.sent_high_watermark:
             return None
-        cursor.told_high_watermark = result.high_watermark
+        cursor.sent_high_watermark = result.high_watermark
         return PartitionUpdate(asked, result, cursor.request)
 
-    def continue_at(self, news: PartitionUpdate, offset: int) -> None:
+    def continue_at(self, update: PartitionUpdate, offset: int) -> None:
         """Continue at `offset`: only the records before it were sent. If there were none, read the partition next."""
-        key = (news.asked.topic, news.asked.partition)
+        key = (update.asked.topic, update.asked.partition)
         cursor = self._cursors.get(key)
         # The reader may have moved to another offset since.
-        if cursor is not None and cursor.request is news.following:
-            cursor.request = news.following._replace(offset=offset)
-            if offset == news.asked.offset:
+        if cursor is not None and cursor.request is update.following:
+            cursor.request = update.following._replace(offset=offset)
+            if offset == update.asked.offset:
                 self._ready = {key: None} | self._ready
 
-    def end(self, news: PartitionUpdate) -> None:
+    def end(self, update: PartitionUpdate) -> None:
         """End a subscription after its reader was told that it cannot continue."""
-        key = (news.asked.topic, news.asked.partition)
+        key = (update.asked.topic, update.asked.partition)
         cursor = self._cursors.get(key)
-        if cursor is not None and cursor.request is news.following:
+        if cursor is not None and cursor.request is update.following:
             self._end(*key)
 
     def _end(self, topic: str, partition: int) -> None:

@@ -76,15 +76,15 @@ def advertised(config: NodeConfig, bound_ports: dict[str, int], host_name: str) 
     """
     if config.alone:
         host_name = "127.0.0.1"
-    told = parse_endpoints("advertised.listeners", config.advertised_listeners)
+    endpoints = parse_endpoints("advertised.listeners", config.advertised_listeners)
     names = {PEER: _own_name(config) or host_name}
     found = {}
     for name, endpoint in listeners(config).items():
         everywhere = endpoint.host in {"0.0.0.0", "[::]"}
         host = names.get(name, host_name) if everywhere else endpoint.host
         port = bound_ports.get(name, endpoint.port)
-        found[name] = told.get(name) or Endpoint(name, host, port)
-    unknown = set(told) - set(found)
+        found[name] = endpoints.get(name) or Endpoint(name, host, port)
+    unknown = set(endpoints) - set(found)
     if unknown:
         raise ConfigurationError(f"advertised.listeners: {', '.join(sorted(unknown))} is not in listeners")
     return found
@@ -95,13 +95,13 @@ def _own_name(config: NodeConfig) -> str:
     return parse_voters(text).get(config.node_id, "").rpartition(":")[0] if text else ""
 
 
-def open_to_network(told: Iterable[Endpoint]) -> list[str]:
+def open_to_network(endpoints: Iterable[Endpoint]) -> list[str]:
     """Return the advertised addresses that other machines can reach: IP addresses and names with a dot, except
     loopback.
     """
     return [
         each.address
-        for each in told
+        for each in endpoints
         if each.name != PEER and "." in each.host.replace(":", ".") and not _is_loopback(each.host)
     ]
 

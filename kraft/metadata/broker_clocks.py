@@ -45,8 +45,8 @@ class BrokerClocks:
             return Comparison(-1, {}, alone=True)
         clocks = {
             node_id: offset
-            for node_id, (offset, told_ms) in self._heard.items()
-            if node_id in live and now_ms - told_ms <= FRESH_MS
+            for node_id, (offset, heard_ms) in self._heard.items()
+            if node_id in live and now_ms - heard_ms <= FRESH_MS
         }
         if len(clocks) <= 1:
             return Comparison(-1, {}, alone=False)

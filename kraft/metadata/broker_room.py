@@ -14,7 +14,7 @@ class FullBrokers:
 
     def __init__(self) -> None:
         self._full: set[int] = set()
-        self._news = False
+        self._has_changed = False
         self._image = EMPTY_IMAGE
 
     @property
@@ -27,7 +27,7 @@ class FullBrokers:
         if full is (node_id in self._full):
             return False
         (self._full.add if full else self._full.discard)(node_id)
-        self._news = True
+        self._has_changed = True
         return True
 
     def must_move(self, image: MetadataImage) -> tuple[int, ...]:
@@ -35,6 +35,6 @@ class FullBrokers:
         the last call.
         """
         old, self._image = self._image, image
-        news, self._news = self._news, False
+        has_changed, self._has_changed = self._has_changed, False
         same = old.topics_by_id is image.topics_by_id and old.brokers is image.brokers
-        return () if same and not news else tuple(sorted(self._full))
+        return () if same and not has_changed else tuple(sorted(self._full))

@@ -29,8 +29,10 @@ def bootstrap(draft: Draft, request: Bootstrap) -> ControllerResult:
 def _write_cluster_defaults(draft: Draft) -> None:
     """Write the cluster-wide settings of the controller's static configuration for which the log has no value yet."""
     known = draft.image.cluster_config
-    told = {key: value for key, value in sorted(draft.static.items()) if key in CLUSTER_ONLY_KEYS and key not in known}
-    for key, value in normalised(CLUSTER, told).items():
+    initial = {
+        key: value for key, value in sorted(draft.static.items()) if key in CLUSTER_ONLY_KEYS and key not in known
+    }
+    for key, value in normalised(CLUSTER, initial).items():
         draft.emit(Config(resource_type=CLUSTER.type, name=CLUSTER.name, key=key, value=value))
 
 

@@ -106,15 +106,15 @@ def definitions(struct: type[Struct]) -> dict[str, Definition]:
             field.name,
             hint,
             field.default,
-            _told(metas, "description") or "",
-            _told(metas, "ge"),
-            _told(metas, "le"),
-            _told(metas, "title") or "",
+            _meta_attribute(metas, "description") or "",
+            _meta_attribute(metas, "ge"),
+            _meta_attribute(metas, "le"),
+            _meta_attribute(metas, "title") or "",
         )
     return found
 
 
-def _told(metas: Iterable[Meta], what: str) -> Any:
+def _meta_attribute(metas: Iterable[Meta], what: str) -> Any:
     """Return an attribute of the first Meta that has it."""
     return next((found for each in metas if (found := getattr(each, what)) is not None), None)
 

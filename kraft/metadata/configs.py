@@ -57,14 +57,14 @@ def _values(draft: Draft, change: ConfigChange, old: Mapping[str, str]) -> dict[
     if resource.type in (ResourceType.TOPIC, ResourceType.BROKER):
         for key in change.unset:
             check(resource, key, None)
-        told = normalised(resource, change.set)
-        after = {key: value for key, value in old.items() if key not in change.unset} | told
+        parsed = normalised(resource, change.set)
+        after = {key: value for key, value in old.items() if key not in change.unset} | parsed
         config_layers = draft.config_layers()
         if resource.type == ResourceType.TOPIC:
             check_together(structs.replace(config_layers, topic=after))
         elif resource == CLUSTER:
             check_together(structs.replace(config_layers, cluster=after))
-        return {**told, **dict.fromkeys(change.unset)}
+        return {**parsed, **dict.fromkeys(change.unset)}
     after = {key: value for key, value in old.items() if key not in change.unset}
     after |= change.set
     if resource.type == ResourceType.GROUP:
@@ -73,8 +73,8 @@ def _values(draft: Draft, change: ConfigChange, old: Mapping[str, str]) -> dict[
     else:
         check_client_metrics(resource, after)
         keys = CLIENT_METRICS_KEYS
-    told = {key: as_text(keys[key].parse(value)) for key, value in change.set.items()}
-    return {**told, **dict.fromkeys(change.unset)}
+    parsed = {key: as_text(keys[key].parse(value)) for key, value in change.set.items()}
+    return {**parsed, **dict.fromkeys(change.unset)}
 
 
 def _check_resource(draft: Draft, resource: ConfigResource) -> None:

@@ -42,8 +42,8 @@ def shortest_election_timeout_ms(core: Core) -> int:
     counts.
     """
     least = core.config.election_timeout_ms
-    told = [core.progress[voter].min_election_timeout_ms for voter in core.voters if voter != core.node_id]
-    return max(min(told, default=least), least)
+    reported = [core.progress[voter].min_election_timeout_ms for voter in core.voters if voter != core.node_id]
+    return max(min(reported, default=least), least)
 
 
 def was_held_up(core: Core, deadline_ms: int, now_ms: int) -> bool:

@@ -31,7 +31,7 @@ class Progress(msgspec.Struct):
     heartbeat_due: bool = False
     # As reported by the follower; 0 if it has not reported it.
     min_election_timeout_ms: int = 0
-    told_commit_index: int = 0
+    sent_commit_index: int = 0
     acked_round: int = 0
     # The last index of each unanswered AppendEntries with entries.
     inflight: deque[int] = msgspec.field(default_factory=deque)
@@ -62,10 +62,10 @@ class Progress(msgspec.Struct):
         """Note that the follower has everything up to `index`. Returns whether this is progress."""
         while self.inflight and self.inflight[0] <= index:
             self.inflight.popleft()
-        news = index > self.match_index
+        advanced = index > self.match_index
         self.match_index = max(self.match_index, index)
         self.next_index = max(self.next_index, self.match_index + 1)
-        return news
+        return advanced
 
     def probe(self, next_index: int) -> None:
         """Begin to search for the point where the logs agree, starting at `next_index`."""

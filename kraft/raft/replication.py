@@ -91,13 +91,13 @@ def _send_to(core: Core, progress: Progress, now_ms: int) -> None:
         progress.sent_entries(entries[-1].index)
     if progress.needs_snapshot:
         _send_chunk(core, progress, now_ms)
-    news = progress.state is ReplicationState.REPLICATE and progress.told_commit_index < core.commit_index
-    if progress.heartbeat_due or news:
+    advanced = progress.state is ReplicationState.REPLICATE and progress.sent_commit_index < core.commit_index
+    if progress.heartbeat_due or advanced:
         _send_heartbeat(core, progress)
 
 
 def _send_append(core: Core, progress: Progress, previous_index: int, entries: tuple[Entry, ...]) -> None:
-    progress.told_commit_index = core.commit_index
+    progress.sent_commit_index = core.commit_index
     core.early.append(
         AppendEntries(
             core.node_id,
@@ -176,12 +176,12 @@ def on_append_response(core: Core, message: AppendEntriesResponse, now_ms: int) 
 
 
 def _accepted(core: Core, progress: Progress, index: int, now_ms: int) -> None:
-    news = progress.matched(index)
+    advanced = progress.matched(index)
     if progress.state is ReplicationState.PROBE:
         progress.replicate()
     elif progress.needs_snapshot and progress.match_index >= core.log.base_index:
         progress.probe(progress.match_index + 1)
-    if news:
+    if advanced:
         advance_commit(core, now_ms)
         hand_over_when_ready(core, progress)
 

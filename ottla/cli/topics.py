@@ -69,10 +69,10 @@ def create(
     elif created is None:
         typer.echo(f"{topic} already exists")
     else:
-        typer.echo(_told(topic, created))
+        typer.echo(_created_text(topic, created))
 
 
-def _told(topic: str, created: Any) -> str:
+def _created_text(topic: str, created: Any) -> str:
     partitions, replicas = created.partitions, created.replication_factor
     return (
         f"created {topic}: {partitions} partition{'s' * (partitions > 1)}, "
@@ -253,8 +253,8 @@ def delete(
                     deleted = False
                     if not if_exists or error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                         why = str(error)
-                told = {"error": why} if why else {}
-                outcome.append({"topic": name, "deleted": deleted, **told})
+                failure = {"error": why} if why else {}
+                outcome.append({"topic": name, "deleted": deleted, **failure})
         return outcome
 
     facts = common.ask(work())

@@ -94,11 +94,11 @@ def _stray_logs(copies: Sequence[StrayLogCopy]) -> list[str]:
     if not copies:
         return []
     topics = sorted({each.log.topic for each in copies})
-    told = (
+    message = (
         f"metadata was lost, and the nodes have {len(copies)} stray logs of {_some(topics)}: `ottla stray-logs list` "
         f"shows them, `ottla stray-logs restore {topics[0]}` restores records"
     )
-    return [told]
+    return [message]
 
 
 def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> list[str]:

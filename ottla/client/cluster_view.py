@@ -248,13 +248,13 @@ class ClusterView:
                     silent.setdefault(plain_reason(error), []).append(address)
         if stale is not None:
             return stale
-        told = "; ".join(f"{', '.join(each)}: {reason}" for reason, each in silent.items())
+        causes = "; ".join(f"{', '.join(each)}: {reason}" for reason, each in silent.items())
         if refusals:
-            absent = f"; no response from {told}" if silent else ""
+            absent = f"; no response from {causes}" if silent else ""
             others = f"; {len(refusals) - 1} more refused the request, too" if len(refusals) > 1 else ""
             raise NoBrokerError(refusals[0] + others + absent)
         raise NoBrokerError(
-            f"no broker responds ({told}): check that the nodes are up and that these are gRPC, not Kafka addresses; "
+            f"no broker responds ({causes}): check that the nodes are up and that these are gRPC, not Kafka addresses; "
             f"`ottla cluster check --wait 30s` waits for nodes that start"
         )
 

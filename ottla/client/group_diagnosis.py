@@ -184,7 +184,7 @@ def _movement(now: GroupFacts, earlier: GroupFacts | None) -> Iterable[str]:
         stuck = [each for each in stuck if before.get(each.where) == each.committed]
     old = [each for each in stuck if 0 <= each.committed_ms <= now.now_ms - OLD_COMMIT_MS]
     if earlier is not None and now.now_ms > earlier.now_ms:
-        yield from _rates(now, earlier, told=bool(old))
+        yield from _rates(now, earlier, is_explained=bool(old))
     if old:
         worst = min(old, key=lambda each: each.committed_ms)
         yield (
@@ -193,8 +193,8 @@ def _movement(now: GroupFacts, earlier: GroupFacts | None) -> Iterable[str]:
         )
 
 
-def _rates(now: GroupFacts, earlier: GroupFacts, *, told: bool) -> Iterable[str]:
-    """told: another sentence already explains why nothing is committed."""
+def _rates(now: GroupFacts, earlier: GroupFacts, *, is_explained: bool) -> Iterable[str]:
+    """is_explained: another sentence already explains why nothing is committed."""
     seconds = (now.now_ms - earlier.now_ms) / 1000
     before = {each.where: each for each in earlier.partitions}
     pairs = [
@@ -205,7 +205,7 @@ def _rates(now: GroupFacts, earlier: GroupFacts, *, told: bool) -> Iterable[str]
     read = sum(max(new.committed - old.committed, 0) for old, new in pairs)
     came = sum(max(new.end - old.end, 0) for old, new in pairs)
     if read == 0:
-        if pairs and not told:
+        if pairs and not is_explained:
             yield _unmoved(now, seconds, came / seconds)
     elif came > read:
         yield (

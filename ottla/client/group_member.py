@@ -116,7 +116,7 @@ class GroupMembership:
                 self.confirmed_s = time.perf_counter()
                 self._pause_s = answer.heartbeat_interval_ms / 1000
                 self._is_confirmed.set()
-        if state.has_news:
+        if state.needs_heartbeat:
             self._beat_now.set()
         if state.has_change or self.refusal is not None:
             self._wake()

@@ -74,7 +74,7 @@ class GroupSession:
         self._commit_every_s = auto_commit_interval_s
         self._max_age_s = metadata_max_age_s
         self._next_commit_s = 0.0
-        self._told: dict[TopicPartition, int] = {}
+        self._sent_offsets: dict[TopicPartition, int] = {}
         self._pattern: re.Pattern[str] | None = None
         self._listener: Any = None
         self._subscribed = False
@@ -229,7 +229,7 @@ class GroupSession:
         if new is None:
             return
         for each in new:
-            self._told.pop(each, None)
+            self._sent_offsets.pop(each, None)
         self._reader.assign(sorted(state.owned), "committed")
         await self._tell("on_assigned", new)
 
@@ -269,9 +269,9 @@ class GroupSession:
                 f"this consumer is not a member of group {self.membership.settings.group_id} at the moment, so other "
                 f"members may read its partitions; call poll first"
             )
-        told = await self._commit_as_member(offsets, max_wait_s, number)
-        if told:
-            self._told |= {where: each.offset for where, each in offsets.items()}
+        accepted = await self._commit_as_member(offsets, max_wait_s, number)
+        if accepted:
+            self._sent_offsets |= {where: each.offset for where, each in offsets.items()}
 
     async def _commit_as_member(
         self, offsets: Mapping[TopicPartition, OffsetAndMetadata], max_wait_s: float, number: int
@@ -296,7 +296,7 @@ class GroupSession:
                     raise
 
     def _uncommitted(self) -> dict[TopicPartition, OffsetAndMetadata]:
-        return {where: each for where, each in self.positions().items() if self._told.get(where) != each.offset}
+        return {where: each for where, each in self.positions().items() if self._sent_offsets.get(where) != each.offset}
 
     @property
     def _may_commit(self) -> bool:

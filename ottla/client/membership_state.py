@@ -50,8 +50,8 @@ class MembershipState:
         self.epoch = JOINING
         self._assigned: frozenset[TopicPartition] = frozenset()
         self._revoked: frozenset[TopicPartition] = frozenset()
-        self._told: frozenset[TopicPartition] = frozenset()
-        self._told_topics: Sequence[str] | None = None
+        self._reported: frozenset[TopicPartition] = frozenset()
+        self._reported_topics: Sequence[str] | None = None
         self._must_tell_program = False
 
     @property
@@ -60,11 +60,11 @@ class MembershipState:
         return self.epoch > JOINING
 
     @property
-    def has_news(self) -> bool:
+    def needs_heartbeat(self) -> bool:
         """Return whether the next heartbeat should be sent early, because the member's state has changed."""
         if not self.member_id:
             return False
-        return self.topics != self._told_topics or not self._told <= self.owned
+        return self.topics != self._reported_topics or not self._reported <= self.owned
 
     def join(self, member_id: str) -> None:
         """Join the group with the next heartbeat. The program must have released all partitions before."""
@@ -107,7 +107,7 @@ class MembershipState:
         self._assigned = _partitions(answer.assignment)
         # They stay revoked even if they are assigned again: the topic may have been deleted and recreated meanwhile.
         self._revoked |= self.owned - self._assigned
-        self._told, self._told_topics = _partitions(request.owned), tuple(request.topics)
+        self._reported, self._reported_topics = _partitions(request.owned), tuple(request.topics)
 
     def fenced(self, request: pb.ConsumerGroupHeartbeatRequest) -> None:
         """End the membership after the coordinator has rejected it. Other members may already read its partitions."""

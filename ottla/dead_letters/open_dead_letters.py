@@ -61,11 +61,11 @@ class OpenDeadLetters:
                 f"group {self._group} has no dead letter {number}; `ottla dead-letters list {self._group}` shows them"
             )
         try:
-            told = await self._topic.dead_letter(entry.number)
+            stored = await self._topic.dead_letter(entry.number)
             now = await self._topic.record(entry.at)
         except RecordGoneError as error:
             raise DeadLetterNotFoundError(f"dead letter {number} was deleted: {error}") from error
-        return entry, told._replace(key=now.key, value=now.value, headers=now.headers)
+        return entry, stored._replace(key=now.key, value=now.value, headers=now.headers)
 
     async def edit(
         self, number: int, value: Any, *, key: bytes | str | None = None, headers: Sequence[Header] | None = None

@@ -58,7 +58,7 @@ class EmbeddedNodes:
         for node in range(1, count + 1):
             address = Address(f"{HOST}:{base + node}", f"{HOST}:{base + KAFKA_OFFSET + node}")
             peer = f"{HOST}:{base + PEER_OFFSET + node}"
-            told = {
+            node_settings = {
                 "node.id": str(node),
                 "controller.quorum.voters": voters(base, count),
                 "listeners": f"GRPC://{address.grpc},KAFKA://{address.kafka},PEER://{peer}",
@@ -70,7 +70,7 @@ class EmbeddedNodes:
             self._nodes[node] = EmbeddedNode(
                 node,
                 address,
-                [f"{key}={value}" for key, value in told.items()],
+                [f"{key}={value}" for key, value in node_settings.items()],
                 EmbeddedPlatform(node, self._links, self._interceptions, folder and folder / f"node{node}"),
                 self.journal,
             )

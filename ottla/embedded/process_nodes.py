@@ -43,9 +43,9 @@ class ProcessNodes(OutsideNodes):
         if any(home.glob("node*.toml")):
             self._cluster = LocalCluster(home)
         else:
-            told = {**QUICK, "log.format": "json", **settings}
+            node_settings = {**QUICK, "log.format": "json", **settings}
             port = free_base_port(count, random.Random())
-            self._cluster = LocalCluster.init(home, nodes=count, base_port=port, settings=told)
+            self._cluster = LocalCluster.init(home, nodes=count, base_port=port, settings=node_settings)
         nodes = self._cluster.nodes
         super().__init__(Brokers(",".join(each.kafka for each in nodes)), [each.node_id for each in nodes])
         self._paused: set[int] = set()

@@ -98,10 +98,10 @@ class Cluster:
     ) -> str:
         """Create a topic and return its name, a generated one by default. It has up to three replicas by default."""
         replicas = replication_factor or min(3, len(self.nodes))
-        told = {key: _setting(value) for key, value in (configs or {}).items()}
+        texts = {key: _setting(value) for key, value in (configs or {}).items()}
         while True:
             made = name or f"{self.name}-{next(self._numbers)}"
-            creation = self._clients.create_topic(made, partitions, replicas, told)
+            creation = self._clients.create_topic(made, partitions, replicas, texts)
             try:
                 self._thread.run(creation)
             except BrokerError as error:

@@ -99,11 +99,11 @@ class Interceptor:
         pieces = await self._node.serve(client, header, memoryview(asked), mute)
         head = response_header(header.api_key, header.correlation_id, flexible=flexible)
         body = memoryview(b"".join(pieces))[len(head) :]
-        told = decode(MetadataResponse, header.api_version, flexible, body)
-        if not told.topics or not met.meets(header.api_key, header.client_id):
+        metadata = decode(MetadataResponse, header.api_version, flexible, body)
+        if not metadata.topics or not met.meets(header.api_key, header.client_id):
             return pieces
         met.count += 1
-        return [answer_bytes(without_topics(told, error), header)]
+        return [answer_bytes(without_topics(metadata, error), header)]
 
 
 class _Produce:

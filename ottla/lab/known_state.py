@@ -23,5 +23,5 @@ def state_of(brokers: Sequence[Broker], full_disks: Collection[int] = ()) -> Clu
             TopicPartition(topic.name, number): PartitionInfo(found.leader, found.isr, found.replicas)
             for topic, number, found in newest.image.partitions()
         },
-        frozenset(each.node_id for each in brokers if each.told.stale),
+        frozenset(each.node_id for each in brokers if each.advertised_metadata.stale),
     )

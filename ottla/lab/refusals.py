@@ -56,13 +56,13 @@ def refusal(request: Request, version: int, code: ErrorCode) -> Response:
     return _refused(kind, request, version, code, by_part=by_part)
 
 
-def without_topics(told: MetadataResponse, code: ErrorCode) -> MetadataResponse:
+def without_topics(metadata: MetadataResponse, code: ErrorCode) -> MetadataResponse:
     """Return a Metadata response with an error for each topic.
 
     It keeps the brokers, because clients ignore a response without any.
     """
-    topics = tuple(msgspec.structs.replace(each, error_code=code, partitions=()) for each in told.topics)
-    return msgspec.structs.replace(told, topics=topics)
+    topics = tuple(msgspec.structs.replace(each, error_code=code, partitions=()) for each in metadata.topics)
+    return msgspec.structs.replace(metadata, topics=topics)
 
 
 def _message(api: ApiKey, what: str) -> Any:

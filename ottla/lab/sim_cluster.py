@@ -90,13 +90,13 @@ class SimNode:
         self.broker = self._services = self._listener = None
         rng = world.stream(f"node {self.node_id} life {self.lives}")
         host, port = address.split(":")
-        told = {"PEER": Endpoint("PEER", host, int(port))} | ({KAFKA: self.kafka} if world.has_kafka else {})
+        advertised = {"PEER": Endpoint("PEER", host, int(port))} | ({KAFKA: self.kafka} if world.has_kafka else {})
         disk, clock = world.hardware(self, life)
         environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters())
-        self.broker = await Broker.open(config, environment, told)
+        self.broker = await Broker.open(config, environment, advertised)
         self.life = Lifecycle(self.broker)
         if world.has_kafka:
-            self._listener = SimKafkaListener(self.broker, told)
+            self._listener = SimKafkaListener(self.broker, advertised)
             network.spawn(self._listener.open_when_unfenced())
         await self.life.run_broker()
 

@@ -77,12 +77,12 @@ class Clusters:
         if not fresh:
             if self._shared is None:
                 embedded = self.make(**wanted._asdict())
-                self._shared = embedded, _told(embedded, self._ending)
+                self._shared = embedded, _start_cluster(embedded, self._ending)
             yield self._used(item, *self._shared)
             return
         with ExitStack() as ending:
             embedded = self.make(**wanted._asdict())
-            yield self._used(item, embedded, _told(embedded, ending))
+            yield self._used(item, embedded, _start_cluster(embedded, ending))
 
     def make(self, *, nodes: int = 3, **settings: Any) -> "Embedded":
         """Create a cluster without starting it; see `ottla.Embedded`. Raises FaultUnavailableError."""
@@ -100,7 +100,7 @@ class Clusters:
 
     def _of_others(self, item: pytest.Item) -> Cluster:
         if self._outside is None:
-            self._outside = _told(ExternalCluster(self._bootstrap), self._ending)
+            self._outside = _start_cluster(ExternalCluster(self._bootstrap), self._ending)
         _, own = _marked(item, ClusterOptions(len(self._outside.nodes), {}))
         if own:
             raise self._no_own()
@@ -114,7 +114,7 @@ class Clusters:
         return UsedCluster(named, Report(embedded.journal, named))
 
 
-def _told(cluster: "Embedded | ExternalCluster", ending: ExitStack) -> Cluster:
+def _start_cluster(cluster: "Embedded | ExternalCluster", ending: ExitStack) -> Cluster:
     """Start a cluster until `ending`. Errors are shown without internal frames."""
     try:
         return ending.enter_context(cluster)

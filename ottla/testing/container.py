@@ -71,8 +71,8 @@ class OttlaContainer(DockerContainer):
         except APIError as error:
             error.add_note(f"`docker build -t {self.image} .` in Ottla's repository builds the image")
             raise
-        told = f"KAFKA_HOST://{self.get_bootstrap_server()},GRPC_HOST://{self.get_grpc_address()}"
-        self.exec(["bash", "-c", TELL, told])
+        advertised = f"KAFKA_HOST://{self.get_bootstrap_server()},GRPC_HOST://{self.get_grpc_address()}"
+        self.exec(["bash", "-c", TELL, advertised])
         while obstacle := self._obstacle():
             if time.perf_counter() > ends_s:
                 raise TimedOutError(

@@ -69,14 +69,14 @@ class Compactor:
                 done = await run.compact()
             except OSError as error:
                 raise self.log.failed("compact", error) from error
-            return self._without_old_news(done)
+            return self._without_reported_batches(done)
 
-    def _without_old_news(self, done: CompactionResult) -> CompactionResult:
+    def _without_reported_batches(self, done: CompactionResult) -> CompactionResult:
         """Report each unreadable batch only once."""
         found = done.unreadable.items()
-        news = {base: reason for base, reason in found if base not in self._unreadable}
-        self._unreadable.update(news)
-        return done._replace(unreadable=news)
+        unreported = {base: reason for base, reason in found if base not in self._unreadable}
+        self._unreadable.update(unreported)
+        return done._replace(unreadable=unreported)
 
     async def stop(self) -> None:
         """Stop permanently; on return this object uses no file of the log. This takes some milliseconds."""

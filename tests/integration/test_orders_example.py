@@ -24,7 +24,7 @@ from tests.tracked import ROOT
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 CUSTOMERS = 15
-MENDED = '{"customer": "customer-3", "number": 7, "amount": 17}'
+CORRECTED = '{"customer": "customer-3", "number": 7, "amount": 17}'
 
 
 class Shop:
@@ -120,7 +120,7 @@ def test_each_order_is_paid_in_the_sequence_of_its_customer(own_cluster: LocalCl
         dead_letters = json.loads(shop.ottla("dead-letters", "list", "billing", "--json"))
         assert {dead_letter["exception"] for dead_letter in dead_letters} == {"bank.RefusedError"}
         for dead_letter in dead_letters:
-            shop.ottla("dead-letters", "edit", "billing", str(dead_letter["number"]), "--value", MENDED)
+            shop.ottla("dead-letters", "edit", "billing", str(dead_letter["number"]), "--value", CORRECTED)
         shop.ottla("dead-letters", "redrive", "billing")
         shop.until_paid(300)
     finally:

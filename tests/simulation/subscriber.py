@@ -48,8 +48,8 @@ class Subscriber:
             if self._is_gone(broker):
                 return
             while subscriptions.ready:
-                news = subscriptions.take_update(MAX_BYTES)
-                if news is not None and not self._took(news):
+                update = subscriptions.take_update(MAX_BYTES)
+                if update is not None and not self._took(update):
                     return
             woken.clear()
             try:
@@ -59,16 +59,16 @@ class Subscriber:
                 await self._check_nothing_missed(broker, subscriptions)
         subscriptions.end_subscriptions()
 
-    def _took(self, news: PartitionUpdate) -> bool:
+    def _took(self, update: PartitionUpdate) -> bool:
         """Whether the subscription goes on."""
-        if news.result.error is not None:
+        if update.result.error is not None:
             return False
-        for record in decode_batches(news.result.batches):
+        for record in decode_batches(update.result.batches):
             if record.offset >= self._offset:
                 value = (record.value or b"").decode()
                 self._history.note_read(self._partition, record.offset, value)
                 self.read += 1
-        self._offset = max(self._offset, news.result.next_offset)
+        self._offset = max(self._offset, update.result.next_offset)
         return True
 
     def _is_gone(self, broker: Broker) -> bool:

@@ -156,7 +156,7 @@ def test_a_wrong_clock_is_reported_and_with_two_nodes_both_are() -> None:
         cluster = await started(2, nodes)
         cluster.node(1).clock_off_ms = off_ms
         await asyncio.sleep(5.0)
-        found = [set(broker.told.clocks_off_ms) for broker in cluster.brokers()]
+        found = [set(broker.advertised_metadata.clocks_off_ms) for broker in cluster.brokers()]
         deleting = {broker.node_id for broker in cluster.brokers() if agrees(broker)}
         assert deleting == set(range(1, nodes + 1)) - found[0]
         await cluster.stop()

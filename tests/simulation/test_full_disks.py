@@ -55,10 +55,10 @@ def test_a_leader_with_a_full_disk_hands_on_to_one_that_has_room(seed: int) -> N
             await produce(await leading(cluster), ACKS_ALL, 5.0)
             await asyncio.sleep(1.0)
             assert leader_id(cluster) != old_id
-        assert [set(each.told.full) for each in cluster.brokers()] == 3 * [{old_id}], "all know"
+        assert [set(each.advertised_metadata.full) for each in cluster.brokers()] == 3 * [{old_id}], "all know"
         node.disk.capacity = None
         await until(lambda: leader_id(cluster) == old_id, 30.0, "its return")
-        assert not any(each.told.full for each in cluster.brokers())
+        assert not any(each.advertised_metadata.full for each in cluster.brokers())
         await cluster.stop()
 
     simulate(run())

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.mutants.table import ROOT, load
 
-ROOMS = ("cluster", "kraft", "ottla", "storage", "wire", "tests")
+FOLDERS = ("cluster", "kraft", "ottla", "storage", "wire", "tests")
 CODE = re.compile(r"\b(?:[RSIGAL][1-9]\d?|T1)\b")
 ROW = re.compile(r"\b[Rr]ows? (\d+)(?:(?:,| and| to) (\d+))?\b")
 
@@ -40,8 +40,8 @@ def test_a_code_is_explained_once() -> None:
 def test_every_code_that_somebody_refers_to_is_explained() -> None:
     known = set(explained())
     unknown = {mutant.name: left for mutant in load() if (left := codes_in(str(mutant.row)) - known)}
-    for room in ROOMS:
-        for path in (ROOT / room).rglob("*.py"):
+    for folder in FOLDERS:
+        for path in (ROOT / folder).rglob("*.py"):
             for text in docstrings(path):
                 if left := codes_in(text) - known:
                     unknown[f"{path.relative_to(ROOT)}: {text[:60]}"] = left

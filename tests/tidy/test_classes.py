@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from tests.tracked import ROOT, written_python
 
-ROOMS = ("cluster", "kraft", "ottla", "records", "storage", "wire")
+PRODUCT = ("cluster", "kraft", "ottla", "records", "storage", "wire")
 CALLABLES_MAX = 13
 """The number of constructor parameters that are callables. One is a user's handler. The others should become objects,
 so this number may only go down.
@@ -16,7 +16,7 @@ so this number may only go down.
 def _classes() -> Iterator[tuple[str, ast.ClassDef]]:
     for path in written_python():
         name = path.relative_to(ROOT)
-        if name.parts[0] in ROOMS:
+        if name.parts[0] in PRODUCT:
             for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
                 if isinstance(node, ast.ClassDef):
                     yield f"{name}:{node.lineno} {node.name}", node

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from tests.tracked import ROOT, written_python
 
-ROOMS = ("cluster", "kraft", "ottla", "records", "storage", "wire")
+PRODUCT = ("cluster", "kraft", "ottla", "records", "storage", "wire")
 
 
 def _modules() -> dict[str, ast.Module]:
@@ -13,7 +13,7 @@ def _modules() -> dict[str, ast.Module]:
     found = {}
     for path in written_python():
         name = path.relative_to(ROOT).with_suffix("")
-        if name.parts[0] in ROOMS:
+        if name.parts[0] in PRODUCT:
             parts = [part for part in name.parts if part not in ("ottla", "__init__")]
             found[".".join(["ottla", *parts])] = ast.parse(path.read_text(encoding="utf-8"))
     return found
@@ -34,9 +34,9 @@ def _reached(start: str, imports: dict[str, set[str]]) -> set[str]:
     found: set[str] = set()
     waiting = [start]
     while waiting:
-        news = imports[waiting.pop()] - found
-        found |= news
-        waiting += news
+        unseen = imports[waiting.pop()] - found
+        found |= unseen
+        waiting += unseen
     return found
 
 

@@ -161,8 +161,8 @@ def _check_member_epoch(group_id: str, state: ConsumerGroupState, member_id: str
                 f"member {member_id} of group {group_id} is at generation {member.epoch}, the request at {epoch}"
             )
         return
-    told_to_let_go = member.state is MemberState.UNREVOKED_PARTITIONS
-    if epoch != member.epoch and not (told_to_let_go and epoch == member.previous_epoch):
+    must_revoke = member.state is MemberState.UNREVOKED_PARTITIONS
+    if epoch != member.epoch and not (must_revoke and epoch == member.previous_epoch):
         raise StaleMemberEpochError(
             f"member {member_id} of group {group_id} is at epoch {member.epoch}, the request at {epoch}"
         )

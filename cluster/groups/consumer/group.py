@@ -110,11 +110,11 @@ class ConsumerGroup:
         for each in self._pending:
             self.current.replay_all(each.records)
         for member_id in self.sessions.all_moving():
-            if self._is_told_nothing(member_id):
+            if self._has_nothing_to_revoke(member_id):
                 self.sessions.has_moved(member_id)
         return GroupStep()
 
-    def _is_told_nothing(self, member_id: str) -> bool:
+    def _has_nothing_to_revoke(self, member_id: str) -> bool:
         member = self.current.members.get(member_id)
         if member is None or member.classic is not None:
             return False
@@ -139,8 +139,8 @@ class ConsumerGroup:
         times = member.own_times or self._conditions.settings.consumer_times(self.group_id)
         if member.classic is None:
             # The coordinator determines this member's heartbeat interval.
-            told = who._replace(interval_ms=times.heartbeat_interval_ms)
-            max_wait_ms = told.max_wait_ms(times.session_timeout_ms)
+            with_interval = who._replace(interval_ms=times.heartbeat_interval_ms)
+            max_wait_ms = with_interval.max_wait_ms(times.session_timeout_ms)
         else:
             max_wait_ms = who.max_wait_ms(member.classic.session_timeout_ms)
         self.sessions.absent(member.member_id, now.now_ms + max_wait_ms)

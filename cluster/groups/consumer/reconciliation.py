@@ -131,9 +131,9 @@ def _next(
     keeps = member.assigned & target
     revoking = member.assigned - target
     if revoking and member.epoch > JOINING and not _has_revoked(member, revoking, owned):
-        told = _revocation_epoch(member)
-        assert told + (member.classic is not None) <= target_epoch, (member, target_epoch)
-        return _moved(member, told, MemberState.UNREVOKED_PARTITIONS, keeps, revoking)
+        revocation_epoch = _revocation_epoch(member)
+        assert revocation_epoch + (member.classic is not None) <= target_epoch, (member, target_epoch)
+        return _moved(member, revocation_epoch, MemberState.UNREVOKED_PARTITIONS, keeps, revoking)
     # A new process of a static member has nothing to revoke yet.
     wanted = target - keeps
     free = frozenset(each for each in wanted if is_free(each))

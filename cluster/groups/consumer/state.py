@@ -116,7 +116,7 @@ class ConsumerGroupState(msgspec.Struct):
         """Return whether no other member owns a partition."""
         return self.owners.get(partition, member_id) == member_id
 
-    def has_news_for(self, member_id: str) -> bool:
+    def needs_heartbeat(self, member_id: str) -> bool:
         """Return whether a member's next heartbeat would change something.
 
         This is the case if the target assignment must be computed, or if the member must release or can get partitions.

@@ -125,8 +125,8 @@ class ClassicBridge:
                 f"member {member.member_id} uses {PROTOCOL_TYPE}/{protocol}, the request has "
                 f"{request.protocol_type}/{request.protocol_name}"
             )
-        told_to_let_go = member.state is MemberState.UNREVOKED_PARTITIONS
-        if group.current.epoch > member.epoch and not told_to_let_go:
+        must_revoke = member.state is MemberState.UNREVOKED_PARTITIONS
+        if group.current.epoch > member.epoch and not must_revoke:
             raise self._join_again(group, member, now)
         group.sessions.has_moved(member.member_id)
         group.heard(member, now)

@@ -51,11 +51,11 @@ class GrpcAdmin(GrpcConfigs):
             metadata_level=image.metadata_level,
             unclean_leader_elections=image.unclean_elections,
             node_id=self._node_id,
-            stale=self._admin.told.stale,
+            stale=self._admin.advertised_metadata.stale,
         )
 
     def _brokers(self, image: MetadataImage) -> list[pb.Broker]:
-        return grpc_metadata.brokers(image, self._listener, self._admin.told)
+        return grpc_metadata.brokers(image, self._listener, self._admin.advertised_metadata)
 
     async def GetMetadata(self, request: pb.GetMetadataRequest, context: Context) -> pb.GetMetadataResponse:
         """Return brokers and topics as this node sees them. An unknown topic is only reported as nonexistent if the
@@ -77,7 +77,7 @@ class GrpcAdmin(GrpcConfigs):
             brokers=self._brokers(image),
             topics=topics,
             metadata_offset=image.offset,
-            stale=self._admin.told.stale,
+            stale=self._admin.advertised_metadata.stale,
         )
 
     async def CreateTopics(self, request: pb.CreateTopicsRequest, context: Context) -> pb.CreateTopicsResponse:

@@ -75,7 +75,7 @@ class GrpcConsume:
 
     async def serve(self, caller: Caller, context: Context) -> None:
         """Serve until the client disconnects, has drained its stream, or sends an invalid request."""
-        async with self._streams.place(context, "Consume"):
+        async with self._streams.slot(context, "Consume"):
             first: object = await context.read()
             try:
                 wanted = _subscription(first)
@@ -164,7 +164,7 @@ class _ConsumeSession:
                 self._apply_request(message)
             except InvalidRequestError as error:
                 self.refusal = error
-                consumer.news.set()
+                consumer.changed.set()
                 return
         # The client can no longer acknowledge anything.
         await self._wait_to_leave()
@@ -176,7 +176,7 @@ class _ConsumeSession:
             # The client still gets the records that are available now, for reading only.
             self._is_read_only = True
             self.stop_keepalives()
-            consumer.news.set()
+            consumer.changed.set()
 
     def _apply_request(self, message: pb.ConsumeRequest) -> None:
         check_entries(message)
@@ -200,7 +200,7 @@ class _ConsumeSession:
         # This never ends during a write: gRPC would report the end of the call as a bug.
         consumer = self._consumer
         while self.refusal is None and consumer.refusal is None and not consumer.has_ended:
-            consumer.news.clear()
+            consumer.changed.clear()
             response = self._response()
             if response is None and self._keepalive_due:
                 response = pb.ConsumeResponse()
@@ -227,7 +227,7 @@ class _ConsumeSession:
 
     async def _wait_for_changes(self) -> None:
         try:
-            await self._consumer.news.wait()
+            await self._consumer.changed.wait()
         except asyncio.CancelledError:
             await self._wait_to_leave()
             raise
@@ -250,7 +250,7 @@ class _ConsumeSession:
         left_s = self._sent_s + KEEPALIVE_S - now_s
         if left_s <= 0:
             self._keepalive_due, left_s = True, KEEPALIVE_S
-            self._consumer.news.set()
+            self._consumer.changed.set()
         self._keepalive = self._keepalive_timers.add(self, now_s, left_s)
 
     def stop_keepalives(self) -> None:
@@ -270,7 +270,7 @@ class _ConsumeSession:
         max_wait_s = READ_ONLY_IDLE_S if self._consumer.partitions.claimed else KEEPALIVE_S
         try:
             async with asyncio.timeout(max_wait_s):
-                await self._consumer.news.wait()
+                await self._consumer.changed.wait()
         except TimeoutError:
             return True
         return False

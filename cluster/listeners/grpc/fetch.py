@@ -36,7 +36,7 @@ class GrpcFetch:
             self.max_response_bytes = min(MAX_RESPONSE_BYTES, memory // 128)
         self._errors = errors
         self._plain = PlainRecords()
-        self.places = StreamLimiter(memory)
+        self.stream_limiter = StreamLimiter(memory)
         """Limits the number of StreamFetch calls."""
 
     async def one(self, caller: Caller, request: pb.FetchRequest, time_left_s: float | None) -> pb.FetchResponse:

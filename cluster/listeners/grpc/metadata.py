@@ -26,8 +26,8 @@ def broker_address(image: MetadataImage, node_id: int, listener: str) -> BrokerE
     return listeners[0] if listeners else NOWHERE
 
 
-def brokers(image: MetadataImage, listener: str, told: AdvertisedMetadata) -> list[pb.Broker]:
-    """Return all registered brokers. told: contains the brokers with wrong clocks or full disks."""
+def brokers(image: MetadataImage, listener: str, advertised_metadata: AdvertisedMetadata) -> list[pb.Broker]:
+    """Return all registered brokers. advertised_metadata: contains the brokers with wrong clocks or full disks."""
     found = []
     for broker in sorted(image.brokers.values(), key=lambda each: each.node_id):
         host, port = broker_address(image, broker.node_id, listener)
@@ -40,8 +40,8 @@ def brokers(image: MetadataImage, listener: str, told: AdvertisedMetadata) -> li
                 fenced=broker.fenced,
                 in_controlled_shutdown=broker.in_controlled_shutdown,
                 broker_epoch=broker.broker_epoch,
-                clock_off_ms=told.clocks_off_ms.get(broker.node_id, 0),
-                disk_full=broker.node_id in told.full,
+                clock_off_ms=advertised_metadata.clocks_off_ms.get(broker.node_id, 0),
+                disk_full=broker.node_id in advertised_metadata.full,
                 kafka_address=kafka_address(image, broker.node_id, listener),
             )
         )

@@ -162,11 +162,11 @@ class _Unpacking:
     def _tell(self, error: OttlaError, header: BatchHeader) -> None:
         asked = self._asked
         self._message.next_offset = header.next_offset
-        told = InvalidRecordError(
+        refusal = InvalidRecordError(
             f"{asked.topic}-{asked.partition} cannot be read from offset {asked.offset} to {header.last_offset}: "
             f"{error}; continue at next_offset"
         )
-        self._message.error.CopyFrom(to_proto(told))
+        self._message.error.CopyFrom(to_proto(refusal))
 
     def _too_large(self, record: Record, size: int) -> RecordExceedsFetchLimitError:
         return RecordExceedsFetchLimitError(

@@ -35,14 +35,14 @@ AT_ONCE_BYTES = 256 << 10
 
 
 class PartitionPublish(NamedTuple):
-    """A request's records for one partition. places: their positions in the request. due: None for immediate delivery.
+    """A request's records for one partition. positions: their indexes in the request. due: None to deliver at once.
 
     partitions: the topic's number of partitions; 0 if the client has chosen this partition.
     """
 
     topic: str
     partition: int
-    places: Sequence[int]
+    positions: Sequence[int]
     batch: bytes
     partitions: int = 0
     due: DueTime | None = None
@@ -123,12 +123,12 @@ class GrpcPublish:
         """Return the response. offsets: that of each batch's first record, or -1. began_ns: when the request arrived,
         from `perf_counter_ns`.
         """
-        count = sum(len(each.places) for each in parcels)
+        count = sum(len(each.positions) for each in parcels)
         records = [pb.PublishedRecord()] * count
         for parcel, first in zip(parcels, offsets, strict=True):
-            for index, place in enumerate(parcel.places):
+            for index, position in enumerate(parcel.positions):
                 offset = first + index if first >= 0 else -1
-                records[place] = pb.PublishedRecord(partition=parcel.partition, offset=offset)
+                records[position] = pb.PublishedRecord(partition=parcel.partition, offset=offset)
         self._requests.took("Publish", perf_counter_ns() - began_ns)
         return pb.PublishResponse(records=records)
 
@@ -153,7 +153,7 @@ def _packed(request: pb.PublishRequest, partitions: int, now_ms: int, due: DueTi
     if fixed is not None and not 0 <= fixed < partitions:
         raise UnknownTopicError(f"{request.topic} has partitions 0 to {partitions - 1}; there is no partition {fixed}")
     builders: dict[int, tuple[BatchBuilder, list[int]]] = {}
-    for place, record in enumerate(request.records):
+    for position, record in enumerate(request.records):
         key = packing.key_of(record)
         if fixed is not None:
             partition = fixed
@@ -165,17 +165,17 @@ def _packed(request: pb.PublishRequest, partitions: int, now_ms: int, due: DueTi
         if found is None:
             found = builders[partition] = BatchBuilder(), []
         packing.add(found[0], record, key, stamp_ms)
-        found[1].append(place)
+        found[1].append(position)
     return [
         PartitionPublish(
             request.topic,
             partition,
-            places,
+            positions,
             builder.build(producer_id=producer_id, producer_epoch=0, base_sequence=0),
             partitions if fixed is None else 0,
             due,
         )
-        for partition, (builder, places) in builders.items()
+        for partition, (builder, positions) in builders.items()
     ]
 
 

@@ -42,7 +42,7 @@ async def serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
     """Serve subscriptions until the client disconnects, half-closes the stream and has no credit left, or has no
     subscriptions.
     """
-    async with fetch.places.place(context, "StreamFetch"):
+    async with fetch.stream_limiter.slot(context, "StreamFetch"):
         await _serve(fetch, caller, context)
 
 
@@ -74,7 +74,7 @@ class _FetchStream:
         self._form: pb.RecordForm.ValueType = pb.RECORD_FORM_UNSPECIFIED
         self._max_bytes = DEFAULT_PARTITION_BYTES
         self._record_bytes = USUAL_MESSAGE_BYTES
-        self._subscriptions = FetchSubscriptions(caller, fetch.handler, self._news)
+        self._subscriptions = FetchSubscriptions(caller, fetch.handler, self._on_change)
         self._turn = asyncio.Event()
         self._asked = False
         self._loop = asyncio.get_running_loop()
@@ -126,7 +126,7 @@ class _FetchStream:
             if number % PARTITIONS_MAX == 0:
                 await asyncio.sleep(0)
             self._subscriptions.add(fetch_from(wanted))
-        self._news()
+        self._on_change()
 
     def close_fetch_stream(self) -> None:
         """End all subscriptions."""
@@ -141,7 +141,7 @@ class _FetchStream:
     def _may_send(self) -> bool:
         return self._subscriptions.ready > 0 and self._credit > 0
 
-    def _news(self) -> None:
+    def _on_change(self) -> None:
         if self._may_send:
             self._ask()
 
@@ -149,7 +149,7 @@ class _FetchStream:
         """Request a slot in which `send` sends a response or ends the call."""
         if not self._asked:
             self._asked = True
-            self._fetch.places.turns.ask(self._turn.set)
+            self._fetch.stream_limiter.turns.ask(self._turn.set)
 
     async def send(self) -> None:
         """Send responses while there is credit, one per slot, with keepalives in between. This never ends during a
@@ -205,16 +205,16 @@ class _FetchStream:
             if not self._subscriptions.ready:
                 # The client has unsubscribed from the rest.
                 break
-            news = self._subscriptions.take_update(self._max_bytes - answer.spent)
-            if news is None:
+            update = self._subscriptions.take_update(self._max_bytes - answer.spent)
+            if update is None:
                 continue
             message = response.partitions.add()
-            await self._fetch.put(message, news.asked, news.result, answer)
+            await self._fetch.put(message, update.asked, update.result, answer)
             if message.HasField("error"):
-                self._subscriptions.end(news)
-            elif message.next_offset != news.result.next_offset:
-                self._subscriptions.continue_at(news, message.next_offset)
-                if message.next_offset == news.asked.offset:
+                self._subscriptions.end(update)
+            elif message.next_offset != update.result.next_offset:
+                self._subscriptions.continue_at(update, message.next_offset)
+                if message.next_offset == update.asked.offset:
                     # The partition's first record does not fit, so the partition comes first in the next response.
                     del response.partitions[-1]
                     break

@@ -34,7 +34,7 @@ class StreamLimiter:
         self.turns = RoundLimiter()
 
     @asynccontextmanager
-    async def place(self, context: Context, call: str) -> AsyncIterator[None]:
+    async def slot(self, context: Context, call: str) -> AsyncIterator[None]:
         """Count one stream, or end the call if there are too many. call: the name of the method."""
         if self.taken >= self.most:
             error = TooManyStreamsError(

@@ -152,11 +152,11 @@ def _max_wait_s(headers: Mapping[str, str]) -> float | None:
     version = headers.get("connect-protocol-version", "1")
     if version != "1":
         raise InvalidRequestError(f"connect-protocol-version must be 1, not {version!r}")
-    told = headers.get("connect-timeout-ms", "")
-    if not told:
+    header = headers.get("connect-timeout-ms", "")
+    if not header:
         return None
-    if not (told.isascii() and told.isdigit() and len(told) <= TIMEOUT_DIGITS):
+    if not (header.isascii() and header.isdigit() and len(header) <= TIMEOUT_DIGITS):
         raise InvalidRequestError(
-            f"connect-timeout-ms must be a number with at most {TIMEOUT_DIGITS} digits, not {told[:40]!r}"
+            f"connect-timeout-ms must be a number with at most {TIMEOUT_DIGITS} digits, not {header[:40]!r}"
         )
-    return int(told) / 1000
+    return int(header) / 1000

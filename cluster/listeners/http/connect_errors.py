@@ -47,10 +47,10 @@ def failure(
     details: Iterable[AnyMessage] = (),
 ) -> HttpResponse:
     """Return an error response for Connect's clients, with any `http_status`."""
-    told: dict[str, Any] = {"code": code.name.lower(), "message": message}
+    body: dict[str, Any] = {"code": code.name.lower(), "message": message}
     if found := [_detail(each) for each in details]:
-        told["details"] = found
-    return HttpResponse(http_status, "application/json", [msgspec.json.encode(told) + b"\n"], headers)
+        body["details"] = found
+    return HttpResponse(http_status, "application/json", [msgspec.json.encode(body) + b"\n"], headers)
 
 
 def _detail(packed: AnyMessage) -> dict[str, Any]:

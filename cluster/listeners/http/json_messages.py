@@ -81,8 +81,8 @@ def _set(message: Message, field: FieldDescriptor, value: Any, where: str) -> No
     elif is_text:
         setattr(message, field.name, _text(field, value))
     elif field.is_repeated:
-        for place, each in enumerate(value):
-            _fill(target.add(), each, f"{where}[{place}]")
+        for index, each in enumerate(value):
+            _fill(target.add(), each, f"{where}[{index}]")
     else:
         target.SetInParent()
         _fill(target, value, where)

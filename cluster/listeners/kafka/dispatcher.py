@@ -106,11 +106,11 @@ class ApiDispatcher:
             request = decode(ApiVersionsRequest, header.api_version, flexible, frame[header.body_at :])
             software = ClientSoftware(request.client_software_name, request.client_software_version)
         keys = ADVERTISED if known else {ApiKey.API_VERSIONS: (first, last)}
-        told = features(self._metadata.image)
+        levels = features(self._metadata.image)
         response = ApiVersionsResponse(
-            supported_features=told.supported,
-            finalized_features_epoch=told.epoch,
-            finalized_features=told.finalized,
+            supported_features=levels.supported,
+            finalized_features_epoch=levels.epoch,
+            finalized_features=levels.finalized,
             error_code=ErrorCode.NONE if known else ErrorCode.UNSUPPORTED_VERSION,
             api_keys=tuple(
                 ApiVersion(api_key=key, min_version=low, max_version=high)

@@ -72,7 +72,7 @@ class FetchSession:
         self.epoch = 1
         self.used_ms = 0
         self.wanted: OrderedDict[PartitionKey, WantedPartition] = OrderedDict()
-        self._told: dict[PartitionKey, SentPartition] = {}
+        self._sent: dict[PartitionKey, SentPartition] = {}
 
     def update(self, wanted: Iterable[tuple[PartitionKey, WantedPartition]], forgotten: Iterable[PartitionKey]) -> None:
         """Apply the changes of one request."""
@@ -80,14 +80,14 @@ class FetchSession:
             self.wanted[key] = position
         for key in forgotten:
             self.wanted.pop(key, None)
-            self._told.pop(key, None)
+            self._sent.pop(key, None)
 
-    def news(self, key: PartitionKey, now: SentPartition, records: int) -> bool:
+    def must_send(self, key: PartitionKey, now: SentPartition, records: int) -> bool:
         """Whether the response must contain a partition. If so, its state is remembered as sent."""
-        told = self._told.get(key)
-        if told == now and not records and not now.error:
+        sent = self._sent.get(key)
+        if sent == now and not records and not now.error:
             return False
-        self._told[key] = now
+        self._sent[key] = now
         if records:
             # Partitions without records come first next time.
             self.wanted.move_to_end(key)

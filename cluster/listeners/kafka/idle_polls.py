@@ -62,7 +62,7 @@ class PollingClient(Protocol):
 class IdlePoll:
     """A poll without new records and its response, both encoded except for the correlation id."""
 
-    __slots__ = ("_answer", "_epoch_at", "_question", "caller", "places", "session", "wait_s")
+    __slots__ = ("_answer", "_epoch_at", "_question", "caller", "partitions", "session", "wait_s")
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class IdlePoll:
         question: memoryview,
         answer: bytes,
         wait_s: float,
-        places: Sequence[IdlePartition],
+        partitions: Sequence[IdlePartition],
         session: FetchSession | None,
         epoch_at: int,
     ) -> None:
@@ -80,7 +80,7 @@ class IdlePoll:
         self._epoch_at = epoch_at
         self._answer = bytearray(_LENGTH_AND_ID.pack(_INT32.size + len(answer), 0) + answer)
         self.wait_s = wait_s
-        self.places = places
+        self.partitions = partitions
         self.session = session
 
     def is_asked(self, frame: memoryview) -> bool:
@@ -132,7 +132,7 @@ class IdlePolls:
             or request.rack_id
         ):
             return None
-        places = []
+        partitions = []
         for wanted, found in read:
             if found.error is not None or found.high_watermark != wanted.offset:
                 return None
@@ -140,14 +140,14 @@ class IdlePolls:
                 partition = self._handler.partition(caller, wanted.topic, wanted.partition)
             except OttlaError:
                 return None
-            places.append(IdlePartition(wanted, found, partition, partition.role))
+            partitions.append(IdlePartition(wanted, found, partition, partition.role))
         version = int.from_bytes(frame[2:4])
         return IdlePoll(
             caller,
             frame,
             (b"\0" if version >= FLEXIBLE else b"") + b"".join(answer),
             min(request.max_wait_ms / 1000, MAX_WAIT_S),
-            places,
+            partitions,
             session,
             asked.body_at + (17 if version >= NO_REPLICA_FROM else 21),
         )
@@ -159,7 +159,7 @@ class IdlePolls:
         if poll.session is not None and not self._sessions.has(poll.session):
             return None
         try:
-            for asked, found, partition, role in poll.places:
+            for asked, found, partition, role in poll.partitions:
                 if (
                     self._handler.partition(poll.caller, asked.topic, asked.partition) is not partition
                     or partition.role is not role
@@ -178,7 +178,7 @@ class IdlePolls:
                 self._sessions.continue_session(poll.session.session_id, poll.session.epoch, (), ())
             except OttlaError:
                 return None
-        for asked, found, _, _ in poll.places:
+        for asked, found, _, _ in poll.partitions:
             self._handler.answered(asked, found, 0)
         return poll.answer_to(frame)
 
@@ -194,11 +194,11 @@ class IdlePollWait:
         self._asker = asker
         self.frame = frame
         self.began_ns = perf_counter_ns()
-        for place in poll.places:
-            place.partition.on_commit.add(self._news)
+        for idle in poll.partitions:
+            idle.partition.on_commit.add(self._on_commit)
         self._due = polls.timetable.add(self, asker.active_s, poll.wait_s)
 
-    def _news(self) -> None:
+    def _on_commit(self) -> None:
         self._due.pop(self, None)
         self._listen_no_more()
         self._asker.idle_poll_ended(self, None)
@@ -209,5 +209,5 @@ class IdlePollWait:
         self._asker.idle_poll_ended(self, self._polls.answer(self._poll, self.frame))
 
     def _listen_no_more(self) -> None:
-        for place in self._poll.places:
-            place.partition.on_commit.discard(self._news)
+        for idle in self._poll.partitions:
+            idle.partition.on_commit.discard(self._on_commit)

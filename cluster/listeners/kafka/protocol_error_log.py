@@ -8,15 +8,15 @@ class ProtocolErrorLog:
     """Allows one line per minute and host, for at most HOSTS_MAX hosts. Pure."""
 
     def __init__(self) -> None:
-        self._told: dict[str, tuple[float, int]] = {}
+        self._logged: dict[str, tuple[float, int]] = {}
 
     def due(self, host: str, now_s: float) -> int | None:
         """Return how many lines were suppressed since the last one if the next is due, and None otherwise."""
-        told_s, kept_back = self._told.pop(host, (now_s - PAUSE_S, 0))
-        if now_s - told_s < PAUSE_S:
-            self._told[host] = told_s, kept_back + 1
+        logged_s, kept_back = self._logged.pop(host, (now_s - PAUSE_S, 0))
+        if now_s - logged_s < PAUSE_S:
+            self._logged[host] = logged_s, kept_back + 1
             return None
-        if len(self._told) >= HOSTS_MAX:
-            del self._told[next(iter(self._told))]
-        self._told[host] = now_s, 0
+        if len(self._logged) >= HOSTS_MAX:
+            del self._logged[next(iter(self._logged))]
+        self._logged[host] = now_s, 0
         return kept_back

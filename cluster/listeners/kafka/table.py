@@ -195,7 +195,7 @@ def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi
 def _own_config(services: KafkaServices) -> Mapping[str, str]:
     """Return the startup configuration with Kafka's keys."""
     config = services.config
-    told = ",".join(f"{each.name}://{each.address}" for each in services.advertised.values() if each.is_kafka)
+    advertised = ",".join(f"{each.name}://{each.address}" for each in services.advertised.values() if each.is_kafka)
     grpc = ",".join(f"{each.name}://{each.address}" for each in services.advertised.values() if each.is_grpc)
     return {
         "ottla.grpc.advertised.listeners": grpc,
@@ -204,6 +204,6 @@ def _own_config(services: KafkaServices) -> Mapping[str, str]:
         "broker.rack": config.broker_rack,
         "process.roles": config.process_roles,
         "listeners": config.listeners,
-        "advertised.listeners": told,
+        "advertised.listeners": advertised,
         "log.dirs": config.log_dir,
     }

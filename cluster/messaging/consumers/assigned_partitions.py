@@ -32,14 +32,14 @@ class AssignedPartitions:
         member_id: str,
         commits: OffsetCommitter,
         records: OutstandingRecords,
-        news: asyncio.Event,
+        consumer_changed: asyncio.Event,
     ) -> None:
         self._node = node
         self._options = options
         self._member_id = member_id
         self._commits = commits
         self._records = records
-        self._news = news
+        self._consumer_changed = consumer_changed
         self._settings = options.dispatch_settings()
         self._clock = NodeDueClock(node.clock)
         self._workers: dict[MemberPartition, PartitionWorker] = {}
@@ -87,7 +87,7 @@ class AssignedPartitions:
 
     def certain(self) -> None:
         """Resume deliveries, because the coordinator has confirmed that the partitions were not reassigned."""
-        self._news.set()
+        self._consumer_changed.set()
 
     def start_reading(self, partitions: Iterable[MemberPartition]) -> None:
         """Start a worker for each newly assigned partition."""
@@ -152,4 +152,4 @@ class AssignedPartitions:
 
     def _changed(self) -> None:
         self.changes += 1
-        self._news.set()
+        self._consumer_changed.set()

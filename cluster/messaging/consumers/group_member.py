@@ -124,7 +124,7 @@ class HostedGroupMember:
                 if change.end:
                     tasks.create_task(self._stop_reading(owner, change.end))
                 await asyncio.sleep(SOONEST_S)
-                if not membership.has_news:
+                if not membership.needs_heartbeat:
                     with suppress(TimeoutError):
                         # Jitter spreads the heartbeats of members that joined together.
                         pause_s = self._rng.uniform(0.7, 1.0) * answer.heartbeat_interval_ms / 1000

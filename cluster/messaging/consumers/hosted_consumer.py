@@ -21,8 +21,8 @@ LEAVE_MAX_WAIT_S = 1.0
 class HostedConsumer:
     """Reads for one client from `run_consumer` until `leave`.
 
-    `records` holds the client's records, `partitions` the group's assignment, and `commits` commits offsets. `news` is
-    set when there may be something to send to the client.
+    `records` holds the client's records, `partitions` the group's assignment, and `commits` commits offsets. `changed`
+    is set when there may be something to send to the client.
     """
 
     def __init__(
@@ -36,7 +36,7 @@ class HostedConsumer:
         self.is_leaving = False
         """Whether the consumer is leaving its group."""
         self.has_ended = False
-        self.news = asyncio.Event()
+        self.changed = asyncio.Event()
         name = f"{node.rng.getrandbits(48):x}"
         node_id, broker_epoch = node.incarnation.node_id, node.incarnation.broker_epoch
         self.member_id = HostNode(node_id, broker_epoch).member_id(name)
@@ -44,10 +44,10 @@ class HostedConsumer:
         self._member = HostedGroupMember(
             node.groups, node.join_limiter, node.service_epoch, caller, self.member_id, options.subscription, node.rng
         )
-        self.commits = OffsetCommitter(node.groups, caller, options.subscription.group, self._member, self.news)
+        self.commits = OffsetCommitter(node.groups, caller, options.subscription.group, self._member, self.changed)
         limit = InFlightLimit(options.max_records, options.max_bytes)
-        self.records = OutstandingRecords(f"{node_id}-{name}", limit, memory, self.commits, self.news)
-        self.partitions = AssignedPartitions(node, options, self.member_id, self.commits, self.records, self.news)
+        self.records = OutstandingRecords(f"{node_id}-{name}", limit, memory, self.commits, self.changed)
+        self.partitions = AssignedPartitions(node, options, self.member_id, self.commits, self.records, self.changed)
 
     @property
     def refusal(self) -> OttlaError | None:
@@ -107,7 +107,7 @@ class HostedConsumer:
     def ended(self) -> None:
         """Release the records after `run_consumer`, and wake the client's stream."""
         self.has_ended = True
-        self.news.set()
+        self.changed.set()
         self.records.release_records()
 
     def wake(self) -> None:

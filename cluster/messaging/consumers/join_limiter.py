@@ -16,17 +16,17 @@ class JoinLimiter:
     """Provides slots for joining and leaving."""
 
     def __init__(self) -> None:
-        self._places = asyncio.Semaphore(AT_ONCE)
+        self._slots = asyncio.Semaphore(AT_ONCE)
         self._ends = RoundLimiter()
 
     @asynccontextmanager
     async def turn(self, max_wait_s: float | None = None) -> AsyncIterator[None]:
         """Hold a slot for a join or a leave. Raises TimeoutError when none is free in time."""
         async with asyncio.timeout(max_wait_s):
-            await self._places.acquire()
-        with ExitStack() as place:
-            place.callback(self._places.release)
-            late = asyncio.get_running_loop().call_later(LONGEST_S, place.close)
+            await self._slots.acquire()
+        with ExitStack() as slot:
+            slot.callback(self._slots.release)
+            late = asyncio.get_running_loop().call_later(LONGEST_S, slot.close)
             try:
                 yield
             finally:

@@ -51,9 +51,9 @@ class MemberNotifier:
         self._deliveries = deliveries
         self._nodes = peers.register(NOTIFY_MEMBERS, self)
 
-    def tell(self, news: Mapping[int, Sequence[str]]) -> None:
-        """Wake members. news: by node, the ids of members that should send a heartbeat."""
-        for node_id, member_ids in news.items():
+    def tell(self, notification: Mapping[int, Sequence[str]]) -> None:
+        """Wake members. notification: by node, the ids of members that should send a heartbeat."""
+        for node_id, member_ids in notification.items():
             with suppress(NotServingError):
                 self._deliveries.supervise(self._wake(node_id, member_ids), f"node {node_id}")
 
@@ -88,15 +88,15 @@ class MemberNotifier:
             for group_id, those in missing.items():
                 self._coordinators.expire_members(group_id, those)
 
-    async def _ask(self, node_id: int, news: MemberNotification) -> Sequence[str]:
+    async def _ask(self, node_id: int, notification: MemberNotification) -> Sequence[str]:
         """Return the expected members that the node does not have; none if it does not answer."""
         try:
-            return await self._nodes.ask(node_id, news, TIMEOUT_S)
+            return await self._nodes.ask(node_id, notification, TIMEOUT_S)
         except PeerGoneError as error:
             log.debug("a member notification was lost", node=node_id, reason=str(error))
             return ()
 
-    async def handle_rpc(self, news: MemberNotification) -> list[str]:
+    async def handle_rpc(self, notification: MemberNotification) -> list[str]:
         """Wake members, and return the expected members that are not here."""
-        self._deliveries.wake(news.wake)
-        return [each for each in news.expected if not self._deliveries.has(each)]
+        self._deliveries.wake(notification.wake)
+        return [each for each in notification.expected if not self._deliveries.has(each)]

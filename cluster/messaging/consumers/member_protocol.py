@@ -51,12 +51,12 @@ class MemberProtocol:
         self.epoch = JOINING
         self._has: frozenset[MemberPartition] = frozenset()
         self._ending: frozenset[MemberPartition] = frozenset()
-        self._told: frozenset[MemberPartition] | None = None
+        self._reported: frozenset[MemberPartition] | None = None
 
     @property
-    def has_news(self) -> bool:
+    def needs_heartbeat(self) -> bool:
         """Return whether a heartbeat should be sent before the next one is due."""
-        return self.epoch == JOINING or self._told != self._has
+        return self.epoch == JOINING or self._reported != self._has
 
     @property
     def has_partitions(self) -> bool:
@@ -96,7 +96,7 @@ class MemberProtocol:
         """Apply the coordinator's answer to a request."""
         self.epoch = answer.member_epoch
         if request.topic_partitions is not None:
-            self._told = frozenset(
+            self._reported = frozenset(
                 MemberPartition(each.topic_id, number)
                 for each in request.topic_partitions
                 if each.topic_id is not None
@@ -124,7 +124,7 @@ class MemberProtocol:
     def fenced(self) -> frozenset[MemberPartition]:
         """Rejoin, because the group does not know this member any more. Returns the partitions that it owned."""
         lost, self._has, self._ending = self._has, frozenset(), frozenset()
-        self.epoch, self._told = JOINING, None
+        self.epoch, self._reported = JOINING, None
         return lost
 
 

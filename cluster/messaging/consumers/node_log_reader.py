@@ -74,10 +74,10 @@ class NodeLogReader:
                 break
             if len(found.batches):
                 return found.batches, found.next_offset
-            await self._news_of(replica)
+            await self._wait_for_records(replica)
         asked = ReadBatches(self._topic, self._partition, offset, READ_BYTES, int(WAIT_S * 1000))
-        told = await self._node.leaders.ask(asked)
-        return told.batches, told.next_offset
+        reply = await self._node.leaders.ask(asked)
+        return reply.batches, reply.next_offset
 
     def _own_replica(self) -> Partition | None:
         """Return this node's replica if it is in sync."""
@@ -90,7 +90,7 @@ class NodeLogReader:
             # The leader reports the reason.
             return None
 
-    async def _news_of(self, replica: Partition) -> None:
+    async def _wait_for_records(self, replica: Partition) -> None:
         """Wait until the replica has new records or another node must be asked."""
         self._moved.clear()
         replica.on_commit.add(self._moved.set)
@@ -115,16 +115,18 @@ class NodeLogReader:
 
     async def _skip_deleted(self, offset: int) -> None:
         """Continue at the first available record. Raises LogTruncatedError if the log ends before `offset`."""
-        told = await self._node.leaders.ask(GetOffsetRange(self._topic, self._partition))
+        reply = await self._node.leaders.ask(GetOffsetRange(self._topic, self._partition))
         where = f"{self._topic}-{self._partition}"
-        if told.end < offset:
+        if reply.end < offset:
             # Clients with records in flight would receive other records with the same offsets.
-            raise LogTruncatedError(f"{where} ends at {told.end}, and {offset} was next: it was truncated or recreated")
-        if offset < told.start:
+            raise LogTruncatedError(
+                f"{where} ends at {reply.end}, and {offset} was next: it was truncated or recreated"
+            )
+        if offset < reply.start:
             log.warning(
                 "records were deleted before the group read them",
                 partition=where,
                 first_offset=offset,
-                next_offset=told.start,
+                next_offset=reply.start,
             )
-            self._next = told.start
+            self._next = reply.start

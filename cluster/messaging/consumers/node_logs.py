@@ -79,16 +79,16 @@ class NodeLogs:
         """
         while True:
             try:
-                told = await self._node.leaders.ask(ReadBatches(topic, partition, offset, max_bytes))
+                reply = await self._node.leaders.ask(ReadBatches(topic, partition, offset, max_bytes))
             except OttlaError as error:
                 if error.code == ErrorCode.OFFSET_OUT_OF_RANGE:
                     raise RecordGoneError(str(error)) from error
                 raise
             where = f"{topic}-{partition}"
-            found = await BatchUnpacker(told.batches, offset, where, self._node.lines).next()
-            if found or not told.batches:
+            found = await BatchUnpacker(reply.batches, offset, where, self._node.lines).next()
+            if found or not reply.batches:
                 return found
-            offset = told.next_offset
+            offset = reply.next_offset
 
     async def start(self, topic: str, partition: int) -> int:
         """Return the log start offset."""

@@ -32,14 +32,19 @@ class OffsetCommitter:
     """Commits positions during `run_offset_commits`, and reports the acknowledgements they cover."""
 
     def __init__(
-        self, groups: GroupCoordinatorClient, caller: Caller, group: str, member: HostedGroupMember, news: asyncio.Event
+        self,
+        groups: GroupCoordinatorClient,
+        caller: Caller,
+        group: str,
+        member: HostedGroupMember,
+        consumer_changed: asyncio.Event,
     ) -> None:
-        """news: set when there may be something to send to the client."""
+        """consumer_changed: set when there may be something to send to the client."""
         self._groups = groups
         self._caller = caller
         self._group = group
         self._member = member
-        self._news = news
+        self._consumer_changed = consumer_changed
         self._changed = asyncio.Event()
         # Only one commit at a time: if one overtook another, the group's position would go back.
         self._committing = asyncio.Lock()
@@ -51,7 +56,7 @@ class OffsetCommitter:
     def change(self) -> None:
         """Schedule a commit because positions may have changed, and wake the client's stream."""
         self._changed.set()
-        self._news.set()
+        self._consumer_changed.set()
 
     @property
     def have_changed(self) -> bool:
@@ -110,7 +115,7 @@ class OffsetCommitter:
                 log.info("offsets are not committed yet", group=self._group, reason=str(error))
                 self._changed.set()
             else:
-                self._news.set()
+                self._consumer_changed.set()
             await asyncio.sleep(min(PAUSE_FACTOR * (loop.time() - began_s), PAUSE_MAX_S))
 
     async def _commit_changes(self, workers: Collection[PartitionWorker]) -> None:

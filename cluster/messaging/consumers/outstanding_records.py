@@ -19,14 +19,19 @@ class OutstandingRecords:
     """Delivers the records of all partitions in turn, and passes acknowledgements on to the partitions."""
 
     def __init__(
-        self, name: str, limit: InFlightLimit, memory: RecordMemory, commits: OffsetCommitter, news: asyncio.Event
+        self,
+        name: str,
+        limit: InFlightLimit,
+        memory: RecordMemory,
+        commits: OffsetCommitter,
+        consumer_changed: asyncio.Event,
     ) -> None:
-        """name: unique in the cluster. news: set when there may be something to send to the client."""
+        """name: unique in the cluster. consumer_changed: set when there may be something to send to the client."""
         self._name = name
         self._limit = limit
         self._memory = memory
         self._commits = commits
-        self._news = news
+        self._consumer_changed = consumer_changed
         self._partitions: dict[str, InFlightRecords] = {}
         self._latest: dict[tuple[str, int], InFlightRecords] = {}
         self._ready: dict[InFlightRecords, None] = {}
@@ -39,7 +44,7 @@ class OutstandingRecords:
     def stop_delivering(self) -> None:
         """Deliver no more records. The client can still acknowledge those that it has."""
         self.is_stopped = True
-        self._news.set()
+        self._consumer_changed.set()
 
     # Partitions.
 

@@ -128,7 +128,7 @@ class PulledGroup:
         until_s = asyncio.get_running_loop().time() + for_s
         self._leased[ack_id] = until_s, for_s
         heappush(self._deadlines, (until_s, ack_id))
-        self._consumer.news.set()
+        self._consumer.changed.set()
 
     async def acknowledge(self, ack_ids: Iterable[str]) -> Sequence[str]:
         """Acknowledge records and wait until that is committed.
@@ -167,7 +167,7 @@ class PulledGroup:
         loop = asyncio.get_running_loop()
         consumer = self._consumer
         while not consumer.has_ended:
-            consumer.news.clear()
+            consumer.changed.clear()
             self._more.set()
             self._tell()
             if consumer.is_leaving:
@@ -179,12 +179,12 @@ class PulledGroup:
             idle_at_s = self._used_s + IDLE_S
             is_idle = not self._waiting and not self._leased and now_s >= idle_at_s
             if is_idle and not consumer.is_leaving:
-                # Only once: each call sets `news`, and this loop would never wait again.
+                # Only once: each call sets `changed`, and this loop would never wait again.
                 consumer.leave(0)
             next_s = min(self._deadlines[0][0] if self._deadlines else idle_at_s, idle_at_s)
             try:
                 async with asyncio.timeout(max(next_s - now_s, 1.0 if next_s == idle_at_s else 0.0)):
-                    await consumer.news.wait()
+                    await consumer.changed.wait()
             except TimeoutError:
                 continue
         self._tell()

@@ -63,7 +63,7 @@ class PartitionDelivery:
         self._shard = shard
         self._where = where
         self._way = way
-        self._told = False
+        self._has_warned = False
 
     async def run_delivery(self) -> None:
         """Run until nothing waits or another node coordinates the partition."""
@@ -74,11 +74,11 @@ class PartitionDelivery:
                     try:
                         moved = await self._send()
                     except OttlaError as error:
-                        if not self._told:
+                        if not self._has_warned:
                             self._tell("delayed records have to wait", str(error))
-                        self._told = True
+                        self._has_warned = True
             if moved:
-                self._told = False
+                self._has_warned = False
             else:
                 await asyncio.sleep(RETRY_S)
 

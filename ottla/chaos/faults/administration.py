@@ -25,13 +25,13 @@ class ReplicaMove(FaultKind):
         spare = [each for each in injection.target.ids if each not in before]
         leaving = node if node in before else before[0]
         moved = (*(each for each in before if each != leaving), *spare[:1])
-        await _insist(injection, lambda: admin.reassign(observer.topic, partition, moved))
+        await _retry_request(injection, lambda: admin.reassign(observer.topic, partition, moved))
         await injection.hold()
         deadline_s = loop.time() + injection.recovery_s
         while layouts[partition].replicas == before and loop.time() < deadline_s and not injection.interrupted.is_set():
             await injection.hold(RETRY_S)
         seen = layouts[partition].replicas
-        await _insist(injection, lambda: admin.reassign(observer.topic, partition, before))
+        await _retry_request(injection, lambda: admin.reassign(observer.topic, partition, before))
         return f"the replicas of partition {partition} changed from {before} to {seen}" if seen != before else ""
 
 
@@ -41,9 +41,11 @@ class TopicChurn(FaultKind):
     async def apply_fault(self, injection: Injection) -> str:
         admin, topic = injection.target.admin, f"{injection.observer.topic}-churn-{injection.number}"
         replicas = min(2, len(injection.target.ids))
-        await _insist(injection, lambda: admin.create_topic(topic, 5, replicas, {}), ErrorCode.TOPIC_ALREADY_EXISTS)
+        await _retry_request(
+            injection, lambda: admin.create_topic(topic, 5, replicas, {}), ErrorCode.TOPIC_ALREADY_EXISTS
+        )
         await injection.hold()
-        await _insist(injection, lambda: admin.delete_topic(topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        await _retry_request(injection, lambda: admin.delete_topic(topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         return f"{topic} was created and deleted"
 
 
@@ -55,17 +57,19 @@ class VoterRemoval(FaultKind):
     async def apply_fault(self, injection: Injection) -> str:
         admin, node = Admin(injection.target.grpc), injection.nodes[0]
         try:
-            await _insist(injection, lambda: admin.remove_voter(node), ErrorCode.VOTER_NOT_FOUND)
+            await _retry_request(injection, lambda: admin.remove_voter(node), ErrorCode.VOTER_NOT_FOUND)
             await injection.hold()
             await injection.perform("stop")
             await injection.perform("start")
-            await _insist(injection, lambda: admin.add_voter(node), ErrorCode.DUPLICATE_VOTER)
+            await _retry_request(injection, lambda: admin.add_voter(node), ErrorCode.DUPLICATE_VOTER)
         finally:
             await admin.close()
         return f"the quorum removed voter {node} and added it again"
 
 
-async def _insist(injection: Injection, request: Callable[[], Awaitable[None]], done: ErrorCode | None = None) -> None:
+async def _retry_request(
+    injection: Injection, request: Callable[[], Awaitable[None]], done: ErrorCode | None = None
+) -> None:
     """Repeat a request while other faults make it fail. done: the error if an earlier attempt has succeeded."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + injection.recovery_s

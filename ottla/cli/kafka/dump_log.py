@@ -105,25 +105,25 @@ class Dump:
         return last
 
     def _record(self, header: BatchHeader, record: Record) -> str:
-        told = ""
+        details = ""
         if not self._asked.skip_record_metadata:
             sequence = -1
             if header.base_sequence >= 0:
                 sequence = header.base_sequence + record.offset - header.base_offset & 0x7FFFFFFF
-            told = (
+            details = (
                 f" offset: {record.offset} {_stamp(header)}: {record.timestamp_ms} keySize: {_size(record.key)} "
                 f"valueSize: {_size(record.value)} sequence: {sequence} "
                 f"headerKeys: [{','.join(key for key, _ in record.headers)}]"
             )
         if not self._with_data:
-            return told
+            return details
         key, value = _text(record.key), _text(record.value)
         if self._asked.offsets_decoder and record.key is not None:
             key, value = key_and_value(record.key, record.value) or (key, value)
         if self._asked.cluster_metadata_decoder and record.value:
             value = entry(record.value)
-        told += "" if key is None else f" key: {key}"
-        return told + ("" if value is None else f" payload: {value}")
+        details += "" if key is None else f" key: {key}"
+        return details + ("" if value is None else f" payload: {value}")
 
     def index(self, path: Path) -> None:
         """Print an offset index. Raises OSError, UnreadableFileError."""

@@ -23,10 +23,10 @@ def key_and_value(key: bytes, value: bytes | None) -> tuple[str, str] | None:
     found = decode_record(key, value)
     if found is None:
         return None
-    told = _written("type", int.from_bytes(key[:2]), found.key)
+    written_key = _written("type", int.from_bytes(key[:2]), found.key)
     if value is None or found.value is None:
-        return told, "null"
-    return told, _written("version", int.from_bytes(value[:2]), found.value)
+        return written_key, "null"
+    return written_key, _written("version", int.from_bytes(value[:2]), found.value)
 
 
 def _written(what: str, number: int, message: KafkaMessage) -> str:

@@ -240,19 +240,19 @@ class PartitionReader:
     def _consumed(self, chunk: _Chunk) -> None:
         chunk.link.give_back(chunk.size)
 
-    def _fetched(self, link: FetchLink, news: pb.PartitionFetched, size: int) -> None:
-        where = TopicPartition(news.topic, news.partition)
+    def _fetched(self, link: FetchLink, update: pb.PartitionFetched, size: int) -> None:
+        where = TopicPartition(update.topic, update.partition)
         position = self.positions.get(where)
-        if position is None or position.subscription_id != news.subscription_id:
+        if position is None or position.subscription_id != update.subscription_id:
             link.give_back(size)
             return
-        if news.HasField("error"):
-            self._failed(where, position, BrokerError(news.error))
+        if update.HasField("error"):
+            self._failed(where, position, BrokerError(update.error))
             return
-        position.high_watermark = news.high_watermark
+        position.high_watermark = update.high_watermark
         if size:
-            records = decode_batches(news.batches)
-            self._chunks.append(_Chunk(where, link, news.subscription_id, size, records))
+            records = decode_batches(update.batches)
+            self._chunks.append(_Chunk(where, link, update.subscription_id, size, records))
             self.arrived.set()
 
     def _failed(self, where: TopicPartition, position: ReadPosition, error: BrokerError) -> None:

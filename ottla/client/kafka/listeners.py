@@ -34,9 +34,9 @@ async def grpc_address(listener: BrokerConnection, brokers: Sequence[MetadataRes
     answer = await listener.ask(request, DescribeConfigsResponse, CONFIGS_VERSION)
     addresses = {str(each.node_id): address_of(each) for each in brokers}
     for result in answer.results:
-        told = {each.name: each.value or "" for each in result.configs}
-        if told.get(GRPC):
-            return beside(addresses[result.resource_name], told.get(KAFKA, ""), told[GRPC])
+        values = {each.name: each.value or "" for each in result.configs}
+        if values.get(GRPC):
+            return beside(addresses[result.resource_name], values.get(KAFKA, ""), values[GRPC])
     return ""
 
 

@@ -103,10 +103,10 @@ async def _brokers(bootstrap: str) -> Brokers:
             nodes = (await admin.describe_cluster()).brokers
     except ClientError as error:
         raise NoBrokerError(f"there is no cluster at {bootstrap}: {refusal}; {error}") from None
-    told = [each.kafka_address for each in nodes if each.kafka_address]
-    if not told:
+    addresses = [each.kafka_address for each in nodes if each.kafka_address]
+    if not addresses:
         raise NoBrokerError(f"the nodes at {bootstrap} have no Kafka listener, which is required")
-    return Brokers(",".join(told))
+    return Brokers(",".join(addresses))
 
 
 async def _grpc_listeners(brokers: Sequence[MetadataResponseBroker]) -> str:

@@ -44,8 +44,8 @@ class Groups:
                 return None
             wanted = [ConsumerGroupTopicPartitions(group_id)]
             offsets = self._admin.list_consumer_group_offsets(wanted, request_timeout=ATTEMPT_S)
-            told = (await completed(offsets[group_id], subject)).topic_partitions
-            committed = {TopicPartition(each.topic, each.partition): each.offset for each in told}
+            found_offsets = (await completed(offsets[group_id], subject)).topic_partitions
+            committed = {TopicPartition(each.topic, each.partition): each.offset for each in found_offsets}
             kind = "consumer" if found.type is ConsumerGroupType.CONSUMER else "classic"
             members = tuple(_member(kind, each) for each in found.members)
             return GroupFacts(

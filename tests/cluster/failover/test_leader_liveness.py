@@ -50,7 +50,7 @@ def test_a_new_leader_ends_the_wait() -> None:
 
         def elected() -> None:
             world.leader = 3
-            world.leader_liveness.news()
+            world.leader_liveness.wake_waiters()
 
         asyncio.get_running_loop().call_later(0.04, elected)
         return await world.waits_s()
@@ -64,7 +64,7 @@ def test_a_reconnect_ends_the_wait() -> None:
 
         def back() -> None:
             world.broken = frozenset()
-            world.leader_liveness.news()
+            world.leader_liveness.wake_waiters()
 
         asyncio.get_running_loop().call_later(0.04, back)
         return await world.waits_s()
@@ -75,7 +75,7 @@ def test_a_reconnect_ends_the_wait() -> None:
 def test_irrelevant_updates_do_not_end_the_wait_before_its_timeout() -> None:
     async def run() -> float:
         world = World([2])
-        asyncio.get_running_loop().call_later(0.04, world.leader_liveness.news)
+        asyncio.get_running_loop().call_later(0.04, world.leader_liveness.wake_waiters)
         return await world.waits_s()
 
     waited_s = simulate(run())

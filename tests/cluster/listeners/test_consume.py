@@ -37,7 +37,7 @@ class Idle:
     def __init__(self, rounds: Rounds) -> None:
         self._rounds = rounds
         self.left_in = 0
-        self.news = asyncio.Event()
+        self.changed = asyncio.Event()
         self.refusal = None
         self.has_ended = self.is_leaving = False
         self.records = SimpleNamespace(is_stopped=False)
@@ -103,7 +103,7 @@ def serve(*clients: Client, stirs: bool = True) -> list[Idle]:
             for _ in range(300):
                 await asyncio.sleep(0.1)
                 for each in opened if stirs else ():
-                    each.news.set()
+                    each.changed.set()
             for task in serving:
                 task.cancel()
             counting = tasks.create_task(rounds.count())

@@ -70,17 +70,17 @@ def test_a_session_that_ended_is_not_found() -> None:
 
 def test_a_partition_is_resent_only_after_a_change_or_an_error() -> None:
     session = begun(sessions(), 0)
-    assert session.news(key(0), SentPartition(5, 0, 0), 0)
-    assert not session.news(key(0), SentPartition(5, 0, 0), 0)
-    assert session.news(key(0), SentPartition(6, 0, 0), 0)
-    assert session.news(key(0), SentPartition(6, 0, 0), 100)
+    assert session.must_send(key(0), SentPartition(5, 0, 0), 0)
+    assert not session.must_send(key(0), SentPartition(5, 0, 0), 0)
+    assert session.must_send(key(0), SentPartition(6, 0, 0), 0)
+    assert session.must_send(key(0), SentPartition(6, 0, 0), 100)
     for _ in range(2):
-        assert session.news(key(0), SentPartition(-1, -1, 6), 0)
+        assert session.must_send(key(0), SentPartition(-1, -1, 6), 0)
 
 
 def test_a_partition_that_returned_records_goes_last() -> None:
     session = begun(sessions(), 0, 1)
-    session.news(key(0), SentPartition(5, 0, 0), 100)
+    session.must_send(key(0), SentPartition(5, 0, 0), 100)
     assert list(session.wanted) == [key(1), key(0)]
 
 

@@ -14,4 +14,4 @@ def test_the_number_of_tracked_hosts_is_bounded() -> None:
     complaints = ProtocolErrorLog()
     for number in range(2 * HOSTS_MAX):
         assert complaints.due(str(number), 0.0) == 0
-    assert len(complaints._told) == HOSTS_MAX
+    assert len(complaints._logged) == HOSTS_MAX

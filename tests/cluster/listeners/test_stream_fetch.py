@@ -214,7 +214,7 @@ def test_an_overloaded_node_asks_the_newest_streams_to_retry() -> None:
     async def run() -> None:
         first, second, third = Call(), Call(), Call()
         fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"))
-        fetch.places.most = 1
+        fetch.stream_limiter.most = 1
         async with asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(first.served(fetch))
             first.say("t")

@@ -31,10 +31,10 @@ class Harness:
         """Up to where the reader gets."""
         offsets = []
         while self.subscriptions.ready:
-            news = self.subscriptions.take_update(1 << 20)
-            if news is not None:
-                assert news.result.error is None
-                offsets.append(news.result.next_offset)
+            update = self.subscriptions.take_update(1 << 20)
+            if update is not None:
+                assert update.result.error is None
+                offsets.append(update.result.next_offset)
         return offsets
 
 
@@ -77,9 +77,9 @@ def test_an_error_ends_the_subscription() -> None:
     harness.holds = False
     harness.partition.lease_ended()
     assert harness.subscriptions.ready
-    news = harness.subscriptions.take_update(1 << 20)
-    assert news is not None
-    assert isinstance(news.result.error, NotLeaderOrFollowerError)
+    update = harness.subscriptions.take_update(1 << 20)
+    assert update is not None
+    assert isinstance(update.result.error, NotLeaderOrFollowerError)
     assert not harness.subscriptions.ready
     assert not len(harness.partition.on_commit)
 

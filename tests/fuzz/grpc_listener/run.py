@@ -36,7 +36,7 @@ LOOK_EVERY_S = 2.0
 TELL_EVERY_S = 30.0
 
 
-class Strangers:
+class RandomCalls:
     """Make the calls first, first + 1, ... of a seed, several at a time."""
 
     def __init__(self, seed: int, first: int, count: int, judge: Judge) -> None:
@@ -64,7 +64,7 @@ class Strangers:
 
 
 async def _fuzz(options: argparse.Namespace, folder: Path, judge: Judge) -> None:
-    strangers = Strangers(options.seed, options.first, options.count, judge)
+    strangers = RandomCalls(options.seed, options.first, options.count, judge)
     async with running(folder) as listener:
         witness = Witness(listener.address)
         await witness.prepare()

@@ -19,7 +19,7 @@ from ottla.lab.cluster import Cluster
 from ottla.records.key_partition import partition_for_key
 from ottla.v1 import messaging_pb2 as pb
 from tests.compat.clients.programs import ROOT
-from tests.integration.messaging.test_publish import insist, places, refusal, request
+from tests.integration.messaging.test_publish import places, publish_with_retries, refusal, request
 
 DELAY_MS = 1000
 REQUESTS = 300
@@ -42,7 +42,7 @@ def test_a_delayed_record_is_seen_when_it_is_due(ottla_cluster: Cluster, listene
     due_ms = now_ms() + DELAY_MS
     for number, listener in enumerate(listeners):
         later = request(topic, f"{number}", key="a", deliver_at=at(due_ms))
-        assert places(insist([listener], 0, later)) == [(partition_for_key(b"a", 3), -1)]
+        assert places(publish_with_retries([listener], 0, later)) == [(partition_for_key(b"a", 3), -1)]
     began_ms = now_ms()
     last = request(topic, "last", "of all", key="a", delay_ms=DELAY_MS)
     assert [each.offset for each in listeners[0].Publish(last).records] == [-1, -1]
@@ -64,14 +64,14 @@ def test_a_repeated_delayed_request_is_stored_once(ottla_cluster: Cluster, liste
     topic = ottla_cluster.topic()
     sent = request(topic, "once", name=str(uuid.uuid4()), delay_ms=DELAY_MS)
     for listener in range(6):
-        assert places(insist(listeners, listener, sent)) == [(0, -1)]
+        assert places(publish_with_retries(listeners, listener, sent)) == [(0, -1)]
     other = request(topic, "other", name=sent.request_id, delay_ms=DELAY_MS)
-    told = refusal(lambda: insist(listeners, 0, other))
+    told = refusal(lambda: publish_with_retries(listeners, 0, other))
     assert told == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_RECORD", False)
     assert len(ottla_cluster.read(topic, 1)) == 1
     sent.delay_ms = 1
-    insist(listeners, 0, sent)
-    insist(listeners, 0, request(topic, "after", delay_ms=100))
+    publish_with_retries(listeners, 0, sent)
+    publish_with_retries(listeners, 0, request(topic, "after", delay_ms=100))
     assert [each.value for each in ottla_cluster.read(topic, 2)] == [b"once", b"after"]
 
 
@@ -125,7 +125,7 @@ def test_the_pages_program_does_what_it_says(
 def test_delayed_records_arrive_once_when_their_coordinator_dies(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """The node that keeps them is killed when they are taken, and the next one when they are due."""
     topic = ottla_cluster.topic(configs=STAMPED)
-    insist(listeners, 0, request(topic, "warm", delay_ms=1))
+    publish_with_retries(listeners, 0, request(topic, "warm", delay_ms=1))
     ottla_cluster.read(topic, 1)
     keeper = partition_for(str(DelayTarget(topic, 0)), 12)
     due_ms = now_ms() + 5 * DELAY_MS
@@ -136,7 +136,7 @@ def test_delayed_records_arrive_once_when_their_coordinator_dies(ottla_cluster: 
             number = next(numbers)
             # Some every ten milliseconds: whenever the node dies, some are on their way.
             sent = request(topic, f"{number}", name=str(uuid.uuid4()), deliver_at=at(due_ms + 10 * number))
-            insist(listeners, worker, sent)
+            publish_with_retries(listeners, worker, sent)
 
     with ThreadPoolExecutor(WORKERS) as threads:
         working = [threads.submit(work, worker) for worker in range(WORKERS)]
@@ -147,7 +147,7 @@ def test_delayed_records_arrive_once_when_their_coordinator_dies(ottla_cluster: 
     ottla_cluster.wait_until(lambda: len(ottla_cluster.read(topic)) > REQUESTS // 3)
     with ottla_cluster.kill_leader(DELAYS_TOPIC, keeper):
         found = ottla_cluster.read(topic, REQUESTS + 1)
-    insist(listeners, 0, request(topic, "the end", delay_ms=DELAY_MS))
+    publish_with_retries(listeners, 0, request(topic, "the end", delay_ms=DELAY_MS))
     ottla_cluster.wait_until(lambda: ottla_cluster.read(topic)[-1].value == b"the end")
     assert len(ottla_cluster.read(topic)) == REQUESTS + 2
     for record in found[1:]:

@@ -38,7 +38,7 @@ def places(answer: pb.PublishResponse) -> list[tuple[int, int]]:
     return [(each.partition, each.offset) for each in answer.records]
 
 
-def insist(listeners: Sequence[Any], first: int, sent: pb.PublishRequest) -> pb.PublishResponse:
+def publish_with_retries(listeners: Sequence[Any], first: int, sent: pb.PublishRequest) -> pb.PublishResponse:
     """Send it to one node after the other as long as that may help, as gRPC's retry policy does."""
     for listener in itertools.islice(itertools.cycle(listeners), first, None):
         try:
@@ -88,11 +88,11 @@ def test_a_repeated_request_gets_its_original_offsets(ottla_cluster: Cluster, li
     assert places(first) == [(0, 1), (0, 2)]
     assert all(listener.Publish(sent) == first for listener in listeners)
     with ottla_cluster.kill_leader(topic):
-        assert insist(listeners, 0, sent) == first
-        listeners_left = insist(listeners, 1, request(topic, "after"))
+        assert publish_with_retries(listeners, 0, sent) == first
+        listeners_left = publish_with_retries(listeners, 1, request(topic, "after"))
         assert places(listeners_left) == [(0, 3)]
     sent.topic = other
-    assert places(insist(listeners, 2, sent)) == [(0, 0), (0, 1)]
+    assert places(publish_with_retries(listeners, 2, sent)) == [(0, 0), (0, 1)]
     assert len(ottla_cluster.read(topic, 4)) == 4
 
 
@@ -102,9 +102,9 @@ def test_a_repeat_waits_for_the_same_commit(ottla_cluster: Cluster, listeners: l
     leader = ottla_cluster.leader_of(topic)
     sent = request(topic, "one", name="again and again")
     with ottla_cluster.slow(leader, 200), ThreadPoolExecutor(9) as threads:
-        answers = list(threads.map(lambda listener: insist(listeners, listener, sent), range(9)))
+        answers = list(threads.map(lambda listener: publish_with_retries(listeners, listener, sent), range(9)))
     assert {tuple(places(answer)) for answer in answers} == {((0, 0),)}
-    assert places(insist(listeners, 0, request(topic, "two"))) == [(0, 1)]
+    assert places(publish_with_retries(listeners, 0, request(topic, "two"))) == [(0, 1)]
 
 
 @pytest.mark.extended
@@ -116,7 +116,7 @@ def test_a_thousand_requests_are_stored_once_when_nodes_die(ottla_cluster: Clust
     def work(worker: int) -> None:
         for number in range(REQUESTS // WORKERS):
             sent = request(topic, f"{number}", key=f"{worker}", name=str(uuid.uuid4()))
-            insist(listeners, worker + number, sent)
+            publish_with_retries(listeners, worker + number, sent)
             if next(done) == REQUESTS // 2:
                 half.set()
 
@@ -235,7 +235,7 @@ def test_a_request_that_times_out_is_retriable(ottla_cluster: Cluster, listeners
             "LEADER_NOT_AVAILABLE",
             True,
         )
-    assert places(insist(listeners, 0, sent)) == [(0, 0)]
+    assert places(publish_with_retries(listeners, 0, sent)) == [(0, 0)]
     assert len(ottla_cluster.read(topic, 1)) == 1
 
 
@@ -243,7 +243,7 @@ def test_a_request_that_times_out_is_retriable(ottla_cluster: Cluster, listeners
 def test_a_stopping_node_redirects_its_clients(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     sent = request(topic, "one", name="one")
-    insist(listeners, 0, sent)
+    publish_with_retries(listeners, 0, sent)
     with ottla_cluster.kill_leader(topic):
         leader = ottla_cluster.leader_of(topic)
         asked = next(node for node in ottla_cluster.nodes if node != leader and _serves(listeners[node - 1]))

@@ -71,13 +71,13 @@ DEAD_LETTERS = 10_000
 
 @pytest.mark.extended
 def test_dead_letters_return_once_although_their_redrive_is_killed(ottla_cluster: Cluster) -> None:
-    topic, group, mended = ottla_cluster.topic(partitions=3), ottla_cluster.group(), False
+    topic, group, fixed = ottla_cluster.topic(partitions=3), ottla_cluster.group(), False
     handled: Counter[bytes | None] = Counter()
     app = App(group, bootstrap=ottla_cluster.grpc)
 
     @app.listen(topic)
     async def handle(message: Message) -> None:
-        if not mended:
+        if not fixed:
             raise DeadLetter("wrong")
         handled[message.value] += 1
 
@@ -85,7 +85,7 @@ def test_dead_letters_return_once_although_their_redrive_is_killed(ottla_cluster
     command += ["--bootstrap", ottla_cluster.grpc]
 
     async def work() -> None:
-        nonlocal mended
+        nonlocal fixed
         records = [(f"key-{n % 500}", str(n)) for n in range(DEAD_LETTERS)]
         async with app, DeadLetters(group, bootstrap=ottla_cluster.grpc) as dead_letters:
             await asyncio.to_thread(ottla_cluster.send, topic, records)
@@ -94,7 +94,7 @@ def test_dead_letters_return_once_although_their_redrive_is_killed(ottla_cluster
                 return len(await dead_letters.find()) == DEAD_LETTERS
 
             await ottla_cluster.until(are_dead, timeout=LIMIT_S)
-            mended = True
+            fixed = True
             killed = await asyncio.create_subprocess_exec(*command)
             await ottla_cluster.until(lambda: len(handled) > 0, timeout=LIMIT_S)
             killed.kill()

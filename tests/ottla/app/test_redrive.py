@@ -34,7 +34,7 @@ class Bank:
         self.paid.append(value)
 
 
-class Desk:
+class Operator:
     """A person at the dead letters of a test's app."""
 
     def __init__(self, test: TestApp) -> None:
@@ -56,23 +56,23 @@ def test(bank: Bank) -> Iterator[TestApp]:
 
 
 def test_a_redrive_includes_later_dead_letters_of_the_same_key(bank: Bank, test: TestApp) -> None:
-    rpc_method = Desk(test)
-    found = rpc_method.run(rpc_method.dead_letters.find(key="ann"))
+    operator = Operator(test)
+    found = operator.run(operator.dead_letters.find(key="ann"))
     test.send("orders", [("ann", "four")])
     test.settle()
     bank.open = True
-    assert rpc_method.run(rpc_method.dead_letters.redrive(found)) == 2
+    assert operator.run(operator.dead_letters.redrive(found)) == 2
     test.settle()
     assert bank.paid == ["one", "two", "four"]
 
 
 def test_a_dead_letter_can_be_edited_and_redriven(bank: Bank, test: TestApp) -> None:
-    rpc_method = Desk(test)
-    one, two = rpc_method.run(rpc_method.dead_letters.find(key="ann"))
+    operator = Operator(test)
+    one, two = operator.run(operator.dead_letters.find(key="ann"))
     assert one.reason.message == "closed"
     assert "an earlier record of its key" in two.reason.message
-    rpc_method.run(rpc_method.dead_letters.edit(one.number, "ONE"))
-    _, dead_letter = rpc_method.run(rpc_method.dead_letters.dead_letter(one.number))
+    operator.run(operator.dead_letters.edit(one.number, "ONE"))
+    _, dead_letter = operator.run(operator.dead_letters.dead_letter(one.number))
     assert (dead_letter.value, dead_letter.key) == (b"ONE", b"ann")
     bank.open = True
     test.redrive(key="ann")
@@ -81,18 +81,18 @@ def test_a_dead_letter_can_be_edited_and_redriven(bank: Bank, test: TestApp) -> 
 
 
 def test_a_key_resumes_when_its_dead_letters_are_discarded(bank: Bank, test: TestApp) -> None:
-    rpc_method = Desk(test)
+    operator = Operator(test)
     bank.open = True
-    assert rpc_method.run(rpc_method.dead_letters.discard(rpc_method.run(rpc_method.dead_letters.find(key="ann")))) == 2
+    assert operator.run(operator.dead_letters.discard(operator.run(operator.dead_letters.find(key="ann")))) == 2
     test.send("orders", [("ann", "four"), ("bob", "five")])
     test.settle()
     assert bank.paid == ["four"], "bob's is still closed"
-    assert [each.key for each in rpc_method.run(rpc_method.dead_letters.find())] == [b"bob", b"bob"]
-    assert len(rpc_method.run(rpc_method.dead_letters.find(status=DeadLetterStatus.DISCARDED))) == 2
+    assert [each.key for each in operator.run(operator.dead_letters.find())] == [b"bob", b"bob"]
+    assert len(operator.run(operator.dead_letters.find(status=DeadLetterStatus.DISCARDED))) == 2
 
 
 def test_concurrent_redrives_deliver_a_dead_letter_once(bank: Bank, test: TestApp) -> None:
-    first, second = Desk(test), Desk(test)
+    first, second = Operator(test), Operator(test)
     found = first.run(first.dead_letters.find()), second.run(second.dead_letters.find())
     bank.open = True
     assert first.run(first.dead_letters.redrive(found[0])) == 3
@@ -102,9 +102,9 @@ def test_concurrent_redrives_deliver_a_dead_letter_once(bank: Bank, test: TestAp
 
 
 def test_a_missing_dead_letter_is_named(test: TestApp) -> None:
-    rpc_method = Desk(test)
+    operator = Operator(test)
     with pytest.raises(DeadLetterNotFoundError, match="has no dead letter 99"):
-        rpc_method.run(rpc_method.dead_letters.dead_letter(99))
+        operator.run(operator.dead_letters.dead_letter(99))
 
 
 def spring_dead_letter(value: bytes, partition: bytes = bytes(4)) -> NewRecord:
@@ -119,7 +119,7 @@ def test_a_dead_letter_of_another_group_is_redriven_to_the_handler_that_gave_it_
     app, calls = App("fixer"), list[tuple[str, bytes | None]]()
 
     @app.listen("orders-dlt")
-    async def mend(value: str, message: Message) -> None:
+    async def fix(value: str, message: Message) -> None:
         calls.append((value, message.header("kafka_dlt-original-topic")))
         if len(calls) == 1:
             raise DeadLetter("not yet")
@@ -175,9 +175,9 @@ def test_a_message_has_the_same_id_and_timestamp_in_each_attempt_and_redrive() -
         test.settle()
         test.redrive()
         test.settle()
-        desk = Desk(test)
-        (dead_letter,) = desk.run(desk.dead_letters.find())
-        desk.run(desk.dead_letters.edit(dead_letter.number, "ONE"))
+        operator = Operator(test)
+        (dead_letter,) = operator.run(operator.dead_letters.find())
+        operator.run(operator.dead_letters.edit(dead_letter.number, "ONE"))
         test.redrive()
         test.settle()
     assert [each.value for each in seen] == 4 * [b"one"] + 2 * [b"ONE"]

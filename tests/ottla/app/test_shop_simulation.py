@@ -65,7 +65,7 @@ class ShopHistory(Workers):
         await asyncio.sleep(self.rng.random() * 0.05)
         await process.alive()
         order_id = 1 + self.database.orders.index(order)
-        if order_id in self.wrong and (message.partition, message.offset) not in self.mended:
+        if order_id in self.wrong and (message.partition, message.offset) not in self.fixed:
             raise DeadLetter("it costs nothing")
         async with self.database.transaction(process) as transaction:
             if await transaction.first_time(message.id):

@@ -69,7 +69,7 @@ class History(Workers):
         await asyncio.sleep(self.rng.random() * 0.05)
         await process.alive()
         fate = self.fates[where]
-        if where not in self.mended:
+        if where not in self.fixed:
             self.deaths[where] += 1
             if self.deaths[where] <= fate.deadly:
                 process.kill()
@@ -121,7 +121,7 @@ class History(Workers):
             by_key: dict[bytes, int] = {}
             for record in self.harness.partition("orders", partition).records:
                 where = partition, record.offset
-                if record.key is not None and (waits or where not in self.mended):
+                if record.key is not None and (waits or where not in self.fixed):
                     assert firsts[where] > by_key.get(record.key, -1), f"record {where} overtook its key {record.key!r}"
                     by_key[record.key] = firsts[where]
 

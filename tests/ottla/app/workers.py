@@ -15,7 +15,7 @@ class Workers:
         self.harness = Harness(seed)
         self.rng: random.Random = self.harness.rng
         self.processes: list[tuple[Process, App]] = []
-        self.mended: set[tuple[int, int]] = set()
+        self.fixed: set[tuple[int, int]] = set()
         """Partitions and offsets of records that somebody has sent again."""
 
     def listen(self, app: App, process: Process) -> None:
@@ -63,7 +63,7 @@ class Workers:
         process = Process(self.harness)
         dead_letters = OpenDeadLetters(process, "billing")
         found = await dead_letters.find()
-        self.mended.update((each.origin.partition, each.origin.offset) for each in found)
+        self.fixed.update((each.origin.partition, each.origin.offset) for each in found)
         work = asyncio.get_running_loop().create_task(dead_letters.redrive(found))
         if killed:
             await asyncio.sleep(self.rng.random() * 0.2)

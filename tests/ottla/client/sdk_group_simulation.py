@@ -74,7 +74,7 @@ class SdkClient(Client):
             state.join(f"{self.name}-{self.life}-{self.joins}")
             self.id_told = state.member_id
         self.has = frozenset(AssignedPartition(topic_id(topic), number) for topic, number in state.owned)
-        if state.has_news:
+        if state.needs_heartbeat:
             self.next_beat_ms = now_ms
 
 

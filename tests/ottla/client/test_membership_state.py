@@ -55,13 +55,13 @@ def test_a_partition_is_reported_as_owned_until_it_is_released() -> None:
     member.answered(member.request(), _answer(2, t=[1]))
     assert member.to_release == _parts(0)
     assert list(member.request().owned) == [pb.AssignedTopic(topic="t", partitions=[0, 1])]
-    has_news = [member.has_news]
+    needs_heartbeat = [member.needs_heartbeat]
     member.released(_parts(0))
-    has_news.append(member.has_news)
+    needs_heartbeat.append(member.needs_heartbeat)
     assert list(member.request().owned) == [pb.AssignedTopic(topic="t", partitions=[1])]
     member.answered(member.request(), _answer(2, t=[1]))
-    has_news.append(member.has_news)
-    assert has_news == [False, True, False], "others wait for what was released"
+    needs_heartbeat.append(member.needs_heartbeat)
+    assert needs_heartbeat == [False, True, False], "others wait for what was released"
     assert not member.has_change
 
 
@@ -91,7 +91,7 @@ def test_unsubscribed_topics_are_released_at_once() -> None:
     member.answered(member.request(), _answer(1, t=[0], u=[0]))
     member.take_partitions()
     member.subscribe(["u"])
-    assert member.has_news
+    assert member.needs_heartbeat
     assert member.to_release == _parts(0)
     member.released(_parts(0))
     assert member.take_partitions() is None, "the last answer was to the old subscription"

@@ -50,7 +50,7 @@ def test_a_candidate_with_a_full_disk_does_not_hide_the_controller() -> None:
             image=SimpleNamespace(term=1, offset=1, partitions=list),
             driver=SimpleNamespace(status=lambda: SimpleNamespace(term=term)),
             quorum=SimpleNamespace(leader_id=lambda: leader),
-            told=SimpleNamespace(stale=False),
+            advertised_metadata=SimpleNamespace(stale=False),
         )
 
     brokers = [broker(1, 6, -1), broker(2, 5, 3), broker(3, 5, 3)]

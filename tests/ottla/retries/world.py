@@ -57,7 +57,7 @@ class Effect(NamedTuple):
     owner: int
 
 
-class Letter(NamedTuple):
+class DeadLetterCopy(NamedTuple):
     """In the topic of dead letters."""
 
     offset: int
@@ -180,7 +180,7 @@ class Owner:
                 world.append(record.key, mark)
             case SendToDeadLetters(offset, _, _, follows, unwanted):
                 assert follows or unwanted or record.is_wrong, f"record {offset} was given up, but nothing is wrong"
-                world.dead_letters.append(Letter(offset, record.key))
+                world.dead_letters.append(DeadLetterCopy(offset, record.key))
         self.engine.written(act, at)
 
     def _is_fenced(self) -> bool:
@@ -199,7 +199,7 @@ class Owner:
             if number >= act.read_to and dead_letter.key == act.key and number not in world.settled
         ]
         wanted = Redrive(found, (), len(world.dead_letters), opened=True)
-        world.mended.update(each.offset for each in found)
+        world.fixed.update(each.offset for each in found)
         mark = RetryLogRecord(RetryRecordType.REDRIVE, self.claim, how=str(self.generation))
         world.append(act.key, mark, wanted.value())
         if self._is_fenced():
@@ -264,7 +264,7 @@ class Person:
         key = world.dead_letters[world.rng.choice(waiting)].key
         chosen = [number for number in waiting if world.dead_letters[number].key == key]
         back = [RedrivenRecord(world.dead_letters[number].offset, number, number) for number in chosen]
-        world.mended.update(each.offset for each in back)
+        world.fixed.update(each.offset for each in back)
         yield
         counts = claim == world.claim
         world.append(key, RetryLogRecord(RetryRecordType.REDRIVE, claim), Redrive(back, (), read_to).value())
@@ -300,10 +300,10 @@ class World:
         self.source = [self._record(offset, deadly) for offset in range(records)]
         self.log: list[Entry] = []
         self.log_start = 0
-        self.dead_letters: list[Letter] = []
+        self.dead_letters: list[DeadLetterCopy] = []
         self.settled: set[int] = set()
         """Letters about which somebody has decided."""
-        self.mended: set[int] = set()
+        self.fixed: set[int] = set()
         """Offsets of records that somebody has sent again."""
         self.came_back: set[int] = set()
         """Letters that were handled again, or given up again."""
@@ -321,24 +321,24 @@ class World:
     def _record(self, offset: int, deadly: bool) -> Record:
         kind = self.rng.random()
         failures = self.rng.randint(1, 12) if kind < 0.25 else 0
-        # Some always do, until they are dead letters that somebody mends.
+        # Some always do, until they are dead letters that somebody fixes.
         ends = self.rng.choice((1, 5, 10**9)) if deadly and 0.5 < kind < 0.53 else 0
         return Record(offset, self.rng.choice(KEYS), failures, kind > 0.97, ends)
 
     def fails(self, offset: int) -> bool:
-        """A call of the handler; whoever sends a record again has mended what was wrong."""
+        """A call of the handler; whoever sends a record again has fixed what was wrong."""
         record = self.source[offset]
         if any(begin_ms <= self.now_ms < end_ms for begin_ms, end_ms in self.outages):
             return True
         self.calls[offset] += 1
-        if offset in self.mended:
+        if offset in self.fixed:
             return False
         return record.non_retryable or self.calls[offset] <= record.failures
 
     def kills(self, offset: int) -> bool:
         """Whether the call ends its process."""
         self.deaths[offset] += 1
-        return offset not in self.mended and self.deaths[offset] <= self.source[offset].deadly
+        return offset not in self.fixed and self.deaths[offset] <= self.source[offset].deadly
 
     def dies(self, owner: Owner) -> None:
         """The process of a handler."""

@@ -66,7 +66,7 @@ async def publish_once(broker: Broker, sent: pb.PublishRequest) -> pb.PublishRes
     return await listener.one(ANYBODY, sent, CALL_S)
 
 
-async def insist(cluster: SimCluster, name: str, sent: pb.PublishRequest) -> pb.PublishResponse:
+async def publish_with_retries(cluster: SimCluster, name: str, sent: pb.PublishRequest) -> pb.PublishResponse:
     """At one node after the other, until it is acknowledged."""
     rng = cluster.stream(f"{name} {sent.request_id}")
     while True:
@@ -98,7 +98,7 @@ async def keep_sending(cluster: SimCluster, name: str, promises: list[Promise], 
                 due_ms = max(due_ms, cluster.wall_ms() + delay_ms)
             when = {"delay_ms": delay_ms} if relative else {"deliver_at": at(due_ms)}
             sent = request(value, str(uuid.UUID(int=rng.getrandbits(128))), **when)
-            await insist(cluster, name, sent)
+            await publish_with_retries(cluster, name, sent)
             waits = not relative and cluster.wall_ms() < due_ms
             promises.append(Promise(value, due_ms, (name, due_ms) if waits else None))
         await asyncio.sleep(rng.uniform(0, 0.2))

@@ -26,9 +26,9 @@ from tests.simulation.messages.delays import (
     check,
     committed,
     create_delays_topic,
-    insist,
     keep_sending,
     publish_once,
+    publish_with_retries,
     request,
     until_all_came,
 )
@@ -193,7 +193,7 @@ def test_a_crash_at_any_step_neither_loses_nor_duplicates(
                 for name in "abc":
                     value = f"{name}/0"
                     sent = request(value, f"{seed} {name}", deliver_at=at(due_ms))
-                    tasks.create_task(insist(cluster, name, sent))
+                    tasks.create_task(publish_with_retries(cluster, name, sent))
                     promises.append(Promise(value, due_ms))
                 await death.reached.wait()
                 await (cluster.node(death.victim).cut_power() if power_loss else cluster.node(death.victim).kill())
@@ -232,7 +232,7 @@ async def kept_for(cluster: SimCluster, due_ms: int) -> list[Promise]:
     promises = []
     for name in "abcdef":
         sent = request(f"{name}/0", f"growth {name}", deliver_at=at(due_ms))
-        await insist(cluster, name, sent)
+        await publish_with_retries(cluster, name, sent)
         promises.append(Promise(f"{name}/0", due_ms))
     return promises
 

@@ -110,7 +110,7 @@ class KafkaClusterInfo:
         self, _client: Client, request: DescribeTopicPartitionsRequest
     ) -> DescribeTopicPartitionsResponse:
         """Answer DescribeTopicPartitions (KIP-966): page by page, sorted by topic name."""
-        image = self._admin.told.image
+        image = self._admin.advertised_metadata.image
         asked = set(await map_in_pieces(request.topics, lambda each: each.name))
         names = await sort_in_pieces(asked or image.topics_by_name)
         cursor = request.cursor

@@ -85,9 +85,9 @@ class KafkaFetch:
         if session is not None:
             session_id = session.session_id
             incremental = request.session_epoch > INITIAL_EPOCH
-            told = await map_in_pieces(results, lambda each: _is_news(session, *each))
+            included = await map_in_pieces(results, lambda each: _must_send(session, *each))
             if incremental:
-                results = list(compress(results, told))
+                results = list(compress(results, included))
         yield_budget = YieldBudget()
         found = sum(len(each.records) for _, each in results)
         await yield_budget.pause()
@@ -108,8 +108,8 @@ class KafkaFetch:
             )
 
         pieces = encoded() if len(results) <= AT_ONCE else await run_in_cpu_thread(encoded)
-        told_all = session is None and len(read) == len(partitions)
-        if asked is not None and client.connection is not None and (told_all or not results):
+        answered_all = session is None and len(read) == len(partitions)
+        if asked is not None and client.connection is not None and (answered_all or not results):
             client.connection.quiet = self.quiet.remember(client.caller, asked, request, session, read, pieces)
         if len(results) > AT_ONCE:
             lists: list[list[Any]] = [list(partitions), list(results), list(read)]
@@ -176,9 +176,9 @@ class KafkaFetch:
         return await collect_in_pieces((key, results[key]) for key, _ in partitions), read
 
 
-def _is_news(session: FetchSession, key: PartitionKey, found: PartitionFetched) -> bool:
+def _must_send(session: FetchSession, key: PartitionKey, found: PartitionFetched) -> bool:
     now = SentPartition(found.high_watermark, found.log_start_offset, found.error_code)
-    return session.news(key, now, len(found.records)) or found.preferred_read_replica >= 0
+    return session.must_send(key, now, len(found.records)) or found.preferred_read_replica >= 0
 
 
 def _wanted(topics: Iterable[FetchTopic]) -> Iterable[tuple[PartitionKey, WantedPartition]]:

@@ -55,7 +55,7 @@ class KafkaMetadata:
         self._admin = admin
         self._quorum = quorum
         self._leader_liveness = leader_liveness
-        self._told = TopicMetadataCache()
+        self._topic_cache = TopicMetadataCache()
         self._not_created: list[str] = []
 
     async def answer(self, client: Client, request: MetadataRequest) -> MetadataResponse:
@@ -68,7 +68,7 @@ class KafkaMetadata:
             await self._admin.look_for(each.name for each in wanted or () if each.name)
         # Use the image from before the creation: a new topic is included in the next response, as with Kafka. Its
         # leaders may need a moment to learn that they lead, and a producer with acks=0 would lose records until then.
-        image = self._admin.told.image
+        image = self._admin.advertised_metadata.image
         if wanted is not None and request.allow_auto_topic_creation:
             await self._create_missing(client.caller, image, wanted)
         everything = wanted is None or (client.api_version == 0 and not wanted)
@@ -78,7 +78,7 @@ class KafkaMetadata:
             else await map_in_pieces(wanted or (), partial(_topic_or_error, image))
         )
         topics = await collect_in_pieces(
-            self._told.topic(
+            self._topic_cache.topic(
                 image, each, client.api_version, with_operations=request.include_topic_authorized_operations
             )
             if isinstance(each, TopicImage)
@@ -102,7 +102,7 @@ class KafkaMetadata:
     def _leaders(self, image: MetadataImage, request: MetadataRequest) -> Iterable[int]:
         """Return the leaders that the response would contain."""
         if request.topics is None:
-            return self._told.leaders(image)
+            return self._topic_cache.leaders(image)
         found = (image.topic(each.topic_id or each.name or "") for each in request.topics)
         return (partition.leader for topic in found if topic is not None for partition in topic.partitions.values())
 

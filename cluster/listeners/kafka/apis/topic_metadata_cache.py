@@ -42,9 +42,9 @@ class TopicMetadataCache:
         if kept is not None and kept[0] is topic:
             return kept[1]
         whole = _topic(image, topic, with_operations=with_operations)
-        told = encoded(whole, version, version >= MetadataResponse.FLEXIBLE)
-        self._kept[form] = topic, told
-        return told
+        entry = encoded(whole, version, version >= MetadataResponse.FLEXIBLE)
+        self._kept[form] = topic, entry
+        return entry
 
     def leaders(self, image: MetadataImage) -> frozenset[int]:
         """Return the nodes that lead any partition."""
@@ -57,15 +57,15 @@ class TopicMetadataCache:
 
 
 def _topic(image: MetadataImage, topic: TopicImage, *, with_operations: bool) -> MetadataResponseTopic:
-    told = MetadataResponseTopic(
+    entry = MetadataResponseTopic(
         name=topic.name,
         topic_id=topic.topic_id,
         is_internal=topic.name.startswith("__"),
         partitions=tuple(_partition(image, number, topic.partitions[number]) for number in sorted(topic.partitions)),
     )
     if with_operations:
-        told.topic_authorized_operations = TOPIC_OPERATIONS
-    return told
+        entry.topic_authorized_operations = TOPIC_OPERATIONS
+    return entry
 
 
 def _partition(image: MetadataImage, number: int, found: PartitionRegistration) -> MetadataResponsePartition:

@@ -39,7 +39,7 @@ def test_a_partition_is_released_before_the_release_is_reported() -> None:
     change = member.answered(member.request(), answer(2, 1))
     assert not change.begin
     assert change.end == {MemberPartition(TOPIC, 0)}
-    assert not member.has_news, "it still reads it"
+    assert not member.needs_heartbeat, "it still reads it"
     assert not any(member.answered(member.request(), answer(2, 1)))
     member.ended(change.end)
-    assert member.has_news
+    assert member.needs_heartbeat

@@ -13,7 +13,7 @@ class Leaver:
     """A consumer that needs a moment to leave its group."""
 
     def __init__(self) -> None:
-        self.news = asyncio.Event()
+        self.changed = asyncio.Event()
         self.is_leaving = self.has_ended = False
         self.commits = self
 
@@ -21,12 +21,12 @@ class Leaver:
         assert not self.is_leaving, "it leaves already"
         assert max_wait_s == 0
         self.is_leaving = True
-        self.news.set()
+        self.changed.set()
         asyncio.get_running_loop().call_later(0.01, self._end)
 
     def _end(self) -> None:
         self.has_ended = True
-        self.news.set()
+        self.changed.set()
 
     def take_outcomes(self) -> tuple[list[str], list[str]]:
         return [], []

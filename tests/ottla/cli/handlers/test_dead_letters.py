@@ -1,4 +1,4 @@
-"""`ottla dead-letters`: what was given up is found, mended, sent again or discarded."""
+"""`ottla dead-letters`: what was given up is found, fixed, sent again or discarded."""
 
 import asyncio
 import json
