@@ -13,10 +13,10 @@ from ottla.cluster.coordination.errors import NotCoordinatorError
 from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
-from ottla.cluster.groups.attending_members import AttendingMembers
 from ottla.cluster.groups.consumer.host import host_of
 from ottla.cluster.groups.consumer.hosted import to_wake
 from ottla.cluster.groups.coordinator import Coordinator
+from ottla.cluster.groups.member_watches import MemberWatches
 from ottla.cluster.groups.records import GroupRecord, OffsetCommitKey
 from ottla.cluster.groups.requests import HostGone, PositionsExpire, TopicsGone
 from ottla.cluster.groups.settings_source import GroupSettingsSource
@@ -66,7 +66,7 @@ class Coordinators:
         self._hosts: Mapping[int, int] = {}
         self._to_tell: dict[str, Coordinator] = {}
         self._telling_s = 0.0
-        self._attending = AttendingMembers()
+        self._watches = MemberWatches()
         self._runtime.on_kept.add(self._kept)
         self.on_heartbeats_needed: Callbacks[Mapping[int, Sequence[str]]] = Callbacks()
         """Runs with the hosted members that should send a heartbeat, by node."""
@@ -135,22 +135,22 @@ class Coordinators:
             if group is not None:
                 for host, member_id in to_wake(group.committed):
                     members_by_node.setdefault(host.node_id, []).append(member_id)
-                self._attending.group_changed(coordinator, group_id)
+                self._watches.group_changed(coordinator, group_id)
         self._telling_s = 0.0 if IS_SIMULATED.get() else real_time.perf_counter() - began_s
         if members_by_node:
             self.on_heartbeats_needed.run(members_by_node)
 
     @contextmanager
-    def attending(self, group_id: str, member_id: str) -> Iterator[asyncio.Event]:
+    def watching(self, group_id: str, member_id: str) -> Iterator[asyncio.Event]:
         """Provide an event that is set when the member should send a heartbeat. Raises NotCoordinatorError."""
         coordinator = self._runtime.shard(group_id).machine
-        with self._attending.attending(coordinator, group_id, member_id) as called:
+        with self._watches.watching(coordinator, group_id, member_id) as called:
             yield called
 
     def heard(self, group_id: str, member_id: str) -> None:
         """Note that the heartbeat of a KIP-848 member was answered."""
         with suppress(NotCoordinatorError):
-            self._attending.heard(self._runtime.shard(group_id).machine, group_id, member_id)
+            self._watches.heard(self._runtime.shard(group_id).machine, group_id, member_id)
 
     def hosted(self) -> Sequence[Iterator[HostedMember]]:
         """Return the hosted members of each shard."""

@@ -50,7 +50,7 @@ REQUIRED: Mapping[str, tuple[Right, ...]] = {
     "JoinGroup": (_MEMBER,),
     "SyncGroup": (_MEMBER,),
     "Heartbeat": (_MEMBER,),
-    "Attend": (_MEMBER,),
+    "WatchMember": (_MEMBER,),
     "LeaveGroup": (_MEMBER,),
     "ConsumerGroupHeartbeat": (_MEMBER, _SEE),
     "OffsetCommit": (_MEMBER, _READ),

@@ -129,14 +129,14 @@ class GroupService:
         with suppress(NotCoordinatorError):
             self._coordinators.shard(who.group_id).tell(MemberAbsent(who))
 
-    async def attend(
+    async def watch_member(
         self, caller: Caller, group_id: str, member_id: str, call: Callable[[], Awaitable[object]]
     ) -> NoReturn:
         """Await `call` each time the member should send a heartbeat, until this node no longer coordinates the group.
         Raises InvalidGroupIdError, NotCoordinatorError.
         """
         shard = self._shard(caller, group_id)
-        with self._coordinators.attending(group_id, member_id) as needs_heartbeat:
+        with self._coordinators.watching(group_id, member_id) as needs_heartbeat:
 
             async def call_member() -> None:
                 while True:

@@ -146,7 +146,7 @@ class Consumer:
         self._background.spawn(self._reader.run_subscriptions())
         if self._group is not None:
             self._background.spawn(self._group.membership.run_heartbeats())
-            self._background.spawn(self._group.membership.attend())
+            self._background.spawn(self._group.membership.watch_member())
             self._background.spawn(self._group.watch())
         try:
             await self._connect()

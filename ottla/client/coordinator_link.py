@@ -39,7 +39,7 @@ class _MemberWatch(NamedTuple):
     """The open call of a member, and the address of the coordinator that serves it."""
 
     address: str
-    call: "grpc.aio.UnaryStreamCall[pb.AttendRequest, pb.AttendResponse]"
+    call: "grpc.aio.UnaryStreamCall[pb.WatchMemberRequest, pb.WatchMemberResponse]"
 
 
 class CoordinatorLink:
@@ -50,7 +50,7 @@ class CoordinatorLink:
         self._group_id = group_id
         self._rng = rng
         self._address: str | None = None
-        self._attending: _MemberWatch | None = None
+        self._watch: _MemberWatch | None = None
         self.last_error: Exception | None = None
 
     @property
@@ -108,9 +108,9 @@ class CoordinatorLink:
             if refused.code in MOVED:
                 self._forget(address)
             raise refused
-        if self._attending is not None and self._attending.address != address:
+        if self._watch is not None and self._watch.address != address:
             # The call to the previous coordinator may still be open, for example when its node is frozen.
-            self.end_attend_call()
+            self.end_watch_call()
         return reply
 
     async def _watched(self, address: str, call: Awaitable[Reply]) -> Reply:
@@ -136,7 +136,7 @@ class CoordinatorLink:
                 self._forget(address)
                 raise NoBrokerError(f"the coordinator of group {self._group_id} has moved to {found}")
 
-    async def attend(self, member_id: str, called: Callable[[], None]) -> None:
+    async def watch_member(self, member_id: str, called: Callable[[], None]) -> None:
         """Keep a call open to the coordinator that answered last, until the call ends.
 
         called: runs when the coordinator requests a heartbeat.
@@ -145,8 +145,8 @@ class CoordinatorLink:
         if address is None:
             return
         stub: groups_pb2_grpc.GroupServiceAsyncStub = groups_pb2_grpc.GroupServiceStub(self._view.channel(address))
-        call = stub.Attend(pb.AttendRequest(group_id=self._group_id, member_id=member_id))
-        self._attending = _MemberWatch(address, call)
+        call = stub.WatchMember(pb.WatchMemberRequest(group_id=self._group_id, member_id=member_id))
+        self._watch = _MemberWatch(address, call)
         try:
             async for answer in call:
                 if answer.HasField("error"):
@@ -158,13 +158,13 @@ class CoordinatorLink:
             if cancelled_by_us():
                 raise
         finally:
-            self._attending = None
+            self._watch = None
             call.cancel()
 
-    def end_attend_call(self) -> None:
-        """Cancel the call that `attend` keeps open, if there is one."""
-        if self._attending is not None:
-            self._attending.call.cancel()
+    def end_watch_call(self) -> None:
+        """Cancel the call that `watch_member` keeps open, if there is one."""
+        if self._watch is not None:
+            self._watch.call.cancel()
 
     async def find(self) -> str:
         """Return the coordinator's address. Raises BrokerError, NoBrokerError."""

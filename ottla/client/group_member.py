@@ -134,7 +134,7 @@ class GroupMembership:
         self.state.fenced(request)
         self.last_request = None
         # The open call belongs to the old membership. The next membership has a new member id.
-        self._link.end_attend_call()
+        self._link.end_watch_call()
         self._wake()
 
     async def learns_epoch_after(self, member_id: str, epoch: int, max_wait_s: float) -> bool:
@@ -149,7 +149,7 @@ class GroupMembership:
             return False
         return state.member_id == member_id
 
-    async def attend(self) -> None:
+    async def watch_member(self) -> None:
         """Keep a call open to the coordinator while this is a member, until cancelled.
 
         The coordinator uses it to request a heartbeat when it has a change for the member, and to detect the end of
@@ -158,7 +158,7 @@ class GroupMembership:
         while True:
             await self._is_confirmed.wait()
             if self.state.member_id:
-                await self._link.attend(self.state.member_id, self._beat_now.set)
+                await self._link.watch_member(self.state.member_id, self._beat_now.set)
             self._is_confirmed.clear()
             self._beat_now.set()
 
@@ -178,4 +178,4 @@ class GroupMembership:
         except (ClientError, TimeoutError) as error:
             # The coordinator detects it by the closed call or the session timeout instead.
             self.last_error = error
-        self._link.end_attend_call()
+        self._link.end_watch_call()

@@ -230,7 +230,7 @@ class ConsumerGroupHeartbeatResponse(_message.Message):
 Global___ConsumerGroupHeartbeatResponse: _TypeAlias = ConsumerGroupHeartbeatResponse  # noqa: Y015
 
 @_typing.final
-class AttendRequest(_message.Message):
+class WatchMemberRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     GROUP_ID_FIELD_NUMBER: _builtins.int
@@ -249,10 +249,10 @@ class AttendRequest(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___AttendRequest: _TypeAlias = AttendRequest  # noqa: Y015
+Global___WatchMemberRequest: _TypeAlias = WatchMemberRequest  # noqa: Y015
 
 @_typing.final
-class AttendResponse(_message.Message):
+class WatchMemberResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     ERROR_FIELD_NUMBER: _builtins.int
@@ -271,7 +271,7 @@ class AttendResponse(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___AttendResponse: _TypeAlias = AttendResponse  # noqa: Y015
+Global___WatchMemberResponse: _TypeAlias = WatchMemberResponse  # noqa: Y015
 
 @_typing.final
 class LeavingMember(_message.Message):

@@ -48,10 +48,10 @@ class GroupServiceStub:
                 request_serializer=ottla_dot_v1_dot_groups__pb2.ConsumerGroupHeartbeatRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_groups__pb2.ConsumerGroupHeartbeatResponse.FromString,
                 _registered_method=True)
-        self.Attend = channel.unary_stream(
-                '/ottla.v1.GroupService/Attend',
-                request_serializer=ottla_dot_v1_dot_groups__pb2.AttendRequest.SerializeToString,
-                response_deserializer=ottla_dot_v1_dot_groups__pb2.AttendResponse.FromString,
+        self.WatchMember = channel.unary_stream(
+                '/ottla.v1.GroupService/WatchMember',
+                request_serializer=ottla_dot_v1_dot_groups__pb2.WatchMemberRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_groups__pb2.WatchMemberResponse.FromString,
                 _registered_method=True)
         self.LeaveGroup = channel.unary_unary(
                 '/ottla.v1.GroupService/LeaveGroup',
@@ -112,7 +112,7 @@ class GroupServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def Attend(self, request, context):
+    def WatchMember(self, request, context):
         """A member keeps this call open while it is in the group. Each response asks it to send a heartbeat at once, because
         its assignment has changed. A member without this call learns of changes with its next regular heartbeat. When the
         call breaks because the process has died, the coordinator removes the member as soon as its next heartbeat is
@@ -181,10 +181,10 @@ def add_GroupServiceServicer_to_server(servicer, server):
                     request_deserializer=ottla_dot_v1_dot_groups__pb2.ConsumerGroupHeartbeatRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_groups__pb2.ConsumerGroupHeartbeatResponse.SerializeToString,
             ),
-            'Attend': grpc.unary_stream_rpc_method_handler(
-                    servicer.Attend,
-                    request_deserializer=ottla_dot_v1_dot_groups__pb2.AttendRequest.FromString,
-                    response_serializer=ottla_dot_v1_dot_groups__pb2.AttendResponse.SerializeToString,
+            'WatchMember': grpc.unary_stream_rpc_method_handler(
+                    servicer.WatchMember,
+                    request_deserializer=ottla_dot_v1_dot_groups__pb2.WatchMemberRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_groups__pb2.WatchMemberResponse.SerializeToString,
             ),
             'LeaveGroup': grpc.unary_unary_rpc_method_handler(
                     servicer.LeaveGroup,
@@ -291,7 +291,7 @@ class GroupService:
             _registered_method=True)
 
     @staticmethod
-    def Attend(request,
+    def WatchMember(request,
             target,
             options=(),
             channel_credentials=None,
@@ -304,9 +304,9 @@ class GroupService:
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/ottla.v1.GroupService/Attend',
-            ottla_dot_v1_dot_groups__pb2.AttendRequest.SerializeToString,
-            ottla_dot_v1_dot_groups__pb2.AttendResponse.FromString,
+            '/ottla.v1.GroupService/WatchMember',
+            ottla_dot_v1_dot_groups__pb2.WatchMemberRequest.SerializeToString,
+            ottla_dot_v1_dot_groups__pb2.WatchMemberResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -43,7 +43,7 @@ class GroupServiceStub:
     """Join a group, stay in it, release partitions, or leave. Each request contains the member's full state, and each
     response its full assignment.
     """
-    Attend: _grpc.UnaryStreamMultiCallable[_groups_pb2.AttendRequest, _groups_pb2.AttendResponse]
+    WatchMember: _grpc.UnaryStreamMultiCallable[_groups_pb2.WatchMemberRequest, _groups_pb2.WatchMemberResponse]
     """A member keeps this call open while it is in the group. Each response asks it to send a heartbeat at once, because
     its assignment has changed. A member without this call learns of changes with its next regular heartbeat. When the
     call breaks because the process has died, the coordinator removes the member as soon as its next heartbeat is
@@ -76,7 +76,7 @@ class GroupServiceAsyncStub(GroupServiceStub):
     """Join a group, stay in it, release partitions, or leave. Each request contains the member's full state, and each
     response its full assignment.
     """
-    Attend: _aio.UnaryStreamMultiCallable[_groups_pb2.AttendRequest, _groups_pb2.AttendResponse]  # type: ignore[assignment]
+    WatchMember: _aio.UnaryStreamMultiCallable[_groups_pb2.WatchMemberRequest, _groups_pb2.WatchMemberResponse]  # type: ignore[assignment]
     """A member keeps this call open while it is in the group. Each response asks it to send a heartbeat at once, because
     its assignment has changed. A member without this call learns of changes with its next regular heartbeat. When the
     call breaks because the process has died, the coordinator removes the member as soon as its next heartbeat is
@@ -120,11 +120,11 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         """
 
     @_abc_1.abstractmethod
-    def Attend(
+    def WatchMember(
         self,
-        request: _groups_pb2.AttendRequest,
+        request: _groups_pb2.WatchMemberRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_abc.Iterator[_groups_pb2.AttendResponse], _abc.AsyncIterator[_groups_pb2.AttendResponse]]:
+    ) -> _typing.Union[_abc.Iterator[_groups_pb2.WatchMemberResponse], _abc.AsyncIterator[_groups_pb2.WatchMemberResponse]]:
         """A member keeps this call open while it is in the group. Each response asks it to send a heartbeat at once, because
         its assignment has changed. A member without this call learns of changes with its next regular heartbeat. When the
         call breaks because the process has died, the coordinator removes the member as soon as its next heartbeat is

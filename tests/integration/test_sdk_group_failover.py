@@ -167,9 +167,9 @@ def test_a_member_that_dies_after_a_failover_is_replaced_long_before_its_session
                     await victim.poll(0.1)
                 assert victim._group is not None
                 link = victim._group.membership._link
-                before = link._attending
+                before = link._watch
                 await asyncio.to_thread(cluster.kill, await admin.coordinator(group))
-                await until(lambda: link._attending not in (None, before), "it has found the next")
+                await until(lambda: link._watch not in (None, before), "it has found the next")
                 # The coordinator answers this call after it has received the open one, which came first.
                 await victim.committed([(topic, 0)])
                 # As when its process is killed: no farewell, and all connections are closed.

@@ -123,7 +123,7 @@ class ConsumerMembers:
 
     def _interval_ms(self, group: ConsumerGroup, member: ConsumerMember) -> int:
         interval_ms = group.times_of(member).heartbeat_interval_ms
-        # A member with its own times is notified when the partitions are free (AttendingMembers).
+        # A member with its own times is notified when the partitions are free (MemberWatches).
         waits = member.state is MemberState.UNRELEASED_PARTITIONS and member.own_times is None
         return min(interval_ms, WAITING_INTERVAL_MS) if waits else interval_ms
 

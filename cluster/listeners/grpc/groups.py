@@ -90,17 +90,17 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             return pb.ConsumerGroupHeartbeatResponse(error=to_proto(error))
         return heartbeat_response(answer, self._metadata.image)
 
-    async def Attend(self, request: pb.AttendRequest, context: Context) -> None:  # type: ignore[override]
+    async def WatchMember(self, request: pb.WatchMemberRequest, context: Context) -> None:  # type: ignore[override]
         """Ask the member for a heartbeat whenever its assignment changes, and detect its disconnection."""
 
         async def call() -> None:
-            await context.write(pb.AttendResponse())
+            await context.write(pb.WatchMemberResponse())
 
         group_id, member_id = request.group_id, request.member_id
         try:
-            await self._groups.attend(self._caller(context), group_id, member_id, call)
+            await self._groups.watch_member(self._caller(context), group_id, member_id, call)
         except OttlaError as error:
-            await context.write(pb.AttendResponse(error=to_proto(error)))
+            await context.write(pb.WatchMemberResponse(error=to_proto(error)))
         except asyncio.CancelledError:
             self._groups.absent(Disconnection(group_id, member_id, None))
             raise

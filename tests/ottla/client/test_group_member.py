@@ -40,7 +40,7 @@ class Coordinator:
         self.asked: list[int] = []
         self.heartbeats: list[int] = []
         self.fences = False
-        self.attended = True
+        self.is_watching = True
         self.committed: list[tuple[int, int]] = []
         self.arrived = asyncio.Event()
         self.positions: dict[TopicPartition, Any] = {}
@@ -68,9 +68,9 @@ class Coordinator:
             member_epoch=self.epoch, heartbeat_interval_ms=60_000, assignment=[orders]
         )
 
-    def end_attend_call(self) -> None:
+    def end_watch_call(self) -> None:
         """In place of the open call's end."""
-        self.attended = False
+        self.is_watching = False
 
     def assign(self, partitions: Sequence[TopicPartition], _start: str) -> None:
         self.positions = {each: SimpleNamespace(next_offset=20) for each in partitions}
@@ -182,7 +182,7 @@ def test_the_call_of_a_member_that_was_fenced_ends() -> None:
 
         async def work() -> None:
             await coordinator.reading()
-            assert coordinator.attended
+            assert coordinator.is_watching
             coordinator.fences = True
             coordinator.arrived.clear()
             coordinator.member.beat_now()
@@ -190,6 +190,6 @@ def test_the_call_of_a_member_that_was_fenced_ends() -> None:
             assert not coordinator.member.state.member_id
 
         await _running(coordinator, work())
-        assert not coordinator.attended
+        assert not coordinator.is_watching
 
     asyncio.run(run())

@@ -5,24 +5,24 @@ from collections.abc import Coroutine
 from contextlib import ExitStack
 from typing import Any
 
-from ottla.cluster.groups.attending_members import CALM_MAX_WAIT_S, AttendingMembers
+from ottla.cluster.groups.member_watches import CALM_MAX_WAIT_S, MemberWatches
 from tests.cluster.groups.consumer.harness import G, Harness, all_of, parts
 
 
 class Calls:
-    """A group whose members `attend`, and the time of an event loop that passes at once."""
+    """A group whose members call `watch_member`, and the time of an event loop that passes at once."""
 
     def __init__(self) -> None:
         self.harness = Harness({"t": 2})
-        self.members = AttendingMembers()
+        self.members = MemberWatches()
         self.events: dict[str, asyncio.Event] = {}
         self._open = ExitStack()
 
-    def attend(self, member_id: str) -> None:
+    def watch_member(self, member_id: str) -> None:
         """Open a member's call."""
         coordinator = self.harness.coordinator
-        attending = self.members.attending(coordinator, G, member_id)
-        self.events[member_id] = self._open.enter_context(attending)
+        watching = self.members.watching(coordinator, G, member_id)
+        self.events[member_id] = self._open.enter_context(watching)
 
     def changed(self) -> None:
         """Something was kept."""
@@ -54,8 +54,8 @@ def test_members_are_notified_of_revocations_and_free_partitions() -> None:
         harness = calls.harness
         harness.join("m1")
         harness.join("m2")
-        calls.attend("m1")
-        calls.attend("m2")
+        calls.watch_member("m1")
+        calls.watch_member("m2")
         assert await calls.called() == {"m1"}, "m2 cannot do anything yet"
         answer = harness.beat("m1", 1, all_of(t=2))
         calls.members.heard(harness.coordinator, G, "m1")
@@ -71,7 +71,7 @@ def test_a_member_is_notified_once_until_its_next_heartbeat() -> None:
         calls = Calls()
         calls.harness.join("m1")
         calls.harness.join("m2")
-        calls.attend("m1")
+        calls.watch_member("m1")
         assert await calls.called() == {"m1"}
         calls.changed()
         await asyncio.sleep(0)
@@ -90,7 +90,7 @@ def test_members_that_start_together_are_waited_for() -> None:
     async def work() -> None:
         calls = Calls()
         calls.harness.join("m0")
-        calls.attend("m0")
+        calls.watch_member("m0")
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         number = 0
@@ -109,7 +109,7 @@ def test_notifications_of_departed_members_are_dropped() -> None:
     async def work() -> None:
         calls = Calls()
         calls.harness.join("m1")
-        with calls.members.attending(calls.harness.coordinator, G, "m1"):
+        with calls.members.watching(calls.harness.coordinator, G, "m1"):
             assert calls.members._groups
         assert not calls.members._groups
 

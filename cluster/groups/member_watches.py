@@ -1,4 +1,4 @@
-"""Members that keep an `Attend` call open, over which the coordinator requests heartbeats.
+"""Members that keep a `WatchMember` call open, over which the coordinator requests heartbeats.
 
 Without it, a member would learn only with its next heartbeat, seconds later, that it must release partitions, or that
 partitions for which it waits are free.
@@ -19,8 +19,8 @@ CALM_MAX_WAIT_S = 1.0
 """The maximum delay, for groups that change constantly."""
 
 
-class _AttendingMember:
-    """An attending member. called: whether a requested heartbeat has not arrived yet."""
+class _WatchedMember:
+    """A watched member. called: whether a requested heartbeat has not arrived yet."""
 
     def __init__(self) -> None:
         self.needs_heartbeat = asyncio.Event()
@@ -31,31 +31,31 @@ class _AttendingMember:
         self.needs_heartbeat.set()
 
 
-class _AttendingGroup:
-    """The attending members of a group.
+class _WatchedGroup:
+    """The watched members of a group.
 
     called_epoch: the group epoch when heartbeats were last requested. looking_since_s: when a pending check was
     scheduled, or None.
     """
 
     def __init__(self) -> None:
-        self.members: dict[str, _AttendingMember] = {}
+        self.members: dict[str, _WatchedMember] = {}
         self.called_epoch = -1
         self.seen_epoch = -1
         self.looking_since_s: float | None = None
 
 
-class AttendingMembers:
+class MemberWatches:
     """Requests a heartbeat from each member whose heartbeat would change something."""
 
     def __init__(self) -> None:
-        self._groups: dict[str, _AttendingGroup] = {}
+        self._groups: dict[str, _WatchedGroup] = {}
 
     @contextmanager
-    def attending(self, coordinator: Coordinator, group_id: str, member_id: str) -> Iterator[asyncio.Event]:
+    def watching(self, coordinator: Coordinator, group_id: str, member_id: str) -> Iterator[asyncio.Event]:
         """Provide an event that is set when the member should send a heartbeat."""
-        group = self._groups.setdefault(group_id, _AttendingGroup())
-        member = group.members[member_id] = _AttendingMember()
+        group = self._groups.setdefault(group_id, _WatchedGroup())
+        member = group.members[member_id] = _WatchedMember()
         # Something may have changed since the member's last heartbeat.
         self.group_changed(coordinator, group_id)
         try:
@@ -82,7 +82,7 @@ class AttendingMembers:
             group.looking_since_s = loop.time()
             loop.call_soon(self._look, coordinator, group_id, group)
 
-    def _look(self, coordinator: Coordinator, group_id: str, group: _AttendingGroup) -> None:
+    def _look(self, coordinator: Coordinator, group_id: str, group: _WatchedGroup) -> None:
         assert group.looking_since_s is not None
         found = coordinator.groups.consumer.groups.get(group_id)
         if found is not None:
@@ -97,7 +97,7 @@ class AttendingMembers:
         group.looking_since_s = None
 
 
-def _call(members: dict[str, _AttendingMember], state: ConsumerGroupState) -> None:
+def _call(members: dict[str, _WatchedMember], state: ConsumerGroupState) -> None:
     for member_id, member in members.items():
         if not member.called and state.needs_heartbeat(member_id):
             member.call()
