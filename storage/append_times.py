@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ottla.storage.log_checkpoint import LogCheckpoint
-from ottla.storage.log_config import LogConfig
 from ottla.storage.segment import Segment
 
 UNNOTED_MS_MAX = 3_600_000
@@ -31,20 +30,10 @@ def of_rescanned(segment: Segment, saved: LogCheckpoint | None, now_ms: int) -> 
     return min(saved.last_append_ms, now_ms) if segment.size <= saved.position else now_ms
 
 
-def settle_recovered(segments: Sequence[Segment], saved: LogCheckpoint | None, config: LogConfig, now_ms: int) -> None:
-    """Correct append times from earlier releases, which stored record timestamps instead, and set the segments'
-    creation times.
-    """
+def set_creation_times(segments: Sequence[Segment], saved: LogCheckpoint | None, now_ms: int) -> None:
+    """Set the creation times of recovered segments."""
     before_ms = now_ms
     for segment in segments:
-        doubtful = (
-            not (saved is not None and saved.append_times)
-            and config.message_timestamp_type == "CreateTime"
-            and segment.last_append_ms == segment.max_timestamp
-        )
-        if doubtful:
-            segment.last_append_ms = now_ms
-            segment.settled = False
         if saved is not None and saved.segment[0] == segment.name.sequence:
             segment.created_ms = min(saved.created_ms, now_ms)
         else:

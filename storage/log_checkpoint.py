@@ -23,9 +23,6 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     first_dirty_offset: compaction has processed everything before it.
 
     epochs, producers: leader epochs and producer states as of the recovery point.
-
-    append_times: whether the stored times are append times; False if a release may have stored record timestamps
-    instead.
     """
 
     log_start_offset: int
@@ -38,7 +35,6 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     producers: bytes
     last_append_ms: int
     created_ms: int
-    append_times: bool = False
 
 
 _decoder = msgspec.msgpack.Decoder(LogCheckpoint)

@@ -175,7 +175,6 @@ def _facts(log: LogState) -> LogCheckpoint:
         producers=log.producers.encode(),
         last_append_ms=active.last_append_ms,
         created_ms=active.created_ms,
-        append_times=True,
     )
 
 

@@ -110,7 +110,7 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
     point = min([point, *(name.base_offset for name in newer)])
     run = _Recovery(files, config, now_ms, saved, max(point, live[0].base_offset))
     segments = _open_segments(run, live, clean=clean)
-    append_times.settle_recovered(segments, saved, config, now_ms)
+    append_times.set_creation_times(segments, saved, now_ms)
     end = segments[-1].end_offset
     unclean = not clean or end != run.recovery_point
     for segment in segments:

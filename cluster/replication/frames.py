@@ -74,7 +74,7 @@ class PartitionData(msgspec.Struct, frozen=True, array_like=True, gc=False):
     error: an ErrorCode; the subscription is over, and the follower resubscribes after a pause.
     diverged_at: (epoch, end offset) of the largest common epoch; the follower truncates and resubscribes.
     batches: whole record batches that follow the ones sent before.
-    times: when the leader appended them; None from a release that does not send it.
+    times: when the leader appended them; None if there are no batches.
     producers: producer state of records before log_start_offset, for a follower that starts there; may be empty.
     """
 

@@ -35,7 +35,7 @@ class BrokerClocks:
         self._heard: dict[int, tuple[int, int]] = {}
 
     def heard(self, node_id: int, wall_ms: int, now_ms: int) -> None:
-        """Note the wall clock of a broker's heartbeat; -1 comes from a release that does not report it."""
+        """Note the wall clock of a broker's heartbeat; -1 means that it is unknown."""
         if wall_ms >= 0:
             self._heard[node_id] = wall_ms - now_ms, now_ms
 

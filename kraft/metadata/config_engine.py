@@ -49,14 +49,6 @@ class Definition(Struct, frozen=True):
         except msgspec.ValidationError as error:
             raise InvalidConfigError(f"{self.key}={text!r}: must be {self.allowed}") from error
 
-    def at_most(self, text: str) -> str:
-        """Return a value from the metadata log, limited to the allowed maximum: an earlier release may have accepted
-        more.
-        """
-        if self.maximum is None or not text.isdecimal() or int(text) <= self.maximum:
-            return text
-        return as_text(self.maximum)
-
     @property
     def default_text(self) -> str:
         """The default value as text."""

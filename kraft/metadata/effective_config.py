@@ -70,7 +70,7 @@ class ConfigLayers(Struct, frozen=True):
     def topic_value(self, key: str) -> tuple[str, ConfigSource]:
         """Return a topic key's effective text and its source."""
         if key in self.topic:
-            return TOPIC_KEYS[key].at_most(self.topic[key]), ConfigSource.TOPIC
+            return self.topic[key], ConfigSource.TOPIC
         if key not in TOPIC_SYNONYMS:
             return TOPIC_KEYS[key].default_text, ConfigSource.DEFAULT
         return self.broker_value(TOPIC_SYNONYMS[key])
@@ -78,9 +78,9 @@ class ConfigLayers(Struct, frozen=True):
     def broker_value(self, key: str) -> tuple[str, ConfigSource]:
         """Return a broker key's effective text and its source."""
         if key in self.broker and key not in CLUSTER_ONLY_KEYS:
-            return BROKER_KEYS[key].at_most(self.broker[key]), ConfigSource.BROKER
+            return self.broker[key], ConfigSource.BROKER
         if key in self.cluster:
-            return BROKER_KEYS[key].at_most(self.cluster[key]), ConfigSource.CLUSTER
+            return self.cluster[key], ConfigSource.CLUSTER
         if key in self.static and key not in CLUSTER_ONLY_KEYS:
             return self.static[key], ConfigSource.STATIC
         return BROKER_KEYS[key].default_text, ConfigSource.DEFAULT

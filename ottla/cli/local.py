@@ -192,7 +192,7 @@ def _made(cluster: "LocalCluster") -> dict[str, Any]:
 
 
 def _watched(cluster: "LocalCluster") -> list[str]:
-    """Return the nodes' HTTP addresses. Clusters of older releases have none."""
+    """Return the nodes' HTTP addresses. A node's file may set listeners without HTTP."""
     found = [f"http://{node.http}" for node in cluster.nodes if node.http]
     return [f"Health: {','.join(found)} (/readyz)"] if found else []
 

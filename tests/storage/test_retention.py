@@ -3,12 +3,10 @@
 import contextlib
 import random
 
-import msgspec
 import pytest
 
 from ottla.errors import OttlaError
 from ottla.lab.disk import SimDisk
-from ottla.storage import log_checkpoint
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_maintenance import expired_segments
 from ottla.storage.partition_log import PartitionLog
@@ -183,23 +181,6 @@ def test_min_compaction_lag_and_segment_ms_use_the_append_time_after_a_crash() -
     assert len(state_of(again).segments) == count
     again.roll_if_due(NOW_MS + 2001)
     assert len(state_of(again).segments) == count + 1
-
-
-def test_append_times_from_an_earlier_release_are_ignored() -> None:
-    """After a crash, that release saved the newest record timestamp instead."""
-    disk = SimDisk(random.Random(0))
-    config = LogConfig(retention_ms=1000, segment_bytes=64)
-    log = mirrored(disk, config)
-    for segment in state_of(log).segments:
-        segment.last_append_ms = segment.max_timestamp
-    run(log.close_log())
-    saved = log_checkpoint.load(disk, "t-0")
-    assert saved is not None
-    run(log_checkpoint.save(disk, "t-0", msgspec.structs.replace(saved, append_times=False)))
-    for _ in range(2):
-        log = PartitionLog.open(disk, "t-0", config, clean=True, now_ms=NOW_MS)
-        assert [each.last_append_ms for each in state_of(log).segments] == [NOW_MS] * 3
-        run(log.checkpoint())
 
 
 def test_corrected_append_times_are_saved_for_all_segments() -> None:

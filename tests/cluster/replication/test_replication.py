@@ -386,7 +386,7 @@ def test_many_partitions_share_a_frame_and_all_arrive() -> None:
 
 
 def test_a_partition_that_cannot_be_sent_does_not_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A release before took batches that no stream between nodes carries."""
+    """The partition has a batch that is too large for the streams between nodes."""
 
     async def run() -> None:
         pair = Pair([replica(1, index) for index in range(2)], [replica(2, i) for i in range(2)])

@@ -198,7 +198,6 @@ def test_the_image_serves_the_hosts_clients_without_any_setting(compose: Compose
 
 
 def test_the_health_of_a_node_without_an_http_listener_is_known_too(compose: Compose) -> None:
-    """Listeners that were chosen for an earlier release."""
     name = f"{PROJECT}-earlier"
     chosen = "OTTLA_LISTENERS=GRPC://0.0.0.0:9095,KAFKA://0.0.0.0:9092,PEER://0.0.0.0:9190"
     docker("run", "-d", "--name", name, "-e", chosen, "ottla")

@@ -33,7 +33,6 @@ from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.group_config import HEARTBEAT, SESSION, describe_group
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import CLUSTER
-from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
 TOPIC = topic_resource("orders")
 
@@ -102,15 +101,6 @@ def test_the_error_for_an_invalid_value_names_the_allowed_ones(key: str, value: 
     with pytest.raises(InvalidConfigError, match=message) as refused:
         check(TOPIC, key, value)
     assert f"{key}={value!r}" in str(refused.value)
-
-
-def test_values_above_a_later_limit_count_as_that_limit() -> None:
-    """An earlier release wrote such values to the metadata log, and nodes must be able to read them."""
-    found = ConfigLayers(topic={"max.message.bytes": "2147483647"}, cluster={"message.max.bytes": "99999999"})
-    assert topic_config(found).max_message_bytes == MAX_MESSAGE_BYTES
-    assert topic_value(found, "max.message.bytes") == MAX_MESSAGE_BYTES
-    assert broker_value(found, "message.max.bytes") == MAX_MESSAGE_BYTES
-    assert {each.key: each.value for each in describe_topic(found)}["max.message.bytes"] == str(MAX_MESSAGE_BYTES)
 
 
 @pytest.mark.parametrize(

@@ -78,7 +78,6 @@ def test_a_response_names_the_folder_that_sent_the_request() -> None:
 
 
 def test_a_voter_without_a_recorded_folder_matches_any() -> None:
-    """So clusters of earlier releases, which recorded no folders, keep working during a rolling restart."""
     bench = Bench(1, 2, 3, directory_id=b"1")
     bench.lead()
     _ack(bench, 2, b"any")
