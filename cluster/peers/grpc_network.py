@@ -45,11 +45,12 @@ the same time again. gRPC passes its keepalive timeout to the kernel (TCP_USER_T
 confirmations of the other host, so a busy process does not look like a network partition.
 """
 
+KEEPALIVE_MS = 5000
+"""Both ends ping this often. gRPC sets TCP_USER_TIMEOUT only on connections with a keepalive time."""
+
 CHANNEL_OPTIONS = [
     ("grpc.keepalive_timeout_ms", STUCK_MS),
-    # Nodes of earlier releases end connections with pings more often than every five minutes. Streams that need earlier
-    # detection send their own messages (ReplicaFetcher, Raft's heartbeats).
-    ("grpc.keepalive_time_ms", 310_000),
+    ("grpc.keepalive_time_ms", KEEPALIVE_MS),
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
     ("grpc.max_send_message_length", FRAME_BYTES_MAX),
     ("grpc.use_local_subchannel_pool", 1),
@@ -69,7 +70,9 @@ SERVER_OPTIONS = [
     ("grpc.server.max_pending_requests", 20_000),
     ("grpc.server.max_pending_requests_hard_limit", 40_000),
     # Clients accept any number of pings. Without pings, a connection to an unreachable caller would stay forever.
-    ("grpc.keepalive_time_ms", 5000),
+    ("grpc.keepalive_time_ms", KEEPALIVE_MS),
+    # By default, a server ends connections that ping more often than every five minutes.
+    ("grpc.http2.max_ping_strikes", 0),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
