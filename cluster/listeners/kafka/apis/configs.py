@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from typing import TypeVar
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.kafka.apis.config_entries import STATIC_SOURCE, is_known, shown
@@ -40,6 +41,11 @@ SET, DELETE, APPEND, SUBTRACT = 0, 1, 2, 3
 CHANGE_S = 15.0
 # Keys with list values, which support APPEND and SUBTRACT.
 LISTS = frozenset({"cleanup.policy", "log.cleanup.policy"}) | THROTTLED_REPLICAS_KEYS
+
+_ResourceChange = tuple[
+    whole.AlterConfigsResource | incremental.AlterConfigsResource, Callable[[ConfigResource], ConfigChange]
+]
+_ResponseT = TypeVar("_ResponseT", whole.AlterConfigsResourceResponse, incremental.AlterConfigsResourceResponse)
 
 
 class KafkaConfigs:
@@ -85,26 +91,9 @@ class KafkaConfigs:
 
     async def alter(self, client: Client, request: whole.AlterConfigsRequest) -> whole.AlterConfigsResponse:
         """Answer AlterConfigs: keys that are missing in the request are unset."""
-        responses = []
-        yield_budget = YieldBudget()
-        for each in request.resources:
-            await yield_budget.pause()
-            refusal = await self._alter(
-                client.caller,
-                each.resource_type,
-                each.resource_name,
-                request.validate_only,
-                partial(self._whole, each.configs),
-            )
-            responses.append(
-                whole.AlterConfigsResourceResponse(
-                    resource_type=each.resource_type,
-                    resource_name=each.resource_name,
-                    error_code=ErrorCode.NONE if refusal is None else refusal.code,
-                    error_message=None if refusal is None else refusal.message,
-                )
-            )
-        return whole.AlterConfigsResponse(responses=tuple(responses))
+        changes = ((each, partial(self._whole, each.configs)) for each in request.resources)
+        responses = await self._alter_all(client, changes, request.validate_only, whole.AlterConfigsResourceResponse)
+        return whole.AlterConfigsResponse(responses=responses)
 
     def _whole(self, wanted: Sequence[whole.AlterableConfig], resource: ConfigResource) -> ConfigChange:
         values = {each.name: each.value for each in wanted if each.value is not None}
@@ -115,26 +104,11 @@ class KafkaConfigs:
         self, client: Client, request: incremental.IncrementalAlterConfigsRequest
     ) -> incremental.IncrementalAlterConfigsResponse:
         """Answer IncrementalAlterConfigs (KIP-339)."""
-        responses = []
-        yield_budget = YieldBudget()
-        for each in request.resources:
-            await yield_budget.pause()
-            refusal = await self._alter(
-                client.caller,
-                each.resource_type,
-                each.resource_name,
-                request.validate_only,
-                partial(self._incremental, each.configs),
-            )
-            responses.append(
-                incremental.AlterConfigsResourceResponse(
-                    resource_type=each.resource_type,
-                    resource_name=each.resource_name,
-                    error_code=ErrorCode.NONE if refusal is None else refusal.code,
-                    error_message=None if refusal is None else refusal.message,
-                )
-            )
-        return incremental.IncrementalAlterConfigsResponse(responses=tuple(responses))
+        changes = ((each, partial(self._incremental, each.configs)) for each in request.resources)
+        responses = await self._alter_all(
+            client, changes, request.validate_only, incremental.AlterConfigsResourceResponse
+        )
+        return incremental.IncrementalAlterConfigsResponse(responses=responses)
 
     def _incremental(self, wanted: Sequence[incremental.AlterableConfig], resource: ConfigResource) -> ConfigChange:
         names = [each.name for each in wanted]
@@ -168,6 +142,25 @@ class KafkaConfigs:
         else:
             now = [each for each in now if each not in named]
         return ",".join(now)
+
+    async def _alter_all(
+        self, client: Client, changes: Iterable[_ResourceChange], validate_only: bool, response_type: type[_ResponseT]
+    ) -> tuple[_ResponseT, ...]:
+        """Change one resource after the other, and return a response for each."""
+        responses = []
+        yield_budget = YieldBudget()
+        for each, change in changes:
+            await yield_budget.pause()
+            refusal = await self._alter(client.caller, each.resource_type, each.resource_name, validate_only, change)
+            responses.append(
+                response_type(
+                    resource_type=each.resource_type,
+                    resource_name=each.resource_name,
+                    error_code=ErrorCode.NONE if refusal is None else refusal.code,
+                    error_message=None if refusal is None else refusal.message,
+                )
+            )
+        return tuple(responses)
 
     async def _alter(
         self,
