@@ -23,9 +23,9 @@ from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import GrpcListener
 from ottla.cluster.listeners.http.server import HttpListener
+from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
 from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
-from ottla.cluster.listeners.kafka.table import KafkaServices, dispatcher
 from ottla.cluster.node.broker import Broker, BrokerEnvironment
 from ottla.cluster.node.http_endpoints import HttpEndpoints
 from ottla.cluster.node.lifecycle import Lifecycle

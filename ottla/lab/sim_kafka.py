@@ -3,9 +3,9 @@
 import asyncio
 from typing import Any
 
+from ottla.cluster.listeners.kafka.apis.table import dispatcher
 from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaServer
-from ottla.cluster.listeners.kafka.table import dispatcher
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.node import kafka_services
 from ottla.cluster.settings.endpoints import Endpoint

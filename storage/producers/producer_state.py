@@ -12,7 +12,7 @@ import msgspec
 
 from ottla.records.batch import BatchHeader
 from ottla.records.errors import InvalidRecordError
-from ottla.storage.errors import InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError
+from ottla.storage.producers.errors import InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError
 from ottla.storage.producers.request_ids import FIRST_ID, KeptRequest, RequestTable, rows_at_end
 
 WINDOW = 5

@@ -25,10 +25,10 @@ from ottla.cluster.groups.records import (
     encode_key,
     encode_value,
 )
+from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
 from ottla.cluster.listeners.kafka.budget import SendBudget
-from ottla.cluster.listeners.kafka.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.racks import Racks

@@ -12,17 +12,12 @@ from ottla.records.batch import HEADER_BYTES, iter_headers, parse_header
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import BatchBuilder, decode_batch
-from ottla.storage.errors import (
-    BatchTooLargeError,
-    DiskFullError,
-    InvalidTimestampError,
-    OffsetOutOfRangeError,
-    OutOfOrderSequenceError,
-)
+from ottla.storage.errors import BatchTooLargeError, DiskFullError, InvalidTimestampError, OffsetOutOfRangeError
 from ottla.storage.leader_epochs import EpochEnd
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_maintenance import expired_segments
 from ottla.storage.partition_log import PartitionLog
+from ottla.storage.producers.errors import OutOfOrderSequenceError
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of, values_of
 from tests.storage.poison import UNDECODABLE, edited
 

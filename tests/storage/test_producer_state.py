@@ -10,10 +10,10 @@ from ottla.lab.disk import SimDisk
 from ottla.records.batch import BatchHeader
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.append_times import AppendTimes
-from ottla.storage.errors import InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state
+from ottla.storage.producers.errors import InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError
 from ottla.storage.producers.producer_state import SEQUENCE_MAX, BatchMark, ProducerStates, advance_sequence
 from tests.storage.batches import NOW_MS, batch, state_of
 

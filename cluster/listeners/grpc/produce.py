@@ -30,7 +30,7 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.records.buffer import Buffer
 from ottla.records.record import BatchBuilder
-from ottla.storage.errors import InvalidProducerEpochError
+from ottla.storage.producers.errors import InvalidProducerEpochError
 from ottla.v1 import log_pb2 as pb
 
 DEFAULT_TIMEOUT_S = 30.0

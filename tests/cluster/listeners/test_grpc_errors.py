@@ -13,6 +13,7 @@ import ottla.cluster.errors
 import ottla.cluster.groups.errors
 import ottla.records.errors
 import ottla.storage.errors
+import ottla.storage.producers.errors
 from ottla.cluster.coordination.errors import CoordinatorError
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
 from ottla.cluster.listeners.grpc.errors import abort, of_code, status_code, to_proto
@@ -59,6 +60,7 @@ KINDS = {
         vars(ottla.cluster.errors),
         vars(ottla.records.errors),
         vars(ottla.storage.errors),
+        vars(ottla.storage.producers.errors),
         {"": VoterError, " ": ControllerUnavailableError},
     )
     for kind in found.values()

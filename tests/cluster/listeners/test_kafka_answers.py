@@ -5,8 +5,8 @@ import struct
 from collections.abc import Iterable
 from typing import Any
 
+from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.connection import KafkaConnection, OrderedResponseSlot
-from ottla.cluster.listeners.kafka.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.wire.headers import decode_request_header
 from tests.cluster.listeners.test_kafka_connection import produce, with_listener

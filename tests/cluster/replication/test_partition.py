@@ -10,7 +10,8 @@ from ottla.cluster.replication.partition import Appended, Partition
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.lab.loop import simulate
 from ottla.storage.append_times import AppendTimes
-from ottla.storage.errors import DiskFullError, LogOfflineError, OffsetOutOfRangeError, UnfamiliarProducerError
+from ottla.storage.errors import DiskFullError, LogOfflineError, OffsetOutOfRangeError
+from ottla.storage.producers.errors import UnfamiliarProducerError
 from tests.cluster.replication.replicas import append, disk, flush, lead, replica
 from tests.storage.batches import NOW_MS, batch
 

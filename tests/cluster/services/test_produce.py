@@ -29,8 +29,8 @@ from ottla.lab.loop import simulate
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError
 from ottla.storage.batch_rules import BATCHES_MAX, LOOKED_INTO_MAX
-from ottla.storage.errors import OutOfOrderSequenceError
 from ottla.storage.log_config import LogConfig
+from ottla.storage.producers.errors import OutOfOrderSequenceError
 from tests.callers import ANYBODY
 from tests.clocks import SetClock
 from tests.cluster.replication.replicas import flush, lead, replica

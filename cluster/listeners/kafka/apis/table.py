@@ -11,6 +11,7 @@ from ottla.cluster.listeners.kafka.apis.client_quotas import KafkaQuotas
 from ottla.cluster.listeners.kafka.apis.cluster_info import KafkaClusterInfo
 from ottla.cluster.listeners.kafka.apis.configs import KafkaConfigs
 from ottla.cluster.listeners.kafka.apis.consumer_group_describe import KafkaConsumerGroupDescribe
+from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.group_admin import KafkaGroupAdmin
 from ottla.cluster.listeners.kafka.apis.group_offsets import KafkaGroupOffsets
@@ -30,7 +31,6 @@ from ottla.cluster.listeners.kafka.apis.security import (
 )
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.cluster.listeners.kafka.budget import SendBudget
-from ottla.cluster.listeners.kafka.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.racks import Racks
