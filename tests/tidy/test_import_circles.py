@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from tests.tracked import ROOT, written_python
 
 PRODUCT = ("cluster", "kraft", "ottla", "records", "storage", "wire")
+NESTED_PAIRS = 27
+"""Pairs of a package and one of its subpackages that import each other. The number may only go down."""
 
 
 def _modules() -> dict[str, ast.Module]:
@@ -51,3 +53,25 @@ def test_no_module_imports_itself_by_way_of_others() -> None:
         if name in reached[name]
     }
     assert circles == set(), "circular imports: reverse one of them"
+
+
+def _package_pairs() -> set[tuple[str, str]]:
+    """Return the pairs of packages that import each other directly, each in alphabetical order."""
+    modules = _modules()
+    packages = {name.rpartition(".")[0] for name in modules}
+    package_of = {name: name if name in packages else name.rpartition(".")[0] for name in modules}
+    imports = {
+        (package_of[name], package_of[imported])
+        for name, module in modules.items()
+        for imported in modules.keys() & set(_imported(module))
+    }
+    return {(first, second) for first, second in imports if first < second and (second, first) in imports}
+
+
+def test_no_two_separate_packages_import_each_other() -> None:
+    assert {(first, second) for first, second in _package_pairs() if not second.startswith(f"{first}.")} == set()
+
+
+def test_few_packages_and_their_subpackages_import_each_other() -> None:
+    nested = sorted((first, second) for first, second in _package_pairs() if second.startswith(f"{first}."))
+    assert len(nested) == NESTED_PAIRS, nested

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from io import StringIO
 from pathlib import Path
 
-from tests.tracked import ROOT, written_python
+from tests.tracked import ROOT, tracked, written_python
 
 PRODUCT = ("cluster", "kraft", "ottla", "records", "storage", "wire")
 SAME_NAMES_MAX = 3
@@ -19,8 +19,15 @@ OTHER_METHODS_MAX = 25
 """The limit for every other name."""
 BARE_WHO_MAX = 0
 """Sentences that begin with "Who" and are not questions, such as "Who has lost it hears of it here"."""
+BARE_WHAT_MAX = 37
+"""Sentences that begin with "What is", "What has" or "What was" and are not questions."""
+MARKDOWN_WHO_OR_WHAT_MAX = 0
+"""Sentences of both kinds in Markdown files."""
 SEE_MAX = 0
 """Docstrings that only refer to another one."""
+
+WHO = r"(Who|Whoever|Whose)\b"
+WHAT = r"What (is|has|was)\b"
 
 
 def _sources() -> Iterator[tuple[Path, str]]:
@@ -35,6 +42,25 @@ def _prose() -> Iterator[tuple[Path, str]]:
             is_docstring = token.type == tokenize.STRING and token.string.startswith('"""')
             if token.type == tokenize.COMMENT or is_docstring:
                 yield path, " ".join(token.string.strip('"# \n').split())
+
+
+def _markdown() -> Iterator[tuple[Path, str]]:
+    """Return each paragraph, heading, list item and table cell as one line, without blocks of code."""
+    for path in tracked():
+        if path.suffix == ".md":
+            text = re.sub(r"(?s)```.*?```", "\n\n", path.read_text(encoding="utf-8")).replace("**", "")
+            for part in re.split(r"(?m)\n\n|\||^ *(?:[-*>]|#+|\d+\.) ", text):
+                yield path, " ".join(part.split())
+
+
+def _statements(opening: str, texts: Iterator[tuple[Path, str]]) -> list[str]:
+    """Return the sentences that begin with a pattern and are not questions."""
+    return [
+        f"{path.relative_to(ROOT)}: {sentence}"
+        for path, text in texts
+        for sentence in re.split(r"(?<=[.:!?])\s+", text)
+        if re.match(opening, sentence) and not sentence.endswith("?")
+    ]
 
 
 def _product_classes() -> Iterator[tuple[Path, ast.ClassDef]]:
@@ -63,13 +89,18 @@ def test_a_class_name_has_one_meaning() -> None:
 
 
 def test_no_sentence_begins_with_a_bare_who() -> None:
-    found = [
-        f"{path.relative_to(ROOT)}: {sentence}"
-        for path, text in _prose()
-        for sentence in re.split(r"(?<=[.:!?])\s+", text)
-        if re.match(r"(Who|Whoever|Whose)\b", sentence) and not sentence.endswith("?")
-    ]
+    found = _statements(WHO, _prose())
     assert len(found) <= BARE_WHO_MAX, found[:20]
+
+
+def test_few_sentences_begin_with_a_bare_what() -> None:
+    found = _statements(WHAT, _prose())
+    assert len(found) <= BARE_WHAT_MAX, found[:20]
+
+
+def test_few_sentences_in_markdown_begin_with_a_bare_who_or_what() -> None:
+    found = _statements(f"{WHO}|{WHAT}", _markdown())
+    assert len(found) <= MARKDOWN_WHO_OR_WHAT_MAX, found[:20]
 
 
 def test_docstrings_say_something_themselves() -> None:
