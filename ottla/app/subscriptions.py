@@ -77,11 +77,11 @@ def subscriptions_of(topic: str, subscriptions: Sequence[HandlerSubscription]) -
     """Return the handlers of a topic. Raises AppError if their settings differ."""
     takers = [each for each in subscriptions if each.takes(topic)]
     if any(each.settings != takers[0].settings for each in takers):
-        told = ", ".join(each.handler.name for each in takers)
-        raise AppError(f"{told} all listen to {topic}: give them the same retry, concurrency, ack and batch")
+        names = ", ".join(each.handler.name for each in takers)
+        raise AppError(f"{names} all listen to {topic}: give them the same retry, concurrency, ack and batch")
     if len(takers) > 1 and takers[0].settings.batch:
-        told = " and ".join(each.handler.name for each in takers)
-        raise AppError(f"{told} are both batch handlers of {topic}: a topic can have only one")
+        names = " and ".join(each.handler.name for each in takers)
+        raise AppError(f"{names} are both batch handlers of {topic}: a topic can have only one")
     return takers
 
 

@@ -33,8 +33,8 @@ class ValuePublisher:
             await self.publish(topic, value, message.key)
         asked_from = message.header(REPLY_TOPIC)
         if asked_from is not None:
-            told = message.header(REPLY_PARTITION) or b""
-            partition = struct.unpack(">i", told)[0] if len(told) == 4 else None
+            header = message.header(REPLY_PARTITION) or b""
+            partition = struct.unpack(">i", header)[0] if len(header) == 4 else None
             headers = [each for each in message.headers if each[0] == CORRELATION]
             await self.publish(asked_from.decode(), value, message.key, headers, partition=partition)
 

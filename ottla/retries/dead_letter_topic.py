@@ -66,15 +66,15 @@ class DeadLetterTopic:
         RecordGoneError.
         """
         found = await self._copies.record(at)
-        told = read(*found)
-        return found if told is None else found._replace(headers=told.headers, timestamp_ms=told.timestamp_ms)
+        decoded = read(*found)
+        return found if decoded is None else found._replace(headers=decoded.headers, timestamp_ms=decoded.timestamp_ms)
 
     async def dead_letter(self, number: int) -> DeadLetterRecord:
         """Return a dead letter with its origin and reason. Raises RecordGoneError."""
-        told = read(*await self._copies.record(number))
-        if not isinstance(told, DeadLetterRecord):
+        decoded = read(*await self._copies.record(number))
+        if not isinstance(decoded, DeadLetterRecord):
             raise RecordGoneError(f"{self.topic} has no dead letter at {number}")
-        return told
+        return decoded
 
     async def of_key(self, source: SourcePartition, key: bytes, start: int) -> tuple[list[RedrivenRecord], int]:
         """Return the undecided dead letters of a key from the offset `start` on, and the offset up to which they were
@@ -85,12 +85,12 @@ class DeadLetterTopic:
         while records := await self._logs.read(self.topic, 0, at):
             for record in records:
                 at = record.offset + 1
-                told = read(*record)
-                if isinstance(told, DeadLetterDecision):
-                    _apply(told, found)
-                elif isinstance(told, DeadLetterRecord) and told.key == key and _is_of(told, source):
-                    number = told.number
-                    found[number] = RedrivenRecord(told.source.offset, number, number)
+                decoded = read(*record)
+                if isinstance(decoded, DeadLetterDecision):
+                    _apply(decoded, found)
+                elif isinstance(decoded, DeadLetterRecord) and decoded.key == key and _is_of(decoded, source):
+                    number = decoded.number
+                    found[number] = RedrivenRecord(decoded.source.offset, number, number)
         return list(found.values()), at
 
 

@@ -40,10 +40,10 @@ def takes_copies(topic: str) -> bool:
     return topic.endswith((f".{RETRY_LOG}", f".{DEAD_LETTERS}"))
 
 
-def _name(told: str, ending: str) -> str:
+def _name(wanted: str, ending: str) -> str:
     """Build a valid topic name. Invalid characters are replaced; a hash then keeps the names distinct."""
-    name = re.sub(r"[^a-zA-Z0-9._-]", "-", told)
-    if name != told or len(name) + len(ending) + 1 > NAME_MAX:
-        digest = hashlib.sha256(told.encode()).hexdigest()[:8]
+    name = re.sub(r"[^a-zA-Z0-9._-]", "-", wanted)
+    if name != wanted or len(name) + len(ending) + 1 > NAME_MAX:
+        digest = hashlib.sha256(wanted.encode()).hexdigest()[:8]
         name = f"{name[: NAME_MAX - len(ending) - len(digest) - 2]}-{digest}"
     return f"{name}.{ending}"

@@ -253,7 +253,8 @@ def _pytest(tree: Path, tests: Sequence[str], limit_s: int, *more: str) -> "subp
         text=True,
         check=False,
         timeout=limit_s,
-        env={**os.environ, **SETTINGS},
+        # Without PYTHONPATH, a child process in another directory would import the installed, unchanged code.
+        env={**os.environ, **SETTINGS, "PYTHONPATH": str(tree)},
     )
 
 

@@ -47,19 +47,28 @@ class DeadLetterIndex:
         self.read_to = 0
         """The offset up to which the topic was read."""
 
-    def read(self, number: int, told: DeadLetterRecord | DeadLetterDecision | None) -> None:
+    def read(self, number: int, record: DeadLetterRecord | DeadLetterDecision | None) -> None:
         """Process the next record of the topic."""
         self.read_to = number + 1
-        if isinstance(told, DeadLetterRecord):
-            reason = told.reason._replace(trace="")
+        if isinstance(record, DeadLetterRecord):
+            reason = record.reason._replace(trace="")
             self._entries[number] = DeadLetterEntry(
-                *(number, told.origin, reason, told.key, told.died_ms, number, DeadLetterStatus.WAITING, told.source)
+                *(
+                    number,
+                    record.origin,
+                    reason,
+                    record.key,
+                    record.died_ms,
+                    number,
+                    DeadLetterStatus.WAITING,
+                    record.source,
+                )
             )
-        elif told is not None:
-            for each in told.about:
+        elif record is not None:
+            for each in record.about:
                 entry = self._entries.get(each)
                 if entry is not None:
-                    self._entries[each] = _decided(entry, told)
+                    self._entries[each] = _decided(entry, record)
 
     def __len__(self) -> int:
         return len(self._entries)

@@ -123,7 +123,7 @@ def dead_letter_headers(headers: Sequence[Header], origin: RecordOrigin, reason:
     if _origin(dict(headers)) is not None:
         position = f"{origin.topic} {origin.partition} {origin.offset}".encode()
         first = [*_first_origin(headers), (READ_FROM, position)]
-    told = {
+    fields = {
         "exception-fqcn": reason.exception,
         "exception-message": reason.message[:MESSAGE_MAX],
         "exception-stacktrace": reason.trace[-TRACE_MAX:],
@@ -132,7 +132,7 @@ def dead_letter_headers(headers: Sequence[Header], origin: RecordOrigin, reason:
     return [
         *kept,
         *(first or _origin_headers(origin)),
-        *((PREFIX + name, text.encode()) for name, text in told.items() if text),
+        *((PREFIX + name, text.encode()) for name, text in fields.items() if text),
     ]
 
 
@@ -201,7 +201,7 @@ def _read_from(found: Mapping[str, bytes | None]) -> SourcePosition | None:
 
 
 def _origin_headers(origin: RecordOrigin) -> list[Header]:
-    told = {
+    fields = {
         "topic": origin.topic.encode(),
         "partition": struct.pack(">i", origin.partition),
         "offset": struct.pack(">q", origin.offset),
@@ -209,7 +209,7 @@ def _origin_headers(origin: RecordOrigin) -> list[Header]:
         "consumer-group": origin.group.encode(),
         "topic-id": origin.topic_id.encode(),
     }
-    return [(f"{PREFIX}original-{name}", value) for name, value in told.items() if value]
+    return [(f"{PREFIX}original-{name}", value) for name, value in fields.items() if value]
 
 
 def _text(found: Mapping[str, bytes | None], name: str) -> str:

@@ -27,13 +27,13 @@ def rewritten_records(engine: RetryEngine) -> Iterator[RewrittenRecord]:
     meanwhile. If dead letters were redriven meanwhile, the old records must stay.
     """
     for each in engine.in_retry_log():
-        told = each.offset, each.dead_letter, each.tries
+        facts = each.offset, each.dead_letter, each.tries
         if not each.place.among_dead_letters:
-            yield RewrittenRecord(each.key, attempt_mark(RetryRecordType.IN_RETRY_LOG, *told), place=each.place)
+            yield RewrittenRecord(each.key, attempt_mark(RetryRecordType.IN_RETRY_LOG, *facts), place=each.place)
             continue
         back = Redrive((RedrivenRecord(each.offset, each.dead_letter, each.place.at),))
         yield RewrittenRecord(each.key, RetryLogRecord(RetryRecordType.REDRIVE), back.value())
-        yield RewrittenRecord(each.key, attempt_mark(RetryRecordType.ATTEMPT, *told))
+        yield RewrittenRecord(each.key, attempt_mark(RetryRecordType.ATTEMPT, *facts))
     for mark in engine.counted():
         yield RewrittenRecord(None, mark)
     for key, read_to in engine.closed():

@@ -26,8 +26,8 @@ def message_id(position: RecordOrigin, headers: Sequence[Header]) -> str:
         position = _before(position, headers, prefix)
     outbox_id = next((value for name, value in reversed(headers) if name == OUTBOX_ID), None)
     if outbox_id:
-        told = outbox_id.decode() if READABLE.fullmatch(outbox_id) else sha256(outbox_id).hexdigest()
-        return f"{position.topic}/{told}"
+        name = outbox_id.decode() if READABLE.fullmatch(outbox_id) else sha256(outbox_id).hexdigest()
+        return f"{position.topic}/{name}"
     topic, partition, offset, timestamp_ms, _, topic_id = position
     return f"{topic}/{partition}/{offset}/{timestamp_ms}/{topic_id}"
 
@@ -37,12 +37,12 @@ def _before(position: RecordOrigin, headers: Sequence[Header], prefix: str) -> R
     topics for copies.
     """
     # The first header of a name is the oldest.
-    told = {name.removeprefix(prefix): value or b"" for name, value in reversed(headers) if name.startswith(prefix)}
-    topic = told.get("topic", b"").decode(errors="replace")
+    fields = {name.removeprefix(prefix): value or b"" for name, value in reversed(headers) if name.startswith(prefix)}
+    topic = fields.get("topic", b"").decode(errors="replace")
     if not topic or not _has_copies_of(position.topic, topic):
         return position
     try:
-        return _origin(topic, told)
+        return _origin(topic, fields)
     except (KeyError, struct.error):
         return position
 
@@ -53,8 +53,10 @@ def _has_copies_of(topic: str, origin: str) -> bool:
     )
 
 
-def _origin(topic: str, told: Mapping[str, bytes]) -> RecordOrigin:
-    (partition,) = struct.unpack(">i", told["partition"])
-    (offset,) = struct.unpack(">q", told["offset"])
-    (timestamp_ms,) = struct.unpack(">q", told["timestamp"])
-    return RecordOrigin(topic, partition, offset, timestamp_ms, "", told.get("topic-id", b"").decode(errors="replace"))
+def _origin(topic: str, fields: Mapping[str, bytes]) -> RecordOrigin:
+    (partition,) = struct.unpack(">i", fields["partition"])
+    (offset,) = struct.unpack(">q", fields["offset"])
+    (timestamp_ms,) = struct.unpack(">q", fields["timestamp"])
+    return RecordOrigin(
+        topic, partition, offset, timestamp_ms, "", fields.get("topic-id", b"").decode(errors="replace")
+    )

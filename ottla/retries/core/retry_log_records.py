@@ -80,8 +80,8 @@ class RetryLogRecord(NamedTuple):
 
     def headers(self) -> list[Header]:
         """Return the headers that go before those of the source's record."""
-        told = {name: value for name, value in self._asdict().items() if value != OPTIONAL.get(name)}
-        return [(PREFIX + name, str(value).encode(errors="replace")) for name, value in told.items()]
+        fields = {name: value for name, value in self._asdict().items() if value != OPTIONAL.get(name)}
+        return [(PREFIX + name, str(value).encode(errors="replace")) for name, value in fields.items()]
 
 
 OPTIONAL = {

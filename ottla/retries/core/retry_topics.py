@@ -97,8 +97,8 @@ class RetryTopicStep(NamedTuple):
 
 def due_ms(headers: Sequence[Header]) -> int:
     """Return when a record of a retry topic is due; 0 means at once."""
-    told = next((value for name, value in reversed(headers) if name == DUE), None)
-    return int.from_bytes(told, "big", signed=True) if told and len(told) <= 8 else 0
+    due = next((value for name, value in reversed(headers) if name == DUE), None)
+    return int.from_bytes(due, "big", signed=True) if due and len(due) <= 8 else 0
 
 
 def _big(number: int) -> bytes:
