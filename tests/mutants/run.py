@@ -42,6 +42,8 @@ SETTINGS = {"OTTLA_TEST_LIMIT_S": str(LIMIT_S), "OTTLA_SOAK": "2", "PYTHONDONTWR
 # pytest's exit code when some tests failed. Other codes except 0 mean that the tests did not run properly.
 FAILED = 1
 FAILURE = re.compile(r"^FAILED (.+?)(?: - .*)?$", re.MULTILINE)
+UNDEFINED = re.compile(r"NameError: name '\w+'|AttributeError: '(?!NoneType')\w+' object has no attribute '\w+'")
+"""After a rename, the new text of a mutant may use a name that no longer exists. Then every test fails."""
 SKIP = re.compile(r"^SKIPPED \[\d+\] \S+ (.+)$", re.MULTILINE)
 
 
@@ -184,6 +186,9 @@ def _try(mutant: Mutant, tree: Path) -> Verdict:
     took_s = time.perf_counter() - began_s
     if run.returncode not in (0, FAILED):
         return Verdict(mutant, False, f"pytest ended with {run.returncode}", took_s)
+    for error in UNDEFINED.findall(run.stdout):
+        if re.findall(r"'(\w+)'", error)[-1] in re.findall(r"\w+", mutant.new):
+            return Verdict(mutant, False, f"outdated: {error}", took_s)
     failed = FAILURE.findall(run.stdout)
     blind = [test for test in mutant.tests if not any(_is_of(each, test) for each in failed)]
     if blind:

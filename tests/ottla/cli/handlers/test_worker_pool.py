@@ -12,7 +12,6 @@ import pytest
 from ottla.cli.handlers.worker import LOADED, ExitCode
 from ottla.cli.handlers.worker_pool import WorkerPool
 from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
 
 APP = """
 import ctypes, os, pathlib, signal
@@ -33,8 +32,6 @@ async def handle() -> None: ...
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The current directory."""
     monkeypatch.chdir(tmp_path)
-    # Child processes must run this source tree, which may be a copy with a mutant.
-    monkeypatch.setenv("PYTHONPATH", str(ROOT))
     (tmp_path / "starts").touch()
     return tmp_path
 
