@@ -1,4 +1,4 @@
-"""Somebody who asks, where it does not matter who."""
+"""A caller for tests where identity does not matter."""
 
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 

@@ -5,7 +5,7 @@ from tests.storage.batches import NOW_MS
 
 
 class SetClock:
-    """Shows what a test has set, and goes on only when told to."""
+    """A clock that only the test sets and advances."""
 
     def __init__(self, seconds: float = 0, wall: int = NOW_MS, *, may_delete: bool = True) -> None:
         self.seconds = seconds

@@ -1,4 +1,4 @@
-"""What holds for all tests: hypothesis' settings, and how `.ci/run` avoids to run a test twice."""
+"""Shared test setup: hypothesis settings, and how `.ci/run` avoids running a test twice."""
 
 import gc
 from collections.abc import Generator, Sequence

@@ -38,7 +38,7 @@ def group(seed: int) -> bytes:
 
 
 def brokers(seed: int) -> bytes:
-    """What was sent, and when."""
+    """The encoded outcome."""
     return ENCODER.encode(simulate(run_scenario(seed)))
 
 

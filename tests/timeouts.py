@@ -1,4 +1,4 @@
-"""How long tests wait for what must come."""
+"""Timeouts for events that tests expect."""
 
 import os
 

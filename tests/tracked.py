@@ -1,4 +1,4 @@
-"""The repository as it lies here: what git has or would add."""
+"""The files that git tracks or would add."""
 
 import re
 import shutil

@@ -25,8 +25,8 @@ class Message(NamedTuple):
 
     @property
     def id(self) -> str:
-        """Identifies the message for good: its copies in retry topics and dead letters have the same id, and so have
-        two records if an outbox has sent the message twice. Pass it to services that accept an idempotency key.
+        """The message's permanent id. Its copies in retry topics and dead letters have the same id, as do
+        both records if an outbox has sent the message twice. Pass it to services that accept an idempotency key.
         """
         position = RecordOrigin(self.topic, self.partition, self.offset, self.timestamp_ms, "", self.topic_id)
         return message_id(position, self.headers)

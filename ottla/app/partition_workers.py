@@ -39,7 +39,7 @@ ACKNOWLEDGE_S = 10.0
 
 
 class Drain(NamedTuple):
-    """What happens to handlers that are running when their partition moves. limit_s: how long they may take.
+    """The drain policy for running handlers when their partition moves. limit_s: how long they may take.
 
     ends_process: when the app stops, the process ends before other workers get the partitions of late handlers.
     """
@@ -249,7 +249,7 @@ class PartitionWorkers:
 
     @property
     def counts(self) -> list[HandlerCounts]:
-        """What the handlers have done and are doing. Other threads may call it."""
+        """The handlers' counters and gauges. Other threads may call it."""
         # Another thread may add a handler in the meantime, but only before its partitions.
         owned = self.all
         found = {

@@ -184,7 +184,7 @@ class AppRunner:
 
     @property
     def counts(self) -> list[HandlerCounts]:
-        """What the handlers have done and are doing. Other threads may call it."""
+        """The handlers' counters and gauges. Other threads may call it."""
         return [counts for each in self.workers for counts in each.partitions.counts]
 
     @property

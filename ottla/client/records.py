@@ -33,7 +33,7 @@ class ConsumerRecord(NamedTuple):
 
     @property
     def id(self) -> str:
-        """Identifies the message for good, like `ottla.Message.id`."""
+        """The message's permanent id, like `ottla.Message.id`."""
         position = RecordOrigin(self.topic, self.partition, self.offset, self.timestamp_ms, "", self.topic_id)
         return message_id(position, self.headers)
 

@@ -26,7 +26,7 @@ class Received(Protocol):
 
     @property
     def id(self) -> str:
-        """Identifies the message for good, up to 400 characters."""
+        """The message's permanent id, up to 400 characters."""
 
 
 class Inbox:

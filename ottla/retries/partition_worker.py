@@ -218,7 +218,7 @@ class PartitionWorker:
 
     async def _is_ours(self) -> bool:
         """Return whether the coordinator still accepts commits from this member."""
-        # What has finished is committed before the next claim, so that it is not handled again.
+        # Commit finished records before the next claim, so that they are not handled again.
         position = self._committed if self._former is None else self._former.position
         committed, self._committed = self._committed, (-1, "")
         if await self.commit(position):

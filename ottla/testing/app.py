@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class _OpenApp:
-    """What both kinds of test have in common."""
+    """The base of blocking and async tests."""
 
     def __init__(self, app: App, cluster: MemoryCluster | None = None) -> None:
         """cluster: None before the app is started."""

@@ -1,4 +1,4 @@
-"""What is counted, and what must not be."""
+"""Counters count the right events only."""
 
 from ottla.cluster.counters import IsrChanges, TrafficCounters
 from ottla.histogram import Durations

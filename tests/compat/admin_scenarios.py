@@ -1,4 +1,4 @@
-"""What is said to administrators: topics, partitions, configuration, records."""
+"""Responses to admin requests: topics, partitions, configuration, records."""
 
 from collections.abc import Callable
 from typing import Any

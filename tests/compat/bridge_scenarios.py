@@ -298,7 +298,7 @@ def static_among_new(target: Target) -> Any:
 
 
 def not_upgraded(target: Target) -> Any:
-    """What is no consumers' group, who is no newcomer."""
+    """Non-consumer groups and rejected joins cause no upgrade."""
     mixed = Mixed(target)
     joined = mixed.join(mixed.join(protocol_type="connect").member_id, protocol_type="connect")
     answers = [code(joined.error_code), mixed.beat(0)[0]]

@@ -1,4 +1,4 @@
-"""Where Ottla answers otherwise than Apache Kafka on purpose, or knowingly: scenario -> (answer, why)."""
+"""Intended or known differences from Apache Kafka: scenario -> (answer, why)."""
 
 from typing import Any
 

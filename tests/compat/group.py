@@ -1,4 +1,4 @@
-"""A group of the Kafka protocol, asked request by request."""
+"""A Kafka protocol group, driven request by request."""
 
 from typing import Any
 

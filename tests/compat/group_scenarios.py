@@ -1,4 +1,4 @@
-"""What is said to members, to strangers, and to those who commit."""
+"""Responses to members, non-members and offset commits."""
 
 from collections.abc import Callable
 from typing import Any
@@ -173,7 +173,7 @@ def commits_without_members(target: Target) -> Any:
 
 
 def commits_to_no_group(target: Target) -> Any:
-    """What is said of a missing group depends on how new the question is (KIP-848)."""
+    """The error for a missing group depends on the request version (KIP-848)."""
     group, topic = Group(target), target.topic()
     return [
         group.commit(topic, version=version, generation=generation, member=member)

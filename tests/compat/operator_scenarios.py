@@ -1,4 +1,4 @@
-"""What Kafka's own tools ask for beside topics: producers, folders, settings of groups and of clients, quotas."""
+"""Other requests of Kafka's tools: producers, log directories, group and client settings, quotas."""
 
 from collections.abc import Callable
 from typing import Any
@@ -120,7 +120,7 @@ def follower_reads(target: Target) -> Any:
 
 
 def seen(target: Target, change: Callable[[], Any], look: Callable[[], Any]) -> Any:
-    """What a change is answered with, once the broker that was asked shows it: Apache Kafka's hears of it later."""
+    """Return a change's response once the broker shows the change. Apache Kafka's brokers apply it later."""
     before = look()
     answer = change()
     target.until(lambda: bool(look() != before))

@@ -1,4 +1,4 @@
-"""The same questions to Ottla and to Apache Kafka. Kafka's answers are kept in oracle.json.
+"""Sends the same requests to Ottla and Apache Kafka. oracle.json stores Kafka's responses.
 
     python -m tests.compat.oracle record 127.0.0.1:29091    ask Apache Kafka and keep what it answers
     python -m tests.compat.oracle compare 127.0.0.1:9092    ask whatever is there and print what is different
@@ -53,7 +53,7 @@ def ask(bootstrap: str, names: Iterable[str] = SCENARIOS) -> dict[str, Any]:
 
 
 def recorded() -> dict[str, Any]:
-    """What Apache Kafka answered."""
+    """Apache Kafka's responses."""
     found = json.loads(ANSWERS.read_text(encoding="utf-8"))
     assert isinstance(found, dict)
     return found

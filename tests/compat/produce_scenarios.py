@@ -1,4 +1,4 @@
-"""What is said to batches that are wrong, late, doubled or too large."""
+"""Responses to invalid, late, duplicate or oversized batches."""
 
 import struct
 from collections.abc import Callable

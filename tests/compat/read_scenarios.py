@@ -1,4 +1,4 @@
-"""What is said to readers: fetches, sessions, offsets, epochs, metadata."""
+"""Responses to readers: fetches, sessions, offsets, epochs, metadata."""
 
 import struct
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""A cluster that speaks the Kafka protocol, ours or Apache Kafka's, asked over plain sockets."""
+"""An Ottla or Apache Kafka cluster, queried over plain sockets."""
 
 import itertools
 import socket
@@ -182,7 +182,7 @@ def code(number: int) -> str:
 
 
 def closed_or(ask: Callable[[], T]) -> T | str:
-    """What it answers, or that it hangs up."""
+    """Return the response or the disconnect."""
     try:
         return ask()
     except ClosedError as error:

@@ -1,4 +1,4 @@
-"""What Apache Kafka answers to right and wrong requests, Ottla answers, too (oracle.json; differences.py)."""
+"""Ottla answers valid and invalid requests like Apache Kafka (oracle.json; differences.py)."""
 
 import asyncio
 import os

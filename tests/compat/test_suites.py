@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(LIM
 ROOT = Path(__file__).parents[2]
 COMPARE = ROOT.parent / "shared" / "suites" / "compare"
 SUITES = ("kcat", "kafka-python", "java-tools", "librdkafka")
-# What the baselines were taken with, less what belongs to security and share groups.
+# The settings of the baselines, except those for security and share groups.
 SETTINGS = {
     "num.partitions": "4",
     "auto.create.topics.enable": "true",

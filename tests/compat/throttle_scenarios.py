@@ -1,4 +1,4 @@
-"""Questions about the settings that slow replication (KIP-73)."""
+"""Requests for replication throttle settings (KIP-73)."""
 
 from collections.abc import Callable, Mapping
 from typing import Any

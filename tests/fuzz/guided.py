@@ -1,4 +1,4 @@
-"""One target under atheris (libFuzzer): what reaches new code is kept and changed further.
+"""Runs one target under atheris (libFuzzer), which keeps and mutates inputs that reach new code.
 
     python -m tests.fuzz.guided dispatch COUNT SEED
 

@@ -1,9 +1,9 @@
-"""`make fuzz`: strangers' bytes at the Kafka listener, under a coverage-guided fuzzer, and calls at the gRPC listener.
+"""`make fuzz`: coverage-guided fuzzing of the Kafka listener, and random calls to the gRPC listener.
 
     python -m tests.fuzz.run --count 1000000 [--only dispatch] [--seed 1]
 
-The first begins from every message in every version, filled at random. What a target does not survive is kept in
-tests/fuzz/crashes and is a test from then on. The second is `grpc_listener`.
+The first starts from every message in every version, filled at random. An input that crashes a target is kept in
+tests/fuzz/crashes as a regression test. The second is `grpc_listener`.
 """
 
 import argparse

@@ -1,6 +1,6 @@
-"""What strangers' bytes meet, and what may come of it: an answer, or the refusal that is meant for it.
+"""Fuzz targets for untrusted bytes. Each must respond, or reject the input with the intended error.
 
-A target takes any bytes; whatever it raises is a bug. `seeds` are right inputs, to begin from.
+A target accepts any bytes; any exception is a bug. `seeds` are valid inputs to start from.
 """
 
 import asyncio
@@ -84,7 +84,7 @@ def _read(data: bytes) -> _Read | None:
 
 
 def message(data: bytes) -> None:
-    """What can be read can be written, and is then read as the same."""
+    """A message that decodes must survive a round trip."""
     read = _read(data)
     if read is not None:
         again = _read(data[:2] + read.written())

@@ -1,4 +1,4 @@
-"""A little of the gRPC listener's fuzzer in every test run."""
+"""A short run of the gRPC listener's fuzzer."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""A little of `make fuzz` in every test run, and all that it has ever found."""
+"""A short run of `make fuzz`, and every crash that it has found."""
 
 import random
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A group of real clients that reads and commits, and the account of what it was told (G1, G2, G3).
+"""A group of real clients that reads and commits, and a record of its responses (G1, G2, G3).
 
 Threads, because that is what the clients are made for.
 """
@@ -20,7 +20,7 @@ from kafka.structs import TopicPartition as PythonTopicPartition
 
 SESSION_MS = 6_000
 POLL_S = 0.2
-# A join that a shorter poll gives up may leave kafka-python's member outside for good.
+# If a shorter poll abandons a join, kafka-python's member may never rejoin.
 PYTHON_POLL_MS = 1000
 COMMIT_EVERY = 20
 # librdkafka's serialized group metadata: a magic word, then the generation.
@@ -39,7 +39,7 @@ class Commit(NamedTuple):
 
 
 class Account:
-    """What the group has read and committed. Partitions are of one topic."""
+    """The group's reads and commits, for the partitions of one topic."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -83,12 +83,12 @@ class Account:
                     self._failures.append(f"partition {each} belongs to {owner} and {name} in generation {generation}")
 
     def known(self) -> dict[int, int]:
-        """What is acknowledged now."""
+        """The acknowledged offsets."""
         with self._lock:
             return dict(self.committed)
 
     def fetched(self, known: dict[int, int], found: dict[int, int]) -> None:
-        """What the coordinator says, asked for when `known` was acknowledged already."""
+        """Check offsets that were fetched after `known` was acknowledged."""
         with self._lock:
             self._failures += [
                 f"partition {each}: {known.get(each, 0)} was acknowledged, {offset} is fetched at "
@@ -109,7 +109,7 @@ class Account:
 
 
 class Member(threading.Thread):
-    """One client, until `stop`. What ends it early is in `error`."""
+    """A client that runs until `stop`, or fails with `error`."""
 
     def __init__(self, bootstrap: str, group: str, topic: str, account: Account, name: str) -> None:
         super().__init__(name=name, daemon=True)

@@ -1,4 +1,4 @@
-"""Members of groups, of both listeners, and the account of what each has read."""
+"""Group members on both listeners, and a record of their reads."""
 
 import asyncio
 import random
@@ -54,7 +54,7 @@ class Member:
 
     @property
     def partitions(self) -> set[int]:
-        """What it has at the moment."""
+        """Its current assignment."""
         return {each.partition for each in self.consumer.assignment}
 
     @asynccontextmanager
@@ -183,7 +183,7 @@ async def send(cluster: LocalCluster, topic: str, numbers: Sequence[int], partit
 
 
 def twice(places: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
-    """What was read more than once."""
+    """Return the duplicate reads."""
     return [place for place, count in Counter(places).items() if count > 1]
 
 

@@ -1,4 +1,4 @@
-"""A stream of records under which things are broken, and the account of what became of them."""
+"""A stream of records for fault tests, and the outcome of each record."""
 
 import asyncio
 import time

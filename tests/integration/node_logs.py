@@ -1,11 +1,11 @@
-"""What no node may say, whatever happens to it: tracebacks, asyncio's complaints, one line over and over (row 32)."""
+"""Checks that no node ever logs a traceback, an asyncio warning or one line over and over (row 32)."""
 
 import re
 from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
-# What Python, asyncio and grpc.aio say of errors that nobody has dealt with.
+# Messages of Python, asyncio and grpc.aio for unhandled errors.
 COMPLAINTS = re.compile(
     r"Traceback \(most recent|never retrieved|never awaited|was destroyed but|Exception in callback|"
     r"Exception ignored|Unhandled|this is a bug|ERROR:|WARNING:|Task exception"

@@ -1,7 +1,7 @@
-"""Real nodes in network namespaces of their own, so that the ways between them can be cut as a cable is.
+"""Real nodes in their own network namespaces, so that tests can cut the links between them.
 
 A test marked with `in_own_network` runs again in a process whose network is empty but for a bridge; each node has a
-namespace on it. What a cut drops is dropped where it arrives: the sender notices nothing, and waits.
+namespace on it. A cut drops packets at the receiver, so the sender notices nothing and waits.
 """
 
 import functools

@@ -1,4 +1,4 @@
-"""`ottla.v1` as a client in any language meets it: plain records, credit, refusals."""
+"""`ottla.v1` as a client in any language sees it: plain records, credit, errors."""
 
 import asyncio
 import random

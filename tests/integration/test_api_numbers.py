@@ -34,7 +34,7 @@ EXTREMES: dict[int, tuple[Any, ...]] = {
     FieldDescriptor.TYPE_ENUM: (-1, 0, 1, 2, 3, 4, 99),
     FieldDescriptor.TYPE_DOUBLE: (float("nan"), float("-inf"), -1.0, 0.0, 1e308, float("inf")),
 }
-# What the other fields hold meanwhile: without it the number would not be looked at.
+# Valid values for the other fields, so that the node gets to check the number.
 USUAL = {
     "credit_bytes": 1 << 20,
     "producer_id": 5,
@@ -54,7 +54,7 @@ OF_ITS_KIND = {
     FieldDescriptor.TYPE_BOOL: False,
     FieldDescriptor.TYPE_DOUBLE: 1e6,
 }
-# What may be given instead of something else.
+# Fields that can replace others.
 ALTERNATIVES = ("topics.assignments", "topics.configs", "assignments", "partitions.batches")
 # A status that says: something happened that nobody thought of.
 BUGS = (grpc.StatusCode.UNKNOWN, grpc.StatusCode.INTERNAL)

@@ -1,4 +1,4 @@
-"""Members whose processes die: the connection that breaks with them is noticed long before their session is over."""
+"""A dead member's broken connection is detected long before its session expires."""
 
 import asyncio
 import subprocess

@@ -158,7 +158,7 @@ def test_a_record_without_key_is_refused_by_name(cluster: LocalCluster) -> None:
 
 
 def test_a_topic_can_become_compacted(cluster: LocalCluster, tmp_path: Path) -> None:
-    """What has no key then is superseded by anything."""
+    """Any record supersedes old keyless ones."""
 
     async def run() -> None:
         async with Admin(cluster.bootstrap) as admin:

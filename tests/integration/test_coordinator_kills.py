@@ -110,7 +110,7 @@ def more_commits(account: Account, members: list[Member]) -> None:
 
 
 def fetch(addresses: str) -> dict[int, int]:
-    """What the coordinator says, whoever it is by now."""
+    """Fetch the offsets from the current coordinator."""
     consumer = Consumer({"bootstrap.servers": addresses, "group.id": GROUP, "log_level": 0})
     found: dict[int, int] = {}
 

@@ -1,4 +1,4 @@
-"""Members that come and go all the time, each in peace: every record is read by exactly one of them."""
+"""Members constantly join and leave cleanly: exactly one of them reads each record."""
 
 import asyncio
 import random
@@ -53,7 +53,7 @@ class Churn:
         return made
 
     async def come_and_go(self, slot: int) -> None:
-        """Until it is over; who is cancelled instead does not commit."""
+        """Run until `over`; a cancelled member does not commit."""
         choose, between = self._rng.choice, self._rng.uniform
         while not self.over.is_set():
             member = self.member(
@@ -92,7 +92,7 @@ class Churn:
 
 
 async def churned(cluster: LocalCluster, topic: str, settings: dict[str, Any], *, kills: bool) -> Churn:
-    """What members have read when it is over and the last one has read the rest."""
+    """Return the members' reads, after the last one has read the rest."""
     async with Admin(cluster.bootstrap) as admin:
         await admin.create_topic(topic, partitions=PARTITIONS, replication_factor=3)
     churn = Churn(cluster, topic, settings)

@@ -1,4 +1,4 @@
-"""What a node says of itself over HTTP and gRPC while the others die and come back."""
+"""A node's health over HTTP and gRPC while the others die and restart."""
 
 import asyncio
 import json
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def ready(address: str) -> dict[str, Any]:
-    """What /readyz says, whatever its status; empty when nobody answers."""
+    """The body of /readyz, for any status; empty when nobody answers."""
     try:
         with urllib.request.urlopen(f"http://{address}/readyz", timeout=10) as answer:
             found: dict[str, Any] = json.load(answer)
@@ -31,7 +31,7 @@ def ready(address: str) -> dict[str, Any]:
 
 
 def health(address: str) -> str:
-    """What `ottla health` says."""
+    """Run `ottla health`."""
     words = [sys.executable, "-m", "ottla", "health", "--address", address]
     done = subprocess.run(words, check=False, capture_output=True, text=True)
     assert (done.returncode == 0) is (done.stdout == "SERVING\n")

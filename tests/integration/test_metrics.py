@@ -1,4 +1,4 @@
-"""What the nodes of a cluster count, and that sums over them are right."""
+"""The metrics of a cluster's nodes, and their sums."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""The folder monitoring/ as people use it: a real Prometheus reads our nodes and evaluates our alerts and boards."""
+"""A real Prometheus scrapes the nodes and evaluates the alerts and dashboards in monitoring/."""
 
 import asyncio
 import json
@@ -33,7 +33,7 @@ pytestmark = [
 ]
 
 MONITORING = Path(__file__).parents[2] / "monitoring"
-# What boards and alert rules for the three dialects ask for, as far as it has a meaning here.
+# The applicable metrics that dashboards and alerts of the three dialects query.
 PAGES = {
     "/metrics": """
         kafka_server_replicamanager_leadercount kafka_server_replicamanager_partitioncount
@@ -271,7 +271,7 @@ def test_promtool_reports_no_problems(own_cluster: LocalCluster) -> None:
                 await asyncio.to_thread(check, path)
 
     def read(path: str) -> list[bytes]:
-        """What each node says: not every one of them leads what is written, or coordinates the group."""
+        """Scrape every node, because only some lead the partitions or coordinate the group."""
         texts = []
         for node in own_cluster.nodes:
             with urllib.request.urlopen(f"http://{node.http}{path}") as answer:

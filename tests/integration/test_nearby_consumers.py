@@ -1,4 +1,4 @@
-"""librdkafka with a `client.rack` reads from the follower there, and goes on when that follower dies (KIP-392)."""
+"""librdkafka with a `client.rack` reads from that rack's follower, and continues when it dies (KIP-392)."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Single nodes: what they refuse, how they end, how they join."""
+"""Single nodes: rejections, shutdown and joining."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""examples/orders while everything goes wrong: each order is paid, and those of a customer in their sequence."""
+"""examples/orders under faults: each order is paid, in order per customer."""
 
 import json
 import os
@@ -46,7 +46,7 @@ class Shop:
             )
 
     def ottla(self, *words: str, stdin: str = "") -> str:
-        """What a command prints."""
+        """Return a command's output."""
         done = subprocess.run(
             [sys.executable, "-m", "ottla", *words],
             cwd=self.folder,
@@ -88,7 +88,7 @@ class Shop:
 
 @pytest.fixture
 def shop(own_cluster: LocalCluster, tmp_path: Path) -> Shop:
-    """With a topic, and a bank that is away."""
+    """With a topic, and a bank that is down."""
     folder = tmp_path / "orders"
     shutil.copytree(ROOT / "examples" / "orders", folder)
     made = Shop(folder, own_cluster.bootstrap)

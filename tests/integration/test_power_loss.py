@@ -1,4 +1,4 @@
-"""Power fails on a real file system: what was not fsynced is gone, and no acknowledged record is.
+"""Power fails on a real file system: unsynced data is lost, but no acknowledged record.
 
 A killed process leaves its writes in the page cache; here they are lost too, as with a real power cut.
 """
@@ -127,7 +127,7 @@ def test_a_power_cut_loses_unsynced_data(tmp_path: Path) -> None:
 
 
 def test_without_fsync_acknowledged_records_are_lost(tmp_path: Path) -> None:
-    """What flush.policy=os gives away, and the proof that the tests below would see a missing fsync."""
+    """Shows the risk of flush.policy=os, and proves that the tests below detect a missing fsync."""
     with powered(tmp_path, 1) as power:
 
         async def run() -> None:

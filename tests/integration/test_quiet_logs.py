@@ -1,4 +1,4 @@
-"""Clients that die in the middle of something leave nothing in a node's log (row 32)."""
+"""Clients that die mid-request leave nothing in a node's log (row 32)."""
 
 import asyncio
 import subprocess

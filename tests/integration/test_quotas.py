@@ -1,4 +1,4 @@
-"""librdkafka is told to wait, and waits, when it uses more than its quota (KIP-219); others do not notice."""
+"""librdkafka is throttled when it exceeds its quota (KIP-219); other clients are unaffected."""
 
 import time
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 RATE = 50_000
 COUNT, SIZE = 80, 10_000
-# Ten seconds' worth is free; who is slower than this by itself is not made to wait.
+# A burst of ten seconds is free; a client that is slower than this is not throttled.
 WAIT_S = (COUNT * SIZE - 10 * RATE) / RATE
 
 
@@ -74,7 +74,7 @@ class Timed:
                 assert message.error() is None, message.error()
                 read += 1
         self.took_s = time.monotonic() - began_s
-        # What is told with the last answers comes with a poll, too.
+        # The last responses' throttle times also need a poll.
         while not self.told and time.monotonic() - began_s < WAIT_S + 1:
             consumer.poll(0.1)
         consumer.close()

@@ -1,4 +1,4 @@
-"""What a user sees of the package in a prompt."""
+"""The package's public names, as a prompt shows them."""
 
 import ottla
 from tests.mutants.table import ROOT

@@ -1,4 +1,4 @@
-"""What a user would install."""
+"""The installable package."""
 
 import os
 import subprocess

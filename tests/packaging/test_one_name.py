@@ -1,4 +1,4 @@
-"""What a user installs has one name, and leaves the user's own names alone."""
+"""The package installs one name, which avoids clashes with user code."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""What a node must not load before it needs it: whoever starts one waits for all that is imported."""
+"""A node must not import modules before it needs them, because every import delays its start."""
 
 import subprocess
 import sys
@@ -28,7 +28,7 @@ HEAVY = {
 
 
 def modules_after(program: str) -> set[str]:
-    """What a new process has loaded when it has run a program that prints it."""
+    """Run a program that prints its loaded modules in a new process; return them."""
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=LIMIT_S, check=True)
     return set(done.stdout.split())
 

@@ -1,6 +1,6 @@
 """Members of a consumer group, and whoever commits without one, as clients of simulated brokers.
 
-What the coordinators say is held against `Watch` (G1, G2, G3), in the order in which they say it.
+`Watch` checks the coordinators' responses in order (G1, G2, G3).
 """
 
 import asyncio
@@ -234,7 +234,7 @@ async def serving(cluster: SimCluster, besides: Broker | None = None) -> Broker:
 
 
 def positions(broker: Broker, group: str, partitions: int) -> dict[int, int]:
-    """What a coordinator says is committed. Raises CoordinatorError."""
+    """Return the committed offsets. Raises CoordinatorError."""
     wanted = [OffsetPartition(TOPIC, each) for each in range(partitions)]
     found = broker.groups.positions(ANYBODY, group, wanted)
     return {where.partition: max(each.offset, 0) for where, each in found.items()}

@@ -1,4 +1,4 @@
-"""A simulated cluster with one partition, and what is asked of it."""
+"""A simulated cluster with one partition, and its helpers."""
 
 import asyncio
 

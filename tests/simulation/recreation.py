@@ -1,7 +1,7 @@
 """Topics that are deleted and recreated under the same name, under faults: identity is the topic's id (I8).
 
-Clients go by name, so a client may write to the old topic while the new one is there already. What must hold goes by
-id: what was acknowledged under an id is in that topic's log, and nothing is in it that was not written under its id.
+Clients use names, so a client may write to the old topic while the new one already exists. The invariant uses
+ids: a topic's log contains every record acknowledged under its id, and only records written under that id.
 """
 
 import asyncio

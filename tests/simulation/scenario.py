@@ -1,4 +1,4 @@
-"""One run: a workload under a schedule of faults, then peace, then the check."""
+"""One run: a workload under a fault schedule, then recovery, then the check."""
 
 import asyncio
 import itertools
@@ -21,7 +21,7 @@ HEAL_S = 60.0
 
 @dataclass(frozen=True)
 class Outcome:
-    """What a run came to, for those who compare runs."""
+    """A run's result, for comparing runs."""
 
     trace: str
     acked: int
@@ -78,7 +78,7 @@ async def peace(cluster: SimCluster, partitions: int) -> None:
 
 
 async def well(cluster: SimCluster) -> None:
-    """Network and disks work again, all nodes are up; who had a bad disk has had its machine restarted."""
+    """Restore the network and the disks, reboot machines with a failed disk, and start all nodes."""
     cluster.network.break_chance = 0.0
     cluster.network.delay_s = NORMAL_S
     cluster.heal_all()

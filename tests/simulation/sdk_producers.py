@@ -1,4 +1,4 @@
-"""Producers of the SDK at simulated brokers, under faults: what they promise to those who call `send`.
+"""SDK producers on simulated brokers, under faults: the guarantees of `send`.
 
 No acknowledged record is lost, none is appended twice, the records of a partition lie in its log in the order of
 `send`, and every future ends.

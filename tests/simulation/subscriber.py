@@ -1,4 +1,4 @@
-"""Readers by subscription, as clients of the gRPC listener are: what they are not told they never learn."""
+"""Subscription readers, like the gRPC listener's clients: they rely on pushed updates alone."""
 
 import asyncio
 
@@ -60,7 +60,7 @@ class Subscriber:
         subscriptions.end_subscriptions()
 
     def _took(self, update: PartitionUpdate) -> bool:
-        """Whether the subscription goes on."""
+        """Whether the subscription continues."""
         if update.result.error is not None:
             return False
         for record in decode_batches(update.result.batches):

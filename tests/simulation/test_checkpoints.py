@@ -1,4 +1,4 @@
-"""What is durable on all in-sync replicas is acknowledged, whoever has synced it, and without another append."""
+"""Records that are durable on all in-sync replicas are acknowledged after any sync, without another append."""
 
 import asyncio
 

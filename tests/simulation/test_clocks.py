@@ -1,4 +1,4 @@
-"""Clocks that jump, and what is deleted for its age, judged and stamped by them (row 48)."""
+"""The effect of clock jumps on retention, validation and timestamps (row 48)."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""What any node tells of the whole cluster, in virtual time."""
+"""Any node describes the whole cluster, in virtual time."""
 
 import asyncio
 

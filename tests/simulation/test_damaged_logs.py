@@ -1,4 +1,4 @@
-"""A partition goes on though the log of who is to lead it cannot be read."""
+"""A partition stays available if its next leader's log is unreadable."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""A controller that is cut off believes its own lease no longer than its successor may leave it (bugs.md I7)."""
+"""An isolated controller trusts its own lease no longer than its successor allows (bugs.md I7)."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""ScheduledFault schedules with a name: each is a way in which others lost, doubled or made up records."""
+"""Named fault schedules: each made another system lose, duplicate or invent records."""
 
 import asyncio
 from collections.abc import Awaitable

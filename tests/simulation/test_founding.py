@@ -1,4 +1,4 @@
-"""Out of one list of voters comes one cluster, in any order of starts; who loses a folder finds its way back."""
+"""One voter list yields one cluster, in any start order; a node that loses its directory rejoins."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

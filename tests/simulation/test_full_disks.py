@@ -1,4 +1,4 @@
-"""Full disks hold nobody up who has room (S7)."""
+"""Full disks do not block nodes with space (S7)."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""A controller that did not run for a while must not take its own absence for the silence of others."""
+"""A controller that was paused must not mistake its own pause for the silence of others."""
 
 import asyncio
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Joins of the ISR of which there is only one sign: nothing is appended, so no other acknowledgement follows."""
+"""ISR joins with only one trigger: nothing is appended, so no other acknowledgement follows."""
 
 import asyncio
 

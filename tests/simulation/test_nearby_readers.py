@@ -1,4 +1,4 @@
-"""Consumers that read from followers (KIP-392), under faults: nothing read is taken back there either."""
+"""Consumers that read from followers (KIP-392), under faults: no read is rolled back there either."""
 
 import asyncio
 from collections.abc import Sequence

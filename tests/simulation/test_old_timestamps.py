@@ -1,4 +1,4 @@
-"""Records whose timestamps are old, as a mirror and a back-fill bring them: they stay as long as any others."""
+"""Records with old timestamps, as from a mirror or a backfill, are retained as long as any others."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""A voter that was taken out of the quorum while it was away comes back with its old data, as a learner, then votes."""
+"""A voter that was removed from the quorum while down returns with its old data as a learner, then votes."""
 
 import asyncio
 
@@ -120,7 +120,7 @@ def test_a_voter_removed_alive_stays_out_until_it_is_started_again() -> None:
 
 
 def test_a_voter_that_only_lost_touch_keeps_the_address_that_the_others_know() -> None:
-    """What it believes its address to be may be good for its own host only."""
+    """The address that it believes it has may work on its own host only."""
 
     async def run() -> None:
         cluster = SimCluster(6, 3)

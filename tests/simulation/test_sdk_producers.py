@@ -1,4 +1,4 @@
-"""Producers of the SDK under random faults keep what they promise.
+"""SDK producers keep their guarantees under random faults.
 
 A failure names its seed: `simulate(run_producers(seed))` repeats it exactly.
 """

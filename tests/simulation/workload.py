@@ -43,7 +43,7 @@ class History:
         known[value] = offset
 
     def note_read(self, partition: int, offset: int, value: str) -> None:
-        """A reader saw a value. What was read once is never taken back (bugs I6, R4)."""
+        """A reader saw a value. A value that was read is never rolled back (bugs I6, R4)."""
         known = self.seen.setdefault(partition, {})
         before = known.setdefault(offset, value)
         assert before == value, f"offset {offset} of partition {partition} was {before}, now it is {value}"

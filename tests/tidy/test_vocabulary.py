@@ -19,7 +19,7 @@ OTHER_METHODS_MAX = 25
 """The limit for every other name."""
 BARE_WHO_MAX = 0
 """Sentences that begin with "Who" and are not questions, such as "Who has lost it hears of it here"."""
-BARE_WHAT_MAX = 37
+BARE_WHAT_MAX = 0
 """Sentences that begin with "What is", "What has" or "What was" and are not questions."""
 MARKDOWN_WHO_OR_WHAT_MAX = 0
 """Sentences of both kinds in Markdown files."""

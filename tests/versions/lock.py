@@ -11,7 +11,7 @@ TARGET = ROOT / "constraints.txt"
 HEAD = """\
 # The versions that the tests have passed with. `make lock` writes this file; `make setup` and the image install these.
 """
-# What installs the others is one of them.
+# The installers are locked, too.
 TOOLS = ("pip", "setuptools")
 GROUPS = ("dev", "fuzz")
 

@@ -1,7 +1,7 @@
 """`make lowest`: does the wheel work with the lowest versions that it says it works with?
 
-Installs them into an environment of its own and runs tests there that go through every library: a cluster of real
-processes, clients of both listeners, all codecs. What this Python has no build of is named by pip; then the range is
+Installs them into a separate environment and runs tests there that use every library: a cluster of real
+processes, clients of both listeners, all codecs. If pip finds no build of a version for this Python, the range is
 wrong.
 """
 

@@ -1,1 +1,1 @@
-"""What an app reports about itself: health checks, metrics and log lines."""
+"""An app's health checks, metrics and log lines."""

@@ -1,4 +1,4 @@
-"""What the partitions of a handler share."""
+"""The state that a handler's partitions share."""
 
 from typing import NamedTuple
 

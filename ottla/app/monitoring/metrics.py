@@ -13,7 +13,7 @@ from ottla.histogram import Durations
 
 
 class HandlerCounts(msgspec.Struct):
-    """What the handlers of a topic have done since their process started, and are doing now. Handlers that share a
+    """The counters and gauges of a topic's handlers since their process started. Handlers that share a
     topic are counted together.
     """
 

@@ -152,7 +152,7 @@ class WorkerPool:
         self._loaded, self._stopping = asyncio.Event(), asyncio.Event()
         self._ended = ExitCode.WELL
         self._past: list[HandlerCounts] = []
-        """What processes had done that have ended."""
+        """The counts of processes that have exited."""
 
     async def run(self) -> ExitCode:
         """Run until stopped, or until the app cannot be loaded and no process has loaded it before."""

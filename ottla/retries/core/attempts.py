@@ -1,4 +1,4 @@
-"""What is known about the attempts at a record. The retry log stores it, so that it survives the worker."""
+"""A record's attempt history. The retry log stores it, so that it survives the worker."""
 
 from typing import NamedTuple
 

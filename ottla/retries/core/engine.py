@@ -74,7 +74,7 @@ class RetryEngine:
         self._moves.restore()
         self._first = FirstAttempts(self._records, self._moves)
 
-    # What to do.
+    # Actions.
 
     def begin_call(self, now_ms: int) -> HandlerCall | None:
         """Return the next call of the handler, if one may begin now."""
@@ -187,7 +187,7 @@ class RetryEngine:
         """The number of records in the retry log. Other threads may read it."""
         return max(0, self.waiting - self._progress.unfinished)
 
-    # What has happened.
+    # Events.
 
     def fetched(self, records: Sequence[tuple[int, bytes | None, int]]) -> bool:
         """Add records of the source in their order: offset, key, and when they are due, 0 for at once.

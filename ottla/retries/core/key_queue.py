@@ -46,7 +46,7 @@ class PendingRecord(msgspec.Struct, eq=False):
     dead_letter: int = FROM_SOURCE
     tries: Attempts = UNTRIED
     stored: Attempts | None = None
-    """What the retry log says while the handler runs, if it was written before."""
+    """The attempts in the retry log while the handler runs, if any were written."""
     began_ms: int = 0
     runs: bool = False
     called: bool = False

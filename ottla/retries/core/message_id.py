@@ -1,4 +1,4 @@
-"""What identifies a message for good: retries, dead letters and the outbox may write it to a log again."""
+"""Permanent message ids. Retries, dead letters and the outbox may write a message to a log again."""
 
 import re
 import struct
@@ -13,7 +13,7 @@ OUTBOX_ID = "ottla-outbox-id"
 RETRY_ORIGIN, DEAD_LETTER_ORIGIN = "kafka_original-", f"{PREFIX}original-"
 """The beginnings of the headers in which a copy says where the message was before."""
 COPIES = re.compile(r"-retry(-\d+)?|-dlt|\.DLT")
-"""What Spring Kafka and Ottla append to a topic's name for its retry topics and dead letters."""
+"""The suffixes that Spring Kafka and Ottla use for retry topics and dead-letter topics."""
 READABLE = re.compile(rb"[\w.:-]{1,64}")
 
 

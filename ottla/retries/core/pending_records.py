@@ -81,7 +81,7 @@ class PendingRecords:
         for queue in self._queues.values():
             queue.items.clear()
 
-    # What the retry log must contain.
+    # Required contents of the retry log.
 
     def in_retry_log(self) -> Iterator[RetryingRecord]:
         """Return the records that wait in the retry log, in the order of the source."""

@@ -8,7 +8,7 @@ _PATTERN = re.compile(r";retries=(\d+),due_ms=(\d+),outage=([01])$")
 
 
 class RetrySummary(NamedTuple):
-    """What waits in the retry log of a partition, or of a group.
+    """A summary of the records in a partition's or a group's retry log.
 
     due_ms: when the next record is due, since the epoch; 0 if it is being handled or no time is set. is_outage: the
     handler fails for most keys.

@@ -1,4 +1,4 @@
-"""Which time a broker goes by (row 48)."""
+"""The time that a broker uses (row 48)."""
 
 from ottla.cluster.clocks.corrected_time import ACCEPTED_MS, CorrectedTime
 from ottla.kraft.metadata.broker_clocks import DIFFERS_MS

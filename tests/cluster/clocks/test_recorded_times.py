@@ -1,4 +1,4 @@
-"""What was noted by a clock that was behind, once it is set."""
+"""Correcting times that were recorded by a lagging clock."""
 
 from ottla.cluster.clocks.recorded_times import ClockLag, RecordedTimes
 

@@ -1,4 +1,4 @@
-"""Groups lie where Kafka's tools look for them: numbers of Java's String.hashCode."""
+"""Groups map to the same partitions as in Kafka, by Java's String.hashCode."""
 
 import pytest
 

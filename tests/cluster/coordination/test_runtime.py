@@ -1,4 +1,4 @@
-"""A guest that is no group: numbers that go up when asked to, and back to nothing when nobody asks for long."""
+"""The coordinator runtime with a toy state machine: counters that reset when idle."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence

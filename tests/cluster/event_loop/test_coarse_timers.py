@@ -1,4 +1,4 @@
-"""Waits that end at common times."""
+"""Timers that share deadlines."""
 
 import asyncio
 from collections import Counter

@@ -1,4 +1,4 @@
-"""Full collections that take long do so once."""
+"""A slow full garbage collection happens once."""
 
 import asyncio
 from contextlib import suppress

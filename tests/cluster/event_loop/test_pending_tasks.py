@@ -1,4 +1,4 @@
-"""A stop that hangs says where."""
+"""A hung shutdown reports where."""
 
 import asyncio
 

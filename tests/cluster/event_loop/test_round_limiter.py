@@ -1,4 +1,4 @@
-"""Many at the same moment: a few in each round of the loop."""
+"""A burst is spread over rounds of the event loop."""
 
 import asyncio
 from collections import Counter

@@ -1,4 +1,4 @@
-"""Long lists leave others their turns."""
+"""Work on long lists yields to other tasks."""
 
 import asyncio
 import sys

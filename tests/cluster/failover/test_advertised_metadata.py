@@ -1,4 +1,4 @@
-"""What clients hear from a broker that may be cut off."""
+"""The metadata that a possibly isolated broker advertises."""
 
 from uuid import UUID
 

@@ -1,4 +1,4 @@
-"""The lease: it binds the broker too, counts from when it asked, and ends in peace only when the controller says so."""
+"""The lease binds the broker too, starts at the request, and ends cleanly only with the controller's consent."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -301,7 +301,7 @@ def test_other_errors_are_retried() -> None:
 
 
 def test_a_deposed_controller_shortens_its_own_broker_lease() -> None:
-    """What it confirmed to itself, cut off from the majority, is worth nothing after the successor's short lease."""
+    """A lease that it granted itself while cut off from the majority expires with the successor's short lease."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
         controller.refusal = OttlaError("nobody leads")

@@ -1,4 +1,4 @@
-"""Asking the active controller: wherever it is, once or until it answers, and visible here before it is told."""
+"""Requests to the active controller: routing, retries, and local visibility before the response."""
 
 import asyncio
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""What operators are told when the metadata quorum has no leader."""
+"""The errors that operators see when the quorum has no leader."""
 
 import asyncio
 

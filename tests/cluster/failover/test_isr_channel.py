@@ -1,4 +1,4 @@
-"""ISR proposals on their way: the leader's own epoch is the one it has now, and every refusal comes back."""
+"""ISR proposals carry the leader's current epoch, and every rejection is returned."""
 
 from types import SimpleNamespace
 from uuid import UUID

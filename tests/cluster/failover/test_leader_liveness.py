@@ -1,4 +1,4 @@
-"""Answers that name a leader wait a moment while it may be dead."""
+"""Responses that name a leader wait briefly if it may be dead."""
 
 import asyncio
 from collections.abc import Iterable

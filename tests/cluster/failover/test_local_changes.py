@@ -72,7 +72,7 @@ def test_a_recreated_topic_is_a_different_topic() -> None:
 
 @dataclass
 class Local:
-    """What a broker has, as told by changes: identity -> (role, leader, epoch, what a leader knows)."""
+    """A broker's replicas, built from changes: identity -> (role, leader, epoch, leader's state)."""
 
     replicas: dict[TopicIdPartition, tuple[str, int, int, int]]
 

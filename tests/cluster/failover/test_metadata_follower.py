@@ -1,4 +1,4 @@
-"""From images to roles: what a broker does when the metadata change, in which order, and what it tries again."""
+"""A broker applies metadata changes to its roles: the steps, their order, and retries."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
@@ -195,7 +195,7 @@ def test_a_log_that_is_being_made_gets_the_role_of_the_newest_image() -> None:
 
 
 def test_a_replica_reassigned_during_its_deletion_gets_a_new_log() -> None:
-    """What is left of the old log is neither served nor taken for the new replica's, and the new one stays."""
+    """The remains of the old log are neither served nor reused for the new replica, and the new log stays."""
     slow = disk()
     elsewhere = PartitionRegistration(replicas=(2, 3), isr=(2, 3), leader=2, leader_epoch=2)
 

@@ -1,4 +1,4 @@
-"""Which brokers are told although they are away."""
+"""The fenced brokers that are still advertised."""
 
 from uuid import UUID
 

@@ -1,4 +1,4 @@
-"""A coordinator with a clock that is moved by hand, whose log keeps what it is given at once or when told."""
+"""A coordinator with a manual clock, whose log commits at once or on demand."""
 
 import random
 from collections.abc import Iterable
@@ -51,7 +51,7 @@ class Lab:
         return self.group.state.value
 
     def perform(self, step: GroupStep) -> None:
-        """What a shard does with a step."""
+        """Apply a step like a shard."""
         if step.records and not self.keeps:
             self.held.append(step)
             return

@@ -1,4 +1,4 @@
-"""A member whose connection breaks and does not come back is out before its session is over."""
+"""A member that does not reconnect is removed before its session expires."""
 
 import pytest
 

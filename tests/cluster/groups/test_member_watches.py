@@ -1,4 +1,4 @@
-"""When the coordinator calls members that keep a call open to it."""
+"""When the coordinator notifies members that keep a call open."""
 
 import asyncio
 from collections.abc import Coroutine

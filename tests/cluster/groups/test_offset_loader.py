@@ -1,4 +1,4 @@
-"""Of a thousand commits of a position the last one counts, whatever it looks like."""
+"""The last of a thousand commits of an offset wins, in any format."""
 
 from hypothesis import given
 from hypothesis import strategies as st

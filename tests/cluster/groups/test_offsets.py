@@ -1,4 +1,4 @@
-"""Committed offsets: who may, when they are seen, when they go."""
+"""Committed offsets: permission, visibility and expiry."""
 
 from contextlib import nullcontext
 

@@ -1,4 +1,4 @@
-"""What coordinators are told follows the metadata."""
+"""The coordinators' settings follow the metadata."""
 
 from ottla.cluster.groups.settings import ConsumerTimes
 from ottla.cluster.groups.settings_source import GroupSettingsSource

@@ -1,4 +1,4 @@
-"""What a shard adds to its coordinator: the log, answers that wait, and one timer for all deadlines."""
+"""A shard adds a log, deferred responses and one timer for all deadlines to its coordinator."""
 
 import asyncio
 import random

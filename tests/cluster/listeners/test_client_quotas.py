@@ -1,4 +1,4 @@
-"""Quotas of clients: how long who waits, in virtual time."""
+"""Client quotas: throttle times, in virtual time."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Consume in virtual time, where nothing comes: heartbeats."""
+"""An idle Consume stream sends heartbeats, in virtual time."""
 
 import asyncio
 from collections import Counter

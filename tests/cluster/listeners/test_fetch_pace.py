@@ -1,4 +1,4 @@
-"""How soon a connection is given records again."""
+"""The pacing of a connection's fetch responses."""
 
 import pytest
 from hypothesis import given

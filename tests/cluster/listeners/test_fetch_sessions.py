@@ -1,4 +1,4 @@
-"""Incremental fetch sessions (KIP-227): what is asked and told once, and what bounds them."""
+"""Incremental fetch sessions (KIP-227): omitted partitions and limits."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""A request that asks for too much is refused before anything is done."""
+"""An oversized request is rejected before it has any effect."""
 
 import asyncio
 import gc

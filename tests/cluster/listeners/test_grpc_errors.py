@@ -1,5 +1,5 @@
-"""What clients are told, pinned (I9): a wrong code or flag makes them give up what may be retried, or double what was
-taken (redpanda #5355, KAFKA-14034).
+"""Pins the errors that clients get (I9). A wrong code or flag makes them give up on a retriable error, or duplicate a
+write (redpanda #5355, KAFKA-14034).
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Plain records on their way in."""
+"""Producing plain records over gRPC."""
 
 import asyncio
 from collections.abc import Callable
@@ -33,7 +33,7 @@ def produce() -> GrpcProduce:
 
 
 async def packed(*parts: pb.PartitionProduce) -> tuple[list[Buffer | OttlaError], int]:
-    """What comes of them, and how many turns others had meanwhile."""
+    """Return the results, and how often other tasks ran meanwhile."""
     turns = 0
 
     async def turn() -> None:

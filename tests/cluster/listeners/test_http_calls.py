@@ -1,4 +1,4 @@
-"""Calls of ottla.v1 over HTTP: what Connect's clients and curl are answered, and what a web page cannot do."""
+"""ottla.v1 over HTTP: responses to Connect clients and curl, and restrictions on web pages."""
 
 import asyncio
 import gzip

@@ -1,4 +1,4 @@
-"""The HTTP listener over real sockets: what it answers, and what it does not put up with."""
+"""The HTTP listener over real sockets: responses and rejected requests."""
 
 import asyncio
 import random
@@ -70,7 +70,7 @@ def test_one_connection_serves_several_requests() -> None:
 
 
 def test_a_probe_without_any_header_is_answered_and_let_go() -> None:
-    """What `/dev/tcp` of bash sends."""
+    """As sent through bash's `/dev/tcp`."""
 
     async def use(port: int) -> None:
         got = await answers(port, b"GET /page HTTP/1.0\r\n\r\n")

@@ -1,4 +1,4 @@
-"""Bodies of calls over HTTP: protobuf's own mapping to JSON, and refusals for everything else."""
+"""HTTP bodies follow protobuf's JSON mapping; anything else is rejected."""
 
 import json
 from contextlib import suppress

@@ -18,7 +18,7 @@ ASKED = {
 
 
 def permissions(headers: Mapping[str, str]) -> dict[str, str]:
-    """What a browser looks at."""
+    """Return the CORS headers."""
     return {name: value for name, value in headers.items() if name.startswith("access-control")}
 
 

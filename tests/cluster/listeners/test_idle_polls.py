@@ -1,4 +1,4 @@
-"""Polls that find nothing: answered without being looked into, and never at the cost of news."""
+"""Empty polls take a fast path that never misses new records."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,4 +1,4 @@
-"""Where Kafka clients are sent."""
+"""Addresses advertised to Kafka clients."""
 
 from uuid import UUID
 

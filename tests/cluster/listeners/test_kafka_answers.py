@@ -1,4 +1,4 @@
-"""Answers of one connection: in the order of the requests, and together when they come together."""
+"""A connection's responses keep the request order, and are batched when ready together."""
 
 import asyncio
 import struct

@@ -1,4 +1,4 @@
-"""A connection: order, pipelining, and what bad bytes cost."""
+"""A connection: order, pipelining, and malformed input."""
 
 import asyncio
 import random
@@ -151,7 +151,7 @@ def test_thousands_of_requests_in_one_portion_are_answered_in_their_order() -> N
 
 
 def test_a_producer_over_its_quota_is_answered_and_then_muted() -> None:
-    """KIP-219. What is used in ten seconds may be used at once; here none pass while the requests are read."""
+    """KIP-219. A burst may use ten seconds of quota; here no time passes while the requests are read."""
     rate = 1000.0
     free = int(10 * rate) // (len(produce(0)) - LENGTH.size)
 
@@ -225,7 +225,7 @@ def test_a_slow_request_holds_back_its_connection_and_no_other() -> None:
 
 
 def test_a_leave_does_not_wait_behind_a_pending_join() -> None:
-    """librdkafka sends so when it is closed. What else comes behind a request that waits does wait."""
+    """librdkafka does this when it closes. Other requests do wait behind a pending one."""
 
     async def run() -> None:
         waits, left = asyncio.Event(), asyncio.Event()

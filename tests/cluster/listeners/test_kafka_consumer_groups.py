@@ -1,4 +1,4 @@
-"""KIP-848 groups at the Kafka listener: what members are answered, what tools see, and what ApiVersions announces."""
+"""KIP-848 groups at the Kafka listener: responses to members and tools, and ApiVersions."""
 
 from typing import Any
 from unittest.mock import AsyncMock
@@ -227,7 +227,7 @@ def test_features_are_announced_once_there_was_a_controller() -> None:
 
 
 def test_members_get_only_expected_errors_while_groups_load() -> None:
-    """aiokafka ends its membership for good when a heartbeat is refused with COORDINATOR_LOAD_IN_PROGRESS."""
+    """aiokafka leaves the group permanently when a heartbeat fails with COORDINATOR_LOAD_IN_PROGRESS."""
 
     async def run() -> None:
         listener = ListenerUnderTest()

@@ -1,4 +1,4 @@
-"""A connection's order where a thread has to look into what it sends."""
+"""A connection keeps its order when a thread validates its records."""
 
 import asyncio
 

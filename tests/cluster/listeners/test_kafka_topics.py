@@ -1,4 +1,4 @@
-"""What the Kafka listener says of topics before the controller is asked."""
+"""Topic responses that the Kafka listener gives without the controller."""
 
 import asyncio
 from typing import Any, cast

@@ -1,4 +1,4 @@
-"""Requests of the Kafka protocol that name thousands of things leave others their turns."""
+"""Kafka requests with thousands of entries yield to other tasks."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""Plain records: cut by what they weigh, unpacked once, off the loop."""
+"""Plain records are split by size and unpacked once, off the loop."""
 
 import asyncio
 from typing import Any

@@ -1,4 +1,4 @@
-"""The log has a line a minute of each host, whatever it sends."""
+"""Protocol errors log at most one line a minute per host."""
 
 from ottla.cluster.listeners.kafka.protocol_error_log import HOSTS_MAX, PAUSE_S, ProtocolErrorLog
 

@@ -1,4 +1,4 @@
-"""Memory for requests under way: bounded, and never so that everybody waits for everybody."""
+"""Memory for in-flight requests is bounded and cannot deadlock."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""There are neither passwords, permissions nor transactions, and who asks is told so rather than sent away."""
+"""Requests for authentication, ACLs or transactions get an error rather than a disconnect."""
 
 import asyncio
 from typing import Any

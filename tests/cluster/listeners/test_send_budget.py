@@ -1,4 +1,4 @@
-"""Answers that nobody reads, over all connections."""
+"""Unread responses, over all connections."""
 
 import asyncio
 import random

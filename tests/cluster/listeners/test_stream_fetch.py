@@ -1,4 +1,4 @@
-"""StreamFetch in virtual time: when something is said, and when the call ends."""
+"""StreamFetch in virtual time: when it responds, and when the call ends."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -79,7 +79,7 @@ class Call:
 
 
 def play(story: Callable[[Call], Awaitable[None]]) -> Call:
-    """What was heard while the story was told."""
+    """Run a scenario and return the recorded call."""
 
     async def run() -> Call:
         call = Call()

@@ -1,4 +1,4 @@
-"""Topics are encoded once, and never told as they were before."""
+"""Topic metadata is encoded once and never served stale."""
 
 from uuid import UUID
 

@@ -1,4 +1,4 @@
-"""What other people's code says in the node's log."""
+"""Third-party output in the node's log."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""What the leader changes for a node that asks to belong to the quorum, one step after the other."""
+"""The steps in which the leader admits a node to the quorum."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The folder's id: the same for as long as the disk is the same (KIP-966)."""
+"""The directory id stays the same as long as the disk does (KIP-966)."""
 
 import random
 

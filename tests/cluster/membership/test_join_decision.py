@@ -1,4 +1,4 @@
-"""What a node that no quorum leads does next: found, join, or wait and say for whom."""
+"""A node without a quorum founds one, joins one, or reports whom it waits for."""
 
 from collections.abc import Mapping
 

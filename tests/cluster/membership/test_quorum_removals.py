@@ -1,4 +1,4 @@
-"""Changes of the quorum that must not be made."""
+"""Forbidden quorum changes."""
 
 from collections.abc import Collection
 from types import SimpleNamespace

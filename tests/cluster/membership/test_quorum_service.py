@@ -1,4 +1,4 @@
-"""Operators' requests are carried out by the quorum's leader and by nobody else, and handed on once."""
+"""Only the quorum leader executes operator requests; other nodes forward them once."""
 
 from types import SimpleNamespace
 from typing import Any
@@ -90,7 +90,7 @@ class Node:
         raise PeerGoneError("nobody answers")
 
     def serve(self, request: JoinQuorum) -> ErrorCode | None:
-        """What a peer that sends this is refused with."""
+        """Return the request's error code, if any."""
         try:
             simulate(self.handler.handle_rpc(request))
         except OttlaError as refusal:

@@ -1,4 +1,4 @@
-"""What each node counts in the metadata."""
+"""Each node's metadata counts."""
 
 import asyncio
 from uuid import UUID

@@ -36,7 +36,7 @@ def test_a_groups_lag_by_partition_and_in_sum() -> None:
         'kafka_topic_partition_under_replicated_partition{topic="t",partition="2"} 1',
     ):
         assert f"\n{line}\n" in found
-    # What is not known is no lag of 0.
+    # An unknown lag is not reported as 0.
     assert 'kafka_consumergroup_lag{consumergroup="g\\"1",topic="t",partition="2"}' not in found
 
 

@@ -1,4 +1,4 @@
-"""Measurements as text: both formats, their limits, and who else gets a turn."""
+"""Metrics as text: both formats, their limits, and yielding to other tasks."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Of the nodes that Prometheus scrapes, one tells of the cluster."""
+"""Only one of the scraped nodes reports cluster-wide metrics."""
 
 import random
 

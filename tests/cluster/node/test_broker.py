@@ -1,4 +1,4 @@
-"""A whole broker among others: what it serves, when it begins, how it leaves, and what its next life knows."""
+"""A whole broker in a cluster: serving, startup, shutdown, and state after a restart."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

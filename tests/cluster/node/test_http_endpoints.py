@@ -1,4 +1,4 @@
-"""A node can be watched from its first moment on."""
+"""A node can be monitored as soon as it starts."""
 
 import asyncio
 
@@ -18,7 +18,7 @@ async def ask(port: int, path: str, host: str, origin: str = "") -> bytes:
 
 
 def test_a_node_that_reads_its_folder_is_alive_and_says_what_it_does() -> None:
-    """After a crash that may take minutes; who restarts it for its silence has it begin again."""
+    """Recovery after a crash may take minutes; a restart by a liveness probe would start it over."""
 
     async def run() -> None:
         config = NodeConfig(

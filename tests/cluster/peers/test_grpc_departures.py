@@ -1,4 +1,4 @@
-"""Callers that leave."""
+"""Callers that disconnect."""
 
 import asyncio
 import gc
@@ -8,7 +8,7 @@ from ottla.cluster.peers.grpc_departures import until_caller_leaves
 
 
 class Something:
-    """What a call has made."""
+    """An object that a call creates."""
 
 
 def test_a_cancelled_call_leaves_no_reference_cycles() -> None:

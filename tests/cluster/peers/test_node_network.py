@@ -1,4 +1,4 @@
-"""What goes over plain TCP between two nodes, and what happens where it cannot."""
+"""Plain TCP between two nodes, and the behaviour where it is unavailable."""
 
 import asyncio
 import random
@@ -159,7 +159,7 @@ def test_a_request_that_is_too_large_is_refused_at_once_and_others_go_on() -> No
 
 
 def test_a_node_that_has_stopped_asks_nobody() -> None:
-    """What is told that its peer is gone asks again at once. It left a task behind that nobody ended."""
+    """A caller retries at once when its peer is gone. That used to leak a task."""
 
     async def run() -> None:
         async with two_nodes(Echo()) as (here, peer):

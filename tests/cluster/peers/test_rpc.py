@@ -1,4 +1,4 @@
-"""Questions between the same parts of different nodes, of this node's own part, too."""
+"""RPCs between a component's instances on different nodes, or on the same one."""
 
 import asyncio
 from typing import Any

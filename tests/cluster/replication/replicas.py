@@ -56,7 +56,7 @@ def append(partition: Partition, *values: bytes) -> int:
 
 
 def flush(partition: Partition) -> None:
-    """What group commit does, at once."""
+    """Flush at once, like group commit."""
     log = partition.log
     pending_reply = log.begin_flush()
     for file in pending_reply.files:

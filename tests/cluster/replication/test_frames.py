@@ -1,4 +1,4 @@
-"""What one frame of a replication stream may be about."""
+"""The partition limit of a replication frame."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Retention, compaction, and replicas that go away while they are looked at."""
+"""Retention, compaction, and replicas that are removed meanwhile."""
 
 import asyncio
 from types import SimpleNamespace

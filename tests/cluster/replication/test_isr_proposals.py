@@ -1,4 +1,4 @@
-"""ISR proposals whose fate is known, unknown, or both (bugs.md I3)."""
+"""ISR proposals whose result is known, unknown, or both (bugs.md I3)."""
 
 import asyncio
 from collections.abc import Callable
@@ -124,7 +124,7 @@ def test_a_proposal_rejected_after_a_timeout_is_withdrawn() -> None:
 
 
 def test_a_rejected_join_is_proposed_again_after_a_backoff() -> None:
-    """What made it unfit needs time to go; without a rest leader and controller would talk of nothing else."""
+    """The replica needs time to become eligible; without a backoff the leader would flood the controller."""
 
     async def run() -> None:
         controller = Controller(ErrorCode.INELIGIBLE_REPLICA)

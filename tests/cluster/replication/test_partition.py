@@ -1,4 +1,4 @@
-"""A replica: check and append are one step, waiters belong to their epoch, readers see what is committed."""
+"""A replica: check and append are atomic, waiters belong to their epoch, readers see committed records."""
 
 import errno
 
@@ -216,7 +216,7 @@ def test_readers_see_what_is_committed_and_no_more() -> None:
 
 
 def test_between_the_high_watermark_and_the_log_end_there_is_nothing_yet_and_no_error() -> None:
-    """A new leader's high watermark lags; who read further with the old one stays where it is."""
+    """A new leader's high watermark lags; a consumer that is ahead of it keeps its position."""
     partition = replica(1)
     lead(partition, 1)
     append(partition, b"a", b"b")

@@ -1,4 +1,4 @@
-"""The pure heart of replication: high watermark, joins, leaves; the published schedules as tests (bugs.md I1 to I4)."""
+"""The replication state machine: high watermark, ISR changes, and published schedules (bugs.md I1 to I4)."""
 
 from collections.abc import Iterable
 

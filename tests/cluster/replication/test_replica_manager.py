@@ -1,4 +1,4 @@
-"""All replicas of a broker: what a restart brings back, whom a role change leaves, which logs go, stay or are lost."""
+"""All replicas of a broker: restarts, role changes, and deleted, kept or lost logs."""
 
 import asyncio
 import errno

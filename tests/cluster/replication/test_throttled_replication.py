@@ -1,4 +1,4 @@
-"""Replicas that an operator has listed catch up no faster than they may, and hold nobody up (KIP-73)."""
+"""Throttled replicas catch up within their rate limit and delay no others (KIP-73)."""
 
 import asyncio
 
@@ -43,7 +43,7 @@ def test_a_listed_replica_catches_up_at_its_rate(side: str) -> None:
 
         async def work() -> None:
             await asyncio.sleep(SECONDS / 2)
-            # What may be sent at once comes on top, and a batch that was begun comes whole.
+            # The upper bound allows for the initial burst and for one whole batch.
             least = RATE * SECONDS / 2
             assert least * 0.9 <= _held(pair.followers[0]) <= least + RATE + 4 * RECORD
             assert pair.followers[1].log.log_end_offset == 1

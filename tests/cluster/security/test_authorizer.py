@@ -1,4 +1,4 @@
-"""Every handler asks whether the caller may, before it says or does anything."""
+"""Every handler authorizes the caller before it responds or acts."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

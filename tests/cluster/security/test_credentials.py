@@ -1,4 +1,4 @@
-"""A listener of each kind with a certificate, over real sockets: who trusts it is answered, others are not."""
+"""Each kind of listener with a certificate, over real sockets, serves only clients that trust it."""
 
 import asyncio
 import random
@@ -54,7 +54,7 @@ def _credentials() -> Credentials:
 
 
 async def _answer(port: int, sent: bytes, *, trusts: bool) -> bytes:
-    """What comes within reason: all of the long answer, or whatever there is until the other end closes."""
+    """Return the whole long response, or the bytes received until the other end closes."""
     context = None
     if trusts:
         context = ssl.create_default_context()

@@ -1,4 +1,4 @@
-"""Every request that is served has its line in the table of rights, and nothing else has one."""
+"""The permissions table lists exactly the requests that are served."""
 
 from ottla.cluster.security.requirements import REQUIRED
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2

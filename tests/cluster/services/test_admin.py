@@ -1,4 +1,4 @@
-"""Questions that a node which has just started must not answer, and ids that nobody else gets."""
+"""Requests that a newly started node must not answer, and unique ids."""
 
 import asyncio
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""The topic that groups are kept in, as a node's settings want it and the brokers allow."""
+"""The offsets topic follows the node's settings and the available brokers."""
 
 from collections.abc import Callable, Iterable
 

@@ -1,4 +1,4 @@
-"""What a group is asked for thousands of partitions or members is done in parts: others have their turns in between."""
+"""Group requests for thousands of partitions or members run in chunks, so that other tasks run in between."""
 
 from typing import Any
 from unittest.mock import AsyncMock

@@ -1,4 +1,4 @@
-"""Changes of thousands of things go to the controller in parts, and come back as one."""
+"""Large changes go to the controller in chunks and return one result."""
 
 import asyncio
 from typing import Any

@@ -1,4 +1,4 @@
-"""Topics that are asked for before the brokers have come that are to hold them."""
+"""Topics that are requested before enough brokers have registered."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Subscriptions: whoever is subscribed gets the records, or hears that it is over."""
+"""A subscriber gets the records, or is told that the subscription ended."""
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.replication.partition import Partition

@@ -1,4 +1,4 @@
-"""The limit of a control group is found as containers have it, in both versions."""
+"""The memory limit of a container's cgroup is detected, in v1 and v2."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""How each program of this folder is built and run, and what its lines say."""
+"""Builds and runs each program of this folder, and parses its output."""
 
 import os
 import shutil

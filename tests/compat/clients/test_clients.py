@@ -1,4 +1,4 @@
-"""Real Kafka clients do everything that they can at three nodes, and go on when a leader is killed."""
+"""Real Kafka clients use all their features on three nodes, and continue when a leader is killed."""
 
 import asyncio
 import random
@@ -116,8 +116,8 @@ def test_a_client_with_its_own_toolchain(made: list[str], cluster: Cluster, tmp_
 
 @pytest.mark.extended
 def test_librdkafkas_admin_client_finds_the_next_controller(cluster: Cluster) -> None:
-    """It asks who that is only when it connects or refreshes, at Apache Kafka, too; so it is told to refresh. What it
-    sends before it has seen the old connection break is lost, and its admin requests are not sent twice.
+    """It looks up the controller only on connect or refresh, with Apache Kafka too, so the test forces a refresh.
+    Requests that it sends before it notices the broken connection are lost, and it does not retry admin requests.
     """
     errors: list[object] = []
     settings: dict[str, Any] = {

@@ -1,4 +1,4 @@
-"""One address for several nodes, as a load balancer has it."""
+"""One address for several nodes, like a load balancer."""
 
 import asyncio
 import itertools

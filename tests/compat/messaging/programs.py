@@ -1,4 +1,4 @@
-"""The programs of docs/grpc.md, as they stand there, built as it says."""
+"""Builds the programs of docs/grpc.md verbatim, as documented."""
 
 import os
 import re

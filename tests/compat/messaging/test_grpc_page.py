@@ -1,4 +1,4 @@
-"""The programs of docs/grpc.md, as they stand there, while nodes and workers die."""
+"""Runs the programs of docs/grpc.md verbatim while nodes and workers die."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""The programs of docs/grpc.md that use JSON over HTTP, as they stand there, while a node and a worker die."""
+"""Runs the JSON-over-HTTP programs of docs/grpc.md verbatim while a node and a worker die."""
 
 from collections.abc import Callable
 from pathlib import Path

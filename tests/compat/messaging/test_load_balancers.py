@@ -1,4 +1,4 @@
-"""One address for all nodes, as docs/grpc.md sets nginx and haproxy up, and programs of the page behind it."""
+"""The programs of docs/grpc.md behind nginx and haproxy, configured as documented."""
 
 import random
 import re

@@ -1,4 +1,4 @@
-"""Publishing over HTTP: the lines of docs/grpc.md, as they stand there, and Connect's own client."""
+"""Publishing over HTTP with the commands of docs/grpc.md and with Connect's client."""
 
 import asyncio
 import json
@@ -30,7 +30,7 @@ PUBLISH = "/ottla.v1.MessagingService/Publish"
 
 
 def ottla(cluster: LocalCluster, *words: str) -> str:
-    """What a command prints."""
+    """Return a command's output."""
     command = [sys.executable, "-m", "ottla", *words, "--bootstrap", cluster.bootstrap]
     return subprocess.run(command, check=True, capture_output=True, text=True, timeout=LIMIT_S).stdout
 
@@ -63,7 +63,7 @@ def orders(cluster: LocalCluster) -> Iterator[None]:
 
 
 def in_shell(asked: LocalNode, lines: str) -> str:
-    """What lines of the page say when they are typed for a node."""
+    """Run the page's shell lines against a node; return the output."""
     assert lines.count("127.0.0.1:19391") == 1
     lines = lines.replace("127.0.0.1:19391", asked.http)
     done = subprocess.run(["sh", "-ec", lines], check=True, capture_output=True, timeout=LIMIT_S)

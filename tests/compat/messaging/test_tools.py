@@ -1,4 +1,4 @@
-"""What docs/grpc.md has for programs that others have made: grpcurl's lines, and Envoy's file."""
+"""The third-party examples in docs/grpc.md: grpcurl commands and Envoy's file."""
 
 import re
 import subprocess
@@ -42,7 +42,7 @@ def test_grpcurl_publishes_and_reads_as_the_page_says(ottla_cluster: Cluster, tm
 
 
 def judged(checker: Sequence[str], text: str) -> str:
-    """What Envoy's protos have against a configuration."""
+    """Validate a configuration against Envoy's protos."""
     return subprocess.run(checker, input=text, capture_output=True, text=True, timeout=LIMIT_S, check=False).stderr
 
 

@@ -60,7 +60,7 @@ class Proxied:
                 file.write(f'"advertised.listeners" = "{told}"\n')
 
     def each_node(self, block: str) -> str:
-        """What the document says for one node, for all."""
+        """Repeat a documented block for each node."""
         made = ""
         for each in self.cluster.nodes:
             text = block.replace("127.0.0.1:19091", each.grpc).replace("node1", f"node{each.node_id}")

@@ -1,4 +1,4 @@
-"""MirrorMaker 2 keeps two clusters of ours alike, both ways at once."""
+"""MirrorMaker 2 mirrors two Ottla clusters in both directions."""
 
 import asyncio
 import random
@@ -149,7 +149,7 @@ def sides(tmp_path: Path) -> Iterator[tuple[Side, Side]]:
 
 @contextmanager
 def mirror_maker(here: Side, there: Side, folder: Path) -> Iterator[None]:
-    """While it runs. What it says is told when something fails."""
+    """Run MirrorMaker; show its output on a failure."""
     command = java(HERE / "pom.xml", folder / "jars")
     settings, said = folder / "mm2.properties", folder / "said"
     settings.write_text(PROPERTIES.format(here=here.bootstrap, there=there.bootstrap))

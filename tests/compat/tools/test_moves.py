@@ -1,4 +1,4 @@
-"""Programs that move partitions, and slow the moves down: Kafka's kafka-reassign-partitions, and topicctl."""
+"""Tools that reassign partitions with a throttle: kafka-reassign-partitions and topicctl."""
 
 import asyncio
 import json
@@ -86,7 +86,7 @@ def test_kafkas_tool_moves_partitions_with_a_throttle(cluster: LocalCluster, tmp
     assert set_["follower.replication.throttled.replicas"] == "0:3"
     while "moves-0 is completed" not in (said := _run([*tool, "--verify"])):
         assert time.monotonic() < began_s + LIMIT_S, said
-    # What may be sent in a second may be sent at once.
+    # The throttle allows a burst of one second.
     assert time.monotonic() - began_s > SECONDS - 1
     assert "Clearing topic-level throttles on topic moves" in said
     left = asyncio.run(_settings(cluster.bootstrap, "moves"))

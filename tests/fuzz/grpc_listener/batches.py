@@ -1,4 +1,4 @@
-"""Record batches for the fuzzer: right ones, and such with a right checksum and something else wrong."""
+"""Record batches for the fuzzer: valid ones, and invalid ones with a correct checksum."""
 
 import random
 
@@ -19,7 +19,7 @@ FIELDS = {
     "base_sequence": 1,
     "records_count": 1,
 }
-"""What may be any number, and by how much an extreme one may be multiplied."""
+"""The fields to fuzz, and the maximum factor for each one's extreme values."""
 POOL = 400
 
 

@@ -14,11 +14,11 @@ from tests.fuzz.grpc_listener.calls import Call
 from tests.fuzz.grpc_listener.loop_time import OWN
 from tests.fuzz.grpc_listener.members import Members
 
-# What grpc.aio raises for a message to a call that the node has ended.
+# grpc.aio raises these on a write to a call that the node has ended.
 WRITTEN_TOO_LATE = (asyncio.InvalidStateError, grpc.aio.InternalError, grpc.aio.UsageError)
 
 OWN_ERROR = "Internal error from Core"
-"""What grpc.aio says of a call after that, whatever the node has said."""
+"""grpc.aio then reports this, whatever the node has returned."""
 
 
 class Caller(Protocol):
@@ -65,7 +65,7 @@ class Insider:
 
 
 class _Context:
-    """What handlers use of grpc.aio's ServicerContext."""
+    """The used part of grpc.aio's ServicerContext."""
 
     def __init__(self, call: Call) -> None:
         self._call = call

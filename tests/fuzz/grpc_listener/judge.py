@@ -1,4 +1,4 @@
-"""What strangers may not do to a node: every call ends, none is a bug to it, nobody is held up, memory is bounded."""
+"""Checks a fuzzed node: every call ends, none causes an internal error or blocks others, memory is bounded."""
 
 import asyncio
 import resource

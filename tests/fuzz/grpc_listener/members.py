@@ -1,4 +1,4 @@
-"""Which epochs the node has told the fuzzer's group members: without them they would be fenced all the time."""
+"""Tracks the epochs of the fuzzer's group members, which would otherwise always be fenced."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Requests of `ottla.v1` made by chance: right ones, most of them with one thing wrong, since those get furthest."""
+"""Random `ottla.v1` requests. Most have just one invalid field, since those get furthest."""
 
 import random
 from collections.abc import Iterator, Mapping
@@ -15,9 +15,9 @@ GIVEN = {"group_instance_id": 0.05, "leader_epoch": 0.1}
 """How often an optional field is there, where it is not every other time."""
 MANY = (2, 2, 3, 10, 50, 1000, 10_000, 10_001)
 MANY_BYTES = 1 << 20
-"""What a list may grow to by one thing in it that comes many times."""
+"""The size limit of a list that repeats one element."""
 FAULTS = (0, 0, 0, 0, 1, 1, 1, 1, 2, 5)
-# What may be given instead of something else: one of these is kept.
+# Mutually exclusive fields: a request keeps one alternative.
 ALTERNATIVES: Mapping[str, tuple[tuple[str, ...], ...]] = {
     "PartitionProduce": (("batches",), ("batches",), ("records",), ("records", "sequence")),
     "NewTopic": (("partitions", "replication_factor"), ("assignments",)),

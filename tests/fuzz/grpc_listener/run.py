@@ -1,8 +1,8 @@
-"""The gRPC listener under strangers: every call of `ottla.v1`, with chance in every field, and callers who leave.
+"""Fuzzes the gRPC listener: every call of `ottla.v1`, with random fields and callers that disconnect.
 
     python -m tests.fuzz.grpc_listener.run --count 1000000 [--seed 1] [--first 0]
 
-One input again: its number as --first, and --count 1. What is judged stands in `judge.py`.
+To replay an input, pass its number as --first, and --count 1. `judge.py` has the checks.
 """
 
 import argparse
@@ -82,7 +82,7 @@ async def _fuzz(options: argparse.Namespace, folder: Path, judge: Judge) -> None
                     task.cancel()
         judge.look_at_loop()
         await witness.check(listener.address)
-    # What strangers have left in the logs does not keep a node from starting.
+    # The node must restart with the fuzzed records in its logs.
     async with running(folder) as listener:
         await witness.check(listener.address)
 

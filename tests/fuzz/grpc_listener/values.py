@@ -1,4 +1,4 @@
-"""What the fields of `ottla.v1` hold in the fuzzer's requests: right values by their names, extremes by their types."""
+"""Field values for the fuzzer's `ottla.v1` requests: valid ones by field name, extreme ones by type."""
 
 import random
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""An honest client beside the strangers: it is served all the time, and what was acknowledged to it stays."""
+"""A well-behaved client beside the fuzzer: it is always served, and its acknowledged records survive."""
 
 import asyncio
 import itertools

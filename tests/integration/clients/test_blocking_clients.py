@@ -1,4 +1,4 @@
-"""`ottla.sync` at a cluster: nothing is lost at the end, the order holds, and a fork is told what it cannot do."""
+"""`ottla.sync` on a cluster: closing loses nothing, order is kept, and a forked child gets an error."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""Consumers that are cancelled or interrupted: what they commit."""
+"""The commits of cancelled or interrupted consumers."""
 
 import asyncio
 import subprocess
@@ -58,7 +58,7 @@ def test_a_cancelled_consumer_commits_only_if_it_was_polling(cluster: LocalClust
     asyncio.run(run())
 
 
-# What is started in the background or by nohup ignores SIGINT, and so does what it starts.
+# A process started in the background or by nohup ignores SIGINT, as do its children.
 WITH_ASYNCIO = """
 import asyncio, os, signal, sys
 from ottla import Consumer

@@ -1,4 +1,4 @@
-"""A leader that is there and silent: readers leave it, too (OPERATIONS.md promises some seconds)."""
+"""Readers also leave an unresponsive leader (OPERATIONS.md promises a few seconds)."""
 
 import asyncio
 import time

@@ -1,4 +1,4 @@
-"""What the shop's database says about orders, payments and receipts."""
+"""Reads orders, payments and receipts from the shop's database."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -28,7 +28,7 @@ class Books:
         self._counts = Counts()
 
     def counts(self) -> Counts:
-        """Return the counts, or the last known ones while the database is away."""
+        """Return the counts, or the last known ones while the database is down."""
         query = "SELECT (SELECT count(*) FROM orders), (SELECT count(*) FROM payments), (SELECT count(*) FROM mails)"
         try:
             with self._engine.connect() as connection:

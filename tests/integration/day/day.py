@@ -27,10 +27,10 @@ CHECK_S, OUTAGE_S, BAD_RELEASE_S = 90.0, 180.0, 45.0
 PAUSE_S = 4.0, 14.0
 """Between two faults, however short the day is: processes need some seconds to start."""
 AWAY_S, FROZEN_S = (1.0, 10.0), (1.0, 60.0)
-"""How long a node or the database is away, and a process is frozen. Workers lose their partitions after 45 s."""
+"""How long a node or the database is down, and a process is frozen. Workers lose their partitions after 45 s."""
 MACHINES = 2
 FAILED = re.compile(r"a process has ended \(exit code.*")
-"""What `ottla run` says when nobody has killed the worker."""
+"""`ottla run` logs this if a worker exits by itself."""
 
 
 class Day:

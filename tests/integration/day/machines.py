@@ -17,7 +17,7 @@ EXAMPLE = ROOT / "examples" / "shop"
 WORKERS = 2
 STARTED = re.compile(r"process (\d+) serves group")
 NEW_FIELD = "    cents: int\n", "    cents: int\n    voucher: str\n"
-"""What the bad release changes in billing.py: no order has this field."""
+"""The bad release's edit to billing.py: no order has this field."""
 
 
 def release(folder: Path, *, bad: bool = False) -> Path:
@@ -47,7 +47,7 @@ class Program:
 
     @property
     def text(self) -> str:
-        """What it has written."""
+        """Return its log."""
         return self.log.read_text(encoding="utf-8", errors="replace")
 
     def kill(self) -> None:

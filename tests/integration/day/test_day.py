@@ -1,4 +1,4 @@
-"""examples/shop, while everything fails: each order is charged once, and the orders of a customer in their order."""
+"""examples/shop under faults: each order is charged once, in order per customer."""
 
 import asyncio
 from pathlib import Path

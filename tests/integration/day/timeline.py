@@ -1,4 +1,4 @@
-"""What has happened during the day, printed while it happens."""
+"""The day's events, printed as they happen."""
 
 import time
 from collections import Counter

@@ -1,4 +1,4 @@
-"""Processes are killed that keep delayed records: a Kafka consumer sees each record once, and none before its time."""
+"""Nodes that store delayed records are killed: a Kafka consumer sees each record once, and none early."""
 
 import asyncio
 import time
@@ -82,7 +82,7 @@ def test_a_plain_consumer_sees_each_record_once_whoever_is_killed(own_cluster: L
             own_cluster.kill(victim)
             own_cluster.start(victim)
         if len(seen) == RECORDS:
-            # What comes behind it shows that nothing came twice.
+            # A final record shows that there were no duplicates.
             asyncio.run(_send_last(own_cluster, topic))
     assert seen == Counter(range(RECORDS))
 

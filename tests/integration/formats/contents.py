@@ -1,4 +1,4 @@
-"""What the recorded cluster contains. `record` writes it, and the tests look for it."""
+"""The recorded cluster's contents. `record` writes them, and the tests check them."""
 
 ORDERS = range(100)
 UNFINISHED = 5

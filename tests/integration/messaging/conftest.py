@@ -1,4 +1,4 @@
-"""Clients that have nothing but the proto."""
+"""Clients that use only the proto."""
 
 from collections.abc import Iterator
 from typing import Any

@@ -1,4 +1,4 @@
-"""A client of MessagingService.Consume that has nothing but the proto."""
+"""A client of MessagingService.Consume that uses only the proto."""
 
 import queue
 import threading
@@ -13,7 +13,7 @@ from tests.timeouts import LIMIT_S
 
 
 class Stream:
-    """One call. What comes is gathered in a thread, in lists that tests wait for."""
+    """One call. A thread collects its responses in lists that tests wait for."""
 
     def __init__(self, listener: Any, group: str, topics: Sequence[str] = (), **wanted: Any) -> None:
         self._say: queue.SimpleQueue[pb.ConsumeRequest | None] = queue.SimpleQueue()

@@ -336,7 +336,7 @@ def test_a_record_that_ends_each_stream_is_given_up_and_its_neighbours_are_not(o
 
 
 def test_apps_and_streams_share_a_group(ottla_cluster: Cluster, listeners: list[Any]) -> None:
-    """What a stream has parked an app gets, in the order of the key."""
+    """An app gets a stream's pending retries, in order per key."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     publish(listeners[0], topic, "a", "a1", "a2")
     stream = Stream(listeners[0], group, [topic])

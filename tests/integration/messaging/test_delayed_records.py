@@ -1,4 +1,4 @@
-"""Delayed records at a real cluster: nobody sees them before their time, and everybody once, whoever dies meanwhile."""
+"""Delayed records on a real cluster arrive once and never early, even when nodes die."""
 
 import itertools
 import re

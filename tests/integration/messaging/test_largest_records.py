@@ -1,4 +1,4 @@
-"""What a topic takes, its consumers get, and its dead letters have room for."""
+"""A record that a topic accepts also fits its consumers and dead letters."""
 
 import time
 from typing import Any

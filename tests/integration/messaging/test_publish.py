@@ -1,4 +1,4 @@
-"""MessagingService at a real cluster: any node takes a record, and what is sent again is there once."""
+"""MessagingService on a real cluster: any node accepts a record, and a resent one is stored once."""
 
 import itertools
 import threading
@@ -147,7 +147,7 @@ def _in_order(found: Sequence[ConsumerRecord], each: int) -> None:
 def test_a_stream_is_answered_in_order_and_goes_on_over_a_failover(
     ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:
-    """What was not answered when it ended is sent again on another, and is there once."""
+    """Unanswered requests are resent on another stream and stored once."""
     topic = ottla_cluster.topic(partitions=3)
     sent = [
         request(topic, f"{number // 10}", key=f"{number % 10}", name=str(uuid.uuid4())) for number in range(REQUESTS)

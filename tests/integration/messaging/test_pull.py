@@ -1,4 +1,4 @@
-"""Pull and Acknowledge: records for who comes by, at whichever node."""
+"""Pull and Acknowledge work for any client on any node."""
 
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor

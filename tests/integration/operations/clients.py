@@ -1,4 +1,4 @@
-"""A producer and a consumer group that work all the time while something is done to their cluster."""
+"""A producer and a consumer group that keep running during cluster operations."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -53,7 +53,7 @@ class Clients:
             consumer.subscribe([TOPIC])
             while not self.stopped:
                 found = await asyncio.to_thread(consumer.consume, 500, 0.2)
-                # Errors say that no broker answers for the moment: librdkafka goes on trying.
+                # Errors mean that no broker responds right now; librdkafka keeps retrying.
                 self._read.update(int(each.value() or b"") for each in found if not each.error())
                 self._progress.set()
         finally:

@@ -1,4 +1,4 @@
-"""Commands as an operator gives them, each a process of its own."""
+"""Runs operator commands, each in its own process."""
 
 import os
 import subprocess

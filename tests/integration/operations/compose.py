@@ -54,7 +54,7 @@ class Compose:
             time.sleep(0.2)
 
     def inspect(self, node: int, form: str) -> str:
-        """What Docker knows of a node's container."""
+        """Inspect a node's container."""
         container = self("ps", "-q", f"node{node}").decode().strip()
         return docker("inspect", "-f", form, container)
 
@@ -89,7 +89,7 @@ def build(compose: Compose) -> None:
 
 
 def docker(*words: str) -> str:
-    """What one command says. Raises CalledProcessError."""
+    """Return the output. Raises CalledProcessError."""
     done = subprocess.run(["docker", *words], capture_output=True, check=True, timeout=COMMAND_S)
     return done.stdout.decode().strip()
 
@@ -102,7 +102,7 @@ def _alone(name: str) -> Iterator[None]:
 
 
 def _said(*words: str) -> str:
-    """What a command prints that may fail."""
+    """Return the output, even on failure."""
     done = subprocess.run(words, capture_output=True, check=False, timeout=COMMAND_S)
     return done.stdout.decode()
 

@@ -1,4 +1,4 @@
-"""The compose file over the months: one node becomes three by an edit."""
+"""Editing the compose file grows one node into three."""
 
 import asyncio
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""What docs/OPERATIONS.md tells the operator of a compose cluster to do, done while clients work."""
+"""Runs the compose procedures of docs/OPERATIONS.md under client load."""
 
 import asyncio
 import json
@@ -66,7 +66,7 @@ def test_growing_interrupts_clients_no_longer_than_a_restart(compose: Compose) -
 
 
 def _targets() -> set[str]:
-    """What Prometheus will scrape from now on."""
+    """Prometheus' scrape targets from now on."""
     with urllib.request.urlopen(f"http://{HOST}:19391/metrics/targets", timeout=LIMIT_S) as answer:
         (group,) = json.load(answer)
     return set(group["targets"])

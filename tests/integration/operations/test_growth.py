@@ -1,4 +1,4 @@
-"""What docs/OPERATIONS.md tells an operator to do to a cluster that lives: grow it, lose a folder, lose a majority."""
+"""Runs the procedures of docs/OPERATIONS.md on a live cluster: growth, a lost directory, a lost majority."""
 
 import asyncio
 import random

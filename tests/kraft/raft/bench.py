@@ -87,7 +87,7 @@ class Bench:
         self.settle()
         self.sent.clear()
 
-    # What the driver does.
+    # The driver's actions.
 
     def settle(self) -> None:
         """Execute what the node requests until it requests nothing more."""
@@ -128,7 +128,7 @@ class Bench:
         """Return the messages that wait for the disk."""
         return [message for _, message in self._late]
 
-    # What other nodes do.
+    # Other nodes' actions.
 
     def receive(self, message: AnyMessage) -> list[AnyMessage]:
         """Deliver a message to the node. Returns the messages that it sends."""

@@ -105,7 +105,7 @@ class Simulation:
         machine.received.clear()
         machine.handed = 0
 
-    # What a node requests.
+    # A node's requests.
 
     def _after(self, machine: Machine, old_commit: int, old_term: int) -> None:
         """Check a node after a step, and execute what it requests."""

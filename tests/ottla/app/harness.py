@@ -35,7 +35,7 @@ class LoopClock(SdkClock):
 
 
 class Harness:
-    """What all processes share: topics, and the coordinator of the group."""
+    """State shared by all processes: topics and the group coordinator."""
 
     def __init__(self, seed: int, topic: str = "orders") -> None:
         """topic: the one that the group reads."""
@@ -54,7 +54,7 @@ class Harness:
         return found[partition]
 
     def target(self, member: "SimMember") -> set[TopicPartition]:
-        """What a member should have."""
+        """A member's target assignment."""
         partitions = [TopicPartition(self._topic, n) for n in range(len(self.topics[self._topic]))]
         return {where for place, where in enumerate(partitions) if self.members[place % len(self.members)] is member}
 

@@ -1,4 +1,4 @@
-"""Handlers at a real cluster: only the failing key waits, order is kept, what is given up is among the dead letters."""
+"""Handlers on a real cluster: only the failing key waits, order is kept, failed records become dead letters."""
 
 import asyncio
 from collections import defaultdict
@@ -23,7 +23,7 @@ QUICK = Retry(attempts=5, backoff=Exponential("20ms", "200ms"), in_memory=2, in_
 
 
 class Order(msgspec.Struct):
-    """What handlers get."""
+    """A handler's input."""
 
     customer: str
     number: int
@@ -116,7 +116,7 @@ def test_a_restarted_app_resumes_where_it_stopped(ottla_cluster: Cluster) -> Non
         nonlocal well
         ottla_cluster.send(topic, orders(10, 1))
         async with made():
-            # It is parked with its key: the group has no part in it any more.
+            # It waits in the retry log with its key, so the group has no lag.
             await ottla_cluster.until(lambda: ottla_cluster.lag(group) == 0, timeout=LIMIT_S)
         assert done == [0, 1, 2]
         well = True

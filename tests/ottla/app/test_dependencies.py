@@ -1,4 +1,4 @@
-"""Parameters that functions of the program make."""
+"""Handler parameters that use `Depends`."""
 
 import asyncio
 import threading

@@ -1,4 +1,4 @@
-"""Whatever user code raises, and wherever: it is one failed attempt of one record."""
+"""Any exception in user code is one failed attempt of one record."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""Handlers on real nodes that die: of each key the order holds, and nothing is lost."""
+"""Handlers on real nodes that die: each key keeps its order, and nothing is lost."""
 
 import asyncio
 import random

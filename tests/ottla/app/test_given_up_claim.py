@@ -1,4 +1,4 @@
-"""A claim that comes to nothing leaves the retry log to the next one."""
+"""An abandoned claim leaves the retry log to the next one."""
 
 import asyncio
 from collections.abc import Sequence

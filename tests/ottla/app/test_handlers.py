@@ -1,4 +1,4 @@
-"""What a handler can be, and say, on a cluster in memory."""
+"""Handler signatures and results, on an in-memory cluster."""
 
 import asyncio
 import re
@@ -38,7 +38,7 @@ class Order(msgspec.Struct):
 
 @dataclass
 class Receipt:
-    """What a handler returns."""
+    """A handler's result."""
 
     total: int
 

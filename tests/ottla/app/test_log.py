@@ -1,4 +1,4 @@
-"""What the owner of a service finds in its log."""
+"""The log lines that an app writes."""
 
 import asyncio
 import logging

@@ -1,4 +1,4 @@
-"""What an app reports about itself."""
+"""An app's health and metrics."""
 
 import asyncio
 import threading

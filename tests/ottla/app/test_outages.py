@@ -1,4 +1,4 @@
-"""Whatever a cluster raises, at whatever await: an app resumes, or raises into its program."""
+"""After any cluster error at any await, an app resumes or raises to its program."""
 
 import asyncio
 import inspect

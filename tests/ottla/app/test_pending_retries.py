@@ -7,7 +7,7 @@ from ottla.testing import TestApp
 
 
 class Shop:
-    """Its database is away."""
+    """Its database is down."""
 
     def __init__(self) -> None:
         self.calls: list[str] = []

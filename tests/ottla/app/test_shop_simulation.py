@@ -30,7 +30,7 @@ HISTORIES, PARTS = 2000, 200
 
 
 class NewOrder(msgspec.Struct):
-    """What a bad release expects: no order has a voucher."""
+    """A bad release's schema: no order has a voucher."""
 
     customer: str
     number: int

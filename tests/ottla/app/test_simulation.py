@@ -1,4 +1,4 @@
-"""Whatever happens to workers: of each key the effects happen in order, and nothing is lost."""
+"""Under any worker fault, each key's effects happen in order, and nothing is lost."""
 
 import asyncio
 import logging

@@ -1,4 +1,4 @@
-"""One app in several simulated processes, and what happens to them."""
+"""One app in several simulated processes, and their faults."""
 
 import asyncio
 import random
@@ -72,7 +72,7 @@ class Workers:
         await asyncio.wait([work])
 
     async def end(self) -> None:
-        """What is left of killed processes; their tasks begin others while they end."""
+        """Cancel the tasks of killed processes, and any that those start meanwhile."""
         while others := asyncio.all_tasks() - {asyncio.current_task()}:
             for task in others:
                 task.cancel()

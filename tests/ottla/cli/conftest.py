@@ -15,7 +15,7 @@ from ottla.local.ports import free_base_port
 
 
 class Ran(NamedTuple):
-    """What a command said, and its exit code."""
+    """A command's output and exit code."""
 
     code: int
     out: str
@@ -23,7 +23,7 @@ class Ran(NamedTuple):
 
     @property
     def facts(self) -> Any:
-        """What it printed as JSON."""
+        """Parse the output as JSON."""
         return json.loads(self.out)
 
 

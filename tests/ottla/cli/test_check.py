@@ -1,4 +1,4 @@
-"""`ottla cluster check`: what scripts ask."""
+"""`ottla cluster check` for scripts."""
 
 import asyncio
 

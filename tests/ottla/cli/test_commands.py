@@ -1,4 +1,4 @@
-"""What operators type: moves, elections, settings; each change tells its facts as JSON."""
+"""Operator commands: moves, elections, settings. Each reports its change as JSON."""
 
 from typing import Any
 

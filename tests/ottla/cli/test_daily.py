@@ -1,4 +1,4 @@
-"""What rpk, kcat and Kafka's tools do daily."""
+"""Everyday tasks of rpk, kcat and Kafka's tools."""
 
 import asyncio
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What a person reads when something is wrong: words, never a traceback."""
+"""The CLI reports errors as messages, never as tracebacks."""
 
 import asyncio
 import os

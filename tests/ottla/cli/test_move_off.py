@@ -1,4 +1,4 @@
-"""Where the replicas of a broker that leaves go."""
+"""Placing the replicas of a departing broker."""
 
 from collections.abc import Collection
 

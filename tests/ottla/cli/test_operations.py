@@ -1,4 +1,4 @@
-"""Every `ottla` command of docs/OPERATIONS.md, as it stands there, in the order of a cluster's life."""
+"""Runs every `ottla` command of docs/OPERATIONS.md verbatim, in the order of a cluster's life."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""Commands between other programs: who reads no further, who writes slowly, who is interrupted."""
+"""Commands in pipelines: closed pipes, slow writers and interrupts."""
 
 import asyncio
 import json
@@ -70,7 +70,7 @@ def test_a_stream_ends_when_its_pipe_is_closed(ottla: Ottla, cluster: LocalClust
         assert command.stdout is not None
         assert command.stdout.readline()
         command.stdout.close()
-        # What comes now is written to nobody.
+        # These records go to a closed pipe.
         assert ottla("produce streamed", stdin=lines).code == 0
         assert command.wait(LIMIT_S) == 0, command.stderr and command.stderr.read()
 
@@ -126,7 +126,7 @@ def test_an_interrupted_start_leaves_no_node_running(
         starting = asyncio.create_task(cluster.up())
         await waits.wait()
         assert {processes.state(node) for node in cluster.nodes} == {ProcessState.RUNNING}
-        # What asyncio.run does at Ctrl-C.
+        # Like asyncio.run on Ctrl-C.
         starting.cancel()
         with pytest.raises(asyncio.CancelledError):
             await starting

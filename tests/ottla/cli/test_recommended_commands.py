@@ -128,7 +128,7 @@ def _said(tree: ast.AST) -> Iterator[str]:
             if isinstance(first, ast.Expr):
                 silent.add(id(first.value))
         if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
-            # What stands below a constant describes it.
+            # A string below a constant documents it.
             silent.add(id(node.value))
     for node in ast.walk(tree):
         if isinstance(node, ast.JoinedStr):
@@ -140,7 +140,7 @@ def _said(tree: ast.AST) -> Iterator[str]:
 
 
 def recommended() -> set[str]:
-    """What the sources and the alerts recommend."""
+    """The commands that sources and alerts suggest."""
     found = set()
     for folder in SOURCES:
         for path in (ROOT / folder).rglob("*.py"):

@@ -1,4 +1,4 @@
-"""Recommended commands, taken from what is printed and given in the state in which it is printed."""
+"""Runs each recommended command in the state in which it was printed."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""Where replicas are added and given up, and when a cluster is told to."""
+"""Where replicas are added and removed, and when that is advised."""
 
 import pytest
 

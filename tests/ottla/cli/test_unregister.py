@@ -1,4 +1,4 @@
-"""A node that is gone for good is struck off, over either listener, once nothing needs it any more."""
+"""Either listener can unregister a retired node once nothing needs it."""
 
 import pytest
 

@@ -89,7 +89,7 @@ class SdkSimulation(Simulation):
 
     @property
     def image(self) -> MetadataImage:
-        """What the listener knows of topics."""
+        """The listener's topic metadata."""
         by_name = self.harness.topics.by_name
         return MetadataImage(topics_by_name=by_name, topics_by_id={each.topic_id: each for each in by_name.values()})
 

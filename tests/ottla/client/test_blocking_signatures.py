@@ -1,4 +1,4 @@
-"""`ottla.sync` takes what the asyncio clients take, name by name, so that a misspelt one is found before it runs."""
+"""`ottla.sync` has the asyncio clients' named parameters, so that a typo is found before it runs."""
 
 import inspect
 from collections.abc import Callable

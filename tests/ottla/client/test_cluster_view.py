@@ -1,4 +1,4 @@
-"""Which node's word counts."""
+"""Which node's metadata wins."""
 
 import asyncio
 from collections.abc import Iterator

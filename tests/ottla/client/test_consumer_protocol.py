@@ -1,4 +1,4 @@
-"""What members with the classic protocol say is read as kafka-python writes it."""
+"""Classic member metadata is decoded as kafka-python encodes it."""
 
 from contextlib import suppress
 

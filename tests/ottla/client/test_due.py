@@ -1,4 +1,4 @@
-"""When a record is to be seen: what programs may say, and what they are told of the rest."""
+"""Delivery times: the accepted arguments, and the errors for others."""
 
 from datetime import UTC, datetime, timedelta, timezone
 

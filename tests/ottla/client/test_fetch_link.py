@@ -1,4 +1,4 @@
-"""What a reader says to a node: no more at once than that takes, and in an order that leaves it subscribed."""
+"""A reader's requests stay within a node's limit, and their order keeps it subscribed."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Why a group is not moving: one row a reason, and what is said of it."""
+"""Why a group makes no progress: each reason and its message."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Records from a thread to the producer's loop: in order, bounded, and their futures are whole when looked at."""
+"""Records pass from a thread to the producer's loop in order, with a bound, and with consistent futures."""
 
 import asyncio
 import threading

@@ -1,4 +1,4 @@
-"""What a member of a group tells its coordinator, and what its program may read."""
+"""A group member's heartbeats, and the partitions that its program may read."""
 
 import pytest
 

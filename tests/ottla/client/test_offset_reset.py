@@ -1,4 +1,4 @@
-"""Where positions are moved to, as kafka-consumer-groups would."""
+"""Offset resets choose the same targets as kafka-consumer-groups."""
 
 import pytest
 from hypothesis import given

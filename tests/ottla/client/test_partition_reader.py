@@ -1,4 +1,4 @@
-"""What comes of fetched bytes: records, or an error that says where to go on."""
+"""Fetched bytes become records, or an error with the offset to resume at."""
 
 import random
 from typing import Any

@@ -1,4 +1,4 @@
-"""What a producer survives while it looks for leaders."""
+"""A producer survives failed leader lookups."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""What a program gives that is none: refused where it is given, and nobody else's records suffer."""
+"""Invalid arguments are rejected at the call and do not affect other records."""
 
 import asyncio
 from typing import Any

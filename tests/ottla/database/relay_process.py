@@ -1,4 +1,4 @@
-"""An outbox that is sent by a process of its own, which can be killed: URL and bootstrap address as words."""
+"""Runs an outbox in a separate, killable process. Arguments: URL and bootstrap address."""
 
 import asyncio
 import sys

@@ -1,4 +1,4 @@
-"""Where Ottla's tables can be, and how they get there."""
+"""Where Ottla's tables live, and how they are created."""
 
 import asyncio
 import subprocess

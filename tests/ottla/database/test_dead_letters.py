@@ -1,4 +1,4 @@
-"""The copy says what the topic of dead letters says, however often it hears it, and finds what is asked for."""
+"""The database copy matches the dead-letter topic, even after replays, and can be searched."""
 
 import asyncio
 from collections.abc import Coroutine, Sequence

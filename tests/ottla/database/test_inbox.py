@@ -1,4 +1,4 @@
-"""A message that comes again has no effect again, whoever works on it meanwhile."""
+"""A redelivered message has no second effect, even with concurrent workers."""
 
 import asyncio
 from collections.abc import Sequence

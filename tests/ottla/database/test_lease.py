@@ -1,4 +1,4 @@
-"""One has the lease, and another gets it when nothing is heard of the first."""
+"""One owner holds the lease; another gets it when the first stops renewing."""
 
 from sqlalchemy import Engine
 
@@ -36,7 +36,7 @@ def test_a_released_lease_is_available_at_once(engine: Engine) -> None:
     first, second = Lease("work"), Lease("work")
     assert take(engine, first, 0)
     for each in (second, first):
-        # What is not its own stays as it is.
+        # Another owner's lease is unchanged.
         assert not take(engine, second, 1)
         with engine.begin() as connection:
             each.release(connection)

@@ -1,4 +1,4 @@
-"""What a transaction has written leaves if it is committed: at least once, each key in its order, whoever dies."""
+"""The outbox sends committed records at least once and in order per key, whichever process dies."""
 
 import asyncio
 import subprocess
@@ -64,7 +64,7 @@ def numbers_by_key(records: Sequence[ConsumerRecord]) -> dict[bytes | None, list
 
 
 def in_order(count: int, keys: int = 5) -> dict[bytes | None, list[int]]:
-    """What must have arrived."""
+    """The expected values."""
     return {f"key-{key}".encode(): list(range(key, count, keys)) for key in range(keys)}
 
 

@@ -1,4 +1,4 @@
-"""`ottla.Embedded` in scripts: it keeps what it shall keep, and leaves nothing behind."""
+"""`ottla.Embedded` in scripts keeps persistent data and leaks nothing."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""What real clients make of answers that no cluster gives on demand."""
+"""Real clients handle responses that no cluster gives on demand."""
 
 import asyncio
 import time
@@ -38,7 +38,7 @@ def consumer_of(cluster: Cluster, **settings: Any) -> Any:
 
 
 def polled(cluster: Cluster, consumer: Any, until: Callable[[], object]) -> list[Any]:
-    """What a consumer got while it polled until something was so."""
+    """Poll until a condition holds; return the records."""
     found = []
 
     def looked() -> object:

@@ -1,4 +1,4 @@
-"""Nodes in processes of their own have the same face, and can be killed for good."""
+"""Nodes in their own processes have the same API, and can really be killed."""
 
 from pathlib import Path
 

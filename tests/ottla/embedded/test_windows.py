@@ -1,4 +1,4 @@
-"""Where no node can run, a sentence says so before anything else fails."""
+"""An unsupported platform gets a clear error before anything else fails."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""A fault is over only by the newest metadata, not by those of the node that was just paused."""
+"""Only the newest metadata shows that a fault is over, not that of a node that was just paused."""
 
 import asyncio
 from types import SimpleNamespace
@@ -18,7 +18,7 @@ ALL = (1, 2, 3)
 
 
 def answer(offset: int, controller: int, *isr: int, stale: bool = False) -> pb.GetMetadataResponse:
-    """What a node answers; the first in-sync replica leads."""
+    """A node's response; the first in-sync replica leads."""
     partition = pb.Partition(partition=0, leader_id=isr[0], isr=isr, replicas=ALL)
     return pb.GetMetadataResponse(
         controller_id=controller,

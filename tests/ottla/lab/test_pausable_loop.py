@@ -1,4 +1,4 @@
-"""One node stands still while others go on."""
+"""One node pauses while others continue."""
 
 import asyncio
 import contextvars

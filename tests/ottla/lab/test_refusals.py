@@ -1,4 +1,4 @@
-"""Answers that refuse a request say so of all that it asks about, in every version."""
+"""An error response covers every item of its request, in every version."""
 
 import random
 from collections.abc import Iterator

@@ -35,7 +35,7 @@ def folder(tmp_path: Path) -> Iterator[Path]:
 
 
 def title(pid: int) -> str:
-    """What `ps` shows."""
+    """The `ps` title."""
     return Path(f"/proc/{pid}/cmdline").read_text(encoding="utf-8").rstrip("\0")
 
 

@@ -1,4 +1,4 @@
-"""Confluent's own serializers are the judge: we read what they write, and they read what we write."""
+"""Confluent's serializers are the reference: we read their output, and they read ours."""
 
 import asyncio
 import json

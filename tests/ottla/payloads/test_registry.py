@@ -1,4 +1,4 @@
-"""A schema registry that is slow, wrong or away, and values that only look as if they came from one."""
+"""A schema registry that is slow, wrong or down, and values that only resemble its format."""
 
 import asyncio
 import json

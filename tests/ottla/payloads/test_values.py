@@ -1,4 +1,4 @@
-"""From values to what functions are annotated with, and back, without a schema registry."""
+"""Converts values to annotated types and back, without a schema registry."""
 
 import asyncio
 from dataclasses import dataclass

@@ -20,7 +20,7 @@ from tests.soak import histories
 
 RETRY = Retry(attempts=8, backoff=Exponential("100ms", "2s"), in_memory=2, in_memory_for="400ms", outage_timeout="5m")
 CRASHED = attempt_mark(RetryRecordType.ATTEMPT, 7, -1, UNTRIED.begun(0, 0, alone=False, crashes=1))
-"""What the retry log says if a process has ended while it handled record 7."""
+"""The retry log's entry if a process died while it handled record 7."""
 
 
 def check(world: World) -> None:

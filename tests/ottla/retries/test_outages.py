@@ -1,4 +1,4 @@
-"""A record is only given up if the handler works for others: else it is an outage, and nothing is lost."""
+"""A record becomes a dead letter only if the handler works for others; an outage loses nothing."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What a retry log says to who reads it again."""
+"""The state that a replay of a retry log yields."""
 
 from ottla.retries.core.redrive import Redrive, RedrivenRecord
 from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType

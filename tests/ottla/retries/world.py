@@ -191,7 +191,7 @@ class Owner:
         return True
 
     def _gather(self, act: CollectDeadLetters) -> None:
-        """What came to the dead letters of a key after somebody had read them."""
+        """Redrive a key's dead letters that arrived after the last read."""
         world = self.world
         found = [
             RedrivenRecord(dead_letter.offset, number, number)
@@ -208,7 +208,7 @@ class Owner:
         self.engine.written(act, 0)
 
     def _look(self) -> None:
-        """What others have written into the retry log."""
+        """Apply others' redrives from the retry log."""
         for key, mark, value in self.world.log[self.seen :]:
             theirs = mark.how != str(self.generation)
             if mark.kind is RetryRecordType.REDRIVE and mark.claim == self.claim and theirs:
@@ -357,7 +357,7 @@ class World:
         return len(self.log) - 1
 
     def retry_state(self) -> RetryLogState:
-        """What the retry log says."""
+        """Replay the retry log."""
         retry_state = RetryLogState()
         for at in range(self.log_start, len(self.log)):
             key, mark, value = self.log[at]

@@ -1,4 +1,4 @@
-"""Two hundred tests, each with nodes of its own, leave nothing behind and say nothing."""
+"""Two hundred tests, each with its own nodes, leak nothing and print nothing."""
 
 import os
 import tempfile

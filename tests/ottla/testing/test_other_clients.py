@@ -1,4 +1,4 @@
-"""Other people's clients do at the fixture's nodes what they do at a cluster of processes, a killed leader included."""
+"""Third-party clients work on the fixture's nodes as on real processes, even when a leader is killed."""
 
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The fixtures on a cluster that runs already: through either listener of one of Ottla, and on Apache Kafka."""
+"""The fixtures on an existing cluster: Ottla through either listener, and Apache Kafka."""
 
 from collections.abc import Iterator
 from pathlib import Path

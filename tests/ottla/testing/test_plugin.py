@@ -1,4 +1,4 @@
-"""The fixtures in pytest sessions of their own, as a stranger's tests use them."""
+"""The fixtures in separate pytest sessions, as a user's tests use them."""
 
 import pytest
 

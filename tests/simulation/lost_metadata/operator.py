@@ -1,4 +1,4 @@
-"""Clusters whose metadata go back to an earlier state, and what their nodes have of topics that were made since."""
+"""Clusters whose metadata is rolled back, and their nodes' logs of topics created since."""
 
 import asyncio
 from collections.abc import Iterable
@@ -24,7 +24,7 @@ LIMIT_S = 30.0
 
 
 class LostMetadata:
-    """What an operator and a client do to a simulated cluster."""
+    """Operator and client actions on a simulated cluster."""
 
     def __init__(self, cluster: SimCluster) -> None:
         self.cluster = cluster

@@ -1,4 +1,4 @@
-"""Only what was deleted is deleted: records outlive the metadata that named them (decision 0025)."""
+"""Only explicit deletion removes records: they outlive lost metadata (decision 0025)."""
 
 import asyncio
 import copy
@@ -93,7 +93,7 @@ def test_two_recoveries_of_one_log_are_told_apart() -> None:
             await lab.make(f"between-{number}", 3, 1, records=1)
         await lab.stop(1, 3)
         await lab.recover(2)
-        # It goes on for longer than the other did.
+        # This history grows longer than the other.
         for number in range(40):
             await lab.make(f"after-{number}", 2, records=0)
         for node_id in (1, 3):
@@ -107,7 +107,7 @@ def test_two_recoveries_of_one_log_are_told_apart() -> None:
 
 
 def test_a_voter_that_was_restored_from_an_older_copy_costs_no_records() -> None:
-    """No recovery says so: the only voter goes on from an older state."""
+    """No recovery marks it: the only voter resumes from an older state."""
 
     async def work(lab: LostMetadata) -> None:
         cluster = lab.cluster

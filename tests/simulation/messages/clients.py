@@ -33,7 +33,7 @@ SILENCE_S = 30.0
 
 
 class Journal:
-    """What has happened to each record: a key's records are numbered from 1."""
+    """Each record's history. A key's records are numbered from 1."""
 
     def __init__(self) -> None:
         self.published: set[tuple[str, int]] = set()
@@ -216,7 +216,7 @@ class Worker:
                 except TimeoutError:
                     continue
                 if node.broker is not broker:
-                    # What the dead have said last comes nowhere.
+                    # Drop a dead broker's last responses.
                     return
                 self._take(line, heard, out)
         finally:

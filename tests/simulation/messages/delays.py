@@ -1,4 +1,4 @@
-"""Clients of simulated brokers whose records are to be seen later, and what must hold of each record that they sent.
+"""Clients that send delayed records to simulated brokers, and the invariants of each record.
 
 The topic's records have the time at which a leader appended them, so its log says whether one came too early.
 """

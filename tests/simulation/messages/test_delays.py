@@ -1,4 +1,4 @@
-"""Delayed records on whole brokers: each that was acknowledged comes once and not before its time, whoever dies."""
+"""Delayed records on whole brokers: each acknowledged one arrives once and never early, even if nodes die."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -291,7 +291,7 @@ def test_a_cluster_that_is_down_for_long_doubles_nothing(monkeypatch: pytest.Mon
             await until(lambda: settled(cluster, PARTITIONS), LATE_S, "equal replicas")
             for broker in cluster.brokers():
                 for partition in broker.replicas.partitions.values():
-                    # As housekeeping does now and then; who has just opened the log counts from then.
+                    # Like periodic housekeeping; a newly opened log counts from its opening.
                     partition.log.expire_producers(cluster.wall_ms() + 2 * KEPT_MS)
             forgotten.set()
             await until_all_came(cluster, promises, LATE_S)

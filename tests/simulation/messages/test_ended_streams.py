@@ -1,4 +1,4 @@
-"""What a stream of Consume leaves behind in the memory of its node: nothing."""
+"""An ended Consume stream leaves nothing in its node's memory."""
 
 import asyncio
 import gc

@@ -160,7 +160,7 @@ def test_a_record_is_redelivered_after_its_ack_deadline() -> None:
 
 
 async def move_coordinator(cluster: SimCluster, node_id: int) -> None:
-    """Make a node the coordinator of all groups, while the present one goes on as a follower."""
+    """Make a node the coordinator of all groups; the current one becomes a follower."""
     replicas = (node_id, *(each for each in (1, 2, 3) if each != node_id))
     wanted = Reassignment(topic=OFFSETS_TOPIC, partition=0, replicas=replicas)
     broker = cluster.node(node_id).broker

@@ -1,4 +1,4 @@
-"""A consumer as real ones are: it joins, assigns when it leads, reads on, commits, and minds what it hears."""
+"""A realistic consumer: it joins, assigns when it leads, reads, commits, and handles responses."""
 
 import random
 import struct
@@ -17,7 +17,7 @@ AGAIN = (ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
 
 
 class World(Protocol):
-    """What a consumer needs of the simulation."""
+    """The simulation as a consumer sees it."""
 
     partitions: int
 
@@ -87,7 +87,7 @@ class Consumer:
         self.world.ask(self, kind, {**base, "instance": self.instance, **more})
 
     def _join(self) -> None:
-        # What a wake-up of before still wants does not matter any more.
+        # Invalidate the wake-ups that were scheduled earlier.
         self.life += 1
         self.reads = False
         self._ask("join", {})
@@ -137,7 +137,7 @@ class Consumer:
             self._join()
         elif code in AGAIN and kind in ("heartbeat", "commit", "sync"):
             if kind == "heartbeat" and self.positions:
-                # What was read so far is committed before the partitions go.
+                # Commit the positions before the partitions are revoked.
                 self._commit()
             self._join()
         elif kind in ("join", "sync", "fetch"):

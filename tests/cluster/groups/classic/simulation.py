@@ -1,4 +1,4 @@
-"""A classic group under seeded faults: its clients, the network to its coordinator, and the log it keeps things in.
+"""A classic group under seeded faults: its clients, the network to its coordinator, and its log.
 
 Requests of one connection arrive in their order or not at all. The log commits late; at a change of leaders some of
 what was not committed yet survives, nobody is told of it, and the next coordinator begins from the records.
@@ -45,7 +45,7 @@ class Node(Lab):
 
     @property
     def next_ticket(self) -> int:
-        """What the next request will be known by."""
+        """The ticket of the next request."""
         return self._tickets + 1
 
     def perform(self, step: GroupStep) -> None:
@@ -71,7 +71,7 @@ class Node(Lab):
             self._kept(step)
 
     def expire_due(self) -> None:
-        """What is due now, which includes what that makes due."""
+        """Expire due deadlines, until none is left."""
         for _ in range(10):
             due = self.coordinator.next_deadline_ms(GROUP)
             if due is None or due > self.now_ms:

@@ -1,4 +1,4 @@
-"""Classic groups: who is in, what they are told, and when they are out."""
+"""Classic groups: membership, responses and eviction."""
 
 import pytest
 
@@ -240,7 +240,7 @@ def test_a_static_member_comes_back_under_a_new_id_and_nobody_rebalances() -> No
 
 
 def subscription(*topics: str, generation: int = -1) -> bytes:
-    """What a consumer says; one that was in a generation says so, too."""
+    """A consumer's subscription, with its last generation if any."""
     return write(ConsumerProtocolSubscription(topics=topics, generation_id=generation), 2)
 
 

@@ -1,4 +1,4 @@
-"""Classic groups under seeded faults. A failure says its seed; `simulate(seed)` plays it again."""
+"""Classic groups under seeded faults. A failure prints its seed; `simulate(seed)` replays it."""
 
 from collections import Counter
 

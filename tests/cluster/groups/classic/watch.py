@@ -1,4 +1,4 @@
-"""What must hold of a group whatever happens (G1, G2, G3), told of everything that the coordinator says and keeps."""
+"""Checks the group invariants G1, G2 and G3 against everything that the coordinator returns and stores."""
 
 from collections.abc import Iterable
 
@@ -79,7 +79,7 @@ class Watch:
             self.acknowledged[partition] = offset
 
     def seen(self, positions: dict[int, int]) -> None:
-        """What the coordinator has: never less than it has acknowledged."""
+        """Check that no offset is below the acknowledged one."""
         for partition, offset in self.acknowledged.items():
             found = positions.get(partition, -1)
             assert found >= offset, f"{partition} was acknowledged at {offset} and is at {found}"

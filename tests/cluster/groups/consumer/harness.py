@@ -1,4 +1,4 @@
-"""A coordinator and its log without a shard: what was kept is bytes, commits may be held back, time is set by hand."""
+"""A coordinator and its log without a shard, with encoded records, deferrable commits and a manual clock."""
 
 import random
 from collections.abc import Iterable, Mapping
@@ -48,7 +48,7 @@ def wire_partitions(partitions: Iterable[AssignedPartition]) -> tuple[TopicParti
 
 
 def assigned(response: ConsumerGroupHeartbeatResponse) -> Assignment | None:
-    """What a member is told it has; None: no change."""
+    """The response's assignment; None: no change."""
     if response.assignment is None:
         return None
     return frozenset(
@@ -102,7 +102,7 @@ class Harness:
         return PendingReply(self._tickets)
 
     def perform(self, step: GroupStep) -> None:
-        """What a shard does."""
+        """Apply a step like a shard."""
         self.log += [(encode_key(key), encode_value(value)) for key, value in step.records]
         if step.records and (self.hold or self.held):
             # A log commits in its order.
@@ -133,7 +133,7 @@ class Harness:
             self.perform(step.lost(cause))
 
     def reload(self) -> None:
-        """Another coordinator reads the log. What was not committed is not in it."""
+        """Load a new coordinator from the log, without the uncommitted records."""
         for step in reversed(self.held):
             del self.log[len(self.log) - len(step.records) :]
         self.held.clear()
@@ -185,7 +185,7 @@ class Harness:
         raise AssertionError(f"{members} do not settle: {self.group.current}")
 
     def has(self, member: str) -> Assignment:
-        """What a member has been given."""
+        """A member's assignment."""
         return self.group.committed.members[member].assigned
 
 

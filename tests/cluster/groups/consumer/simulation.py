@@ -1,4 +1,4 @@
-"""Members of a KIP-848 group as real clients behave, on a network that loses, against a coordinator that moves.
+"""Realistic members of a KIP-848 group, with a lossy network and coordinator failovers.
 
 A member has one heartbeat under way at a time. It lets partitions go before it takes new ones, both after a while, and
 says what it has with every full heartbeat. An answer that does not come in time is a lost one: it asks again, in full.

@@ -1,4 +1,4 @@
-"""The assignors of KIP-848 groups against what they promise: complete, balanced, sticky, only what was asked for."""
+"""KIP-848 assignments are complete, balanced, sticky, and limited to subscribed topics."""
 
 from itertools import permutations
 from uuid import UUID
@@ -115,7 +115,7 @@ def test_an_assignment_stands_when_nothing_has_changed(
 
 
 def test_uniform_balances_through_a_chain_of_moves() -> None:
-    """From m1 to m3 only by m2, who has one between: no single move makes it better."""
+    """Partitions get from m1 to m3 only through m2: no single move improves the balance."""
     had = {
         "m1": frozenset(AssignedPartition(A, each) for each in range(3)),
         "m2": frozenset(AssignedPartition(B, each) for each in range(2)),

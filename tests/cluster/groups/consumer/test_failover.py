@@ -1,4 +1,4 @@
-"""KIP-848 groups when the coordinator moves, and when the log does not take what was decided."""
+"""KIP-848 groups when the coordinator moves, and when a log write fails."""
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.groups.consumer import changes

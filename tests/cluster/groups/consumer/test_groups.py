@@ -1,4 +1,4 @@
-"""KIP-848 groups, one rule at a time: epochs, who gets what when, and who is refused."""
+"""KIP-848 groups, one rule at a time: epochs, assignments and rejections."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""Members that choose their own times, as the SDK's do: what the coordinator takes, keeps, and hands on to the next."""
+"""The coordinator validates, stores and hands over the timeouts that members such as the SDK's choose."""
 
 import pytest
 from msgspec.structs import replace

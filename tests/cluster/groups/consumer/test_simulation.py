@@ -1,4 +1,4 @@
-"""G3 for KIP-848 groups: whatever is lost, repeated, paused or moved, nobody reads what another reads; all is read."""
+"""G3 for KIP-848 groups: under any fault, no two members read the same partition, and all records are read."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A member with the classic protocol in ticks of time, eager or cooperative, as real clients are.
+"""A realistic classic member, eager or cooperative, that runs in ticks.
 
 An eager one lets everything go before it joins. A cooperative one reads on, lets go what it is not given any more, and
 joins again when it has.
@@ -54,7 +54,7 @@ class ClassicClient:
 
     @property
     def protocols(self) -> tuple[str, ...]:
-        """What it offers."""
+        """Its assignors."""
         return ("cooperative-sticky",) if self.cooperative else ("range",)
 
     def start(self, now_ms: int) -> None:
@@ -176,7 +176,7 @@ class ClassicClient:
         """A leader's share-out: what somebody else may still read is given to nobody yet."""
         wants = {each.member_id: read(ConsumerProtocolSubscription, each.metadata) for each in answer.members}
         owner: dict[AssignedPartition, str] = {}
-        # What was said last counts, but who says something older may be reading still.
+        # The latest generation wins, but a member with an older claim may still read.
         for member, wanted in sorted(wants.items(), key=lambda each: each[1].generation_id):
             owner |= dict.fromkeys(known(wanted.owned_partitions, harness.topics), member)
         assignments: dict[str, set[AssignedPartition]] = {each: set() for each in wants}

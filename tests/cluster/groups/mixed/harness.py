@@ -1,4 +1,4 @@
-"""A harness with members of both protocols: what a classic one asks, request by request."""
+"""A harness for members of both protocols, with each classic request as a step."""
 
 from collections.abc import Callable
 from typing import Any
@@ -69,13 +69,13 @@ class BridgeHarness(Harness):
         return self.answers.get(self.ask_join(member, **options))
 
     def subscription(self, owned: Assignment, topics: tuple[str, ...], version: int, generation: int) -> bytes:
-        """What a member joins with."""
+        """A member's join metadata."""
         there = read(ConsumerProtocolAssignment, assignment_bytes(owned, self.topics, b"\0\3")).assigned_partitions
         wanted = ConsumerProtocolSubscription(topics=topics, owned_partitions=there, generation_id=generation)
         return write(wanted, version)
 
     def share(self, partitions: Assignment) -> bytes:
-        """What a leader gives to one."""
+        """Encode a member's assignment."""
         return assignment_bytes(partitions, self.topics, b"\0\3")
 
     def ask_sync(
@@ -129,7 +129,7 @@ class BridgeHarness(Harness):
         return self.answers.get(self._ask(lambda it: self.coordinator.groups.leave(request, it, self.clock)))
 
     def may_commit(self, member: str, generation: int) -> str:
-        """What would be said to a commit."""
+        """The result that a commit would get."""
         request = OffsetCommitRequest(group_id=G, member_id=member, generation_id_or_member_epoch=generation)
         try:
             self.coordinator.check_commit(request, self.clock)

@@ -58,7 +58,7 @@ class BridgeSimulation(Simulation):
             classic.start(self.now_ms)
 
     def step_of_all(self) -> None:
-        """What every classic process does in a tick; the others are the base's."""
+        """Run one tick of each classic process; the base class runs the others."""
         for classic in self.rng.sample(self.classics, len(self.classics)):
             if classic.running and classic.paused_until_ms <= self.now_ms:
                 self._count(classic)

@@ -1,4 +1,4 @@
-"""Members of both protocols in one group, and how it gets from one to the other (KIP-848, migration)."""
+"""Members of both protocols in one group, and migration between them (KIP-848)."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""G3 while a group changes its protocol: of who read a partition one at most could commit, and all is read."""
+"""G3 during a protocol change: at most one reader of a partition can commit, and all records are read."""
 
 from collections import Counter
 

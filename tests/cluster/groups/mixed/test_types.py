@@ -1,4 +1,4 @@
-"""One name, two protocols: how a group changes its protocol, and what administrators see and do of either."""
+"""How a group changes its protocol, and how admin requests treat each type."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Nothing that was read is left out when batches are taken apart."""
+"""Unpacking batches loses no records."""
 
 import asyncio
 

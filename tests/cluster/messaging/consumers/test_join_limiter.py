@@ -1,4 +1,4 @@
-"""A few pass at a time, and nobody keeps the others back for long."""
+"""Only a few joins run at a time, and none blocks the others for long."""
 
 import asyncio
 

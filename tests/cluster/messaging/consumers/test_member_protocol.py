@@ -1,4 +1,4 @@
-"""What a member that a node has for its client tells its coordinator, and takes from it."""
+"""The protocol between a coordinator and the member that a node runs for a client."""
 
 from uuid import UUID
 

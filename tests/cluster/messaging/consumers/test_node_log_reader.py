@@ -1,4 +1,4 @@
-"""A partition that is read on and on, and is cut or recreated meanwhile."""
+"""A partition is truncated or recreated while it is being read."""
 
 import asyncio
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""A group that is pulled from, without its consumer."""
+"""A group that clients pull from, without its consumer."""
 
 import asyncio
 from typing import Any

@@ -1,4 +1,4 @@
-"""After a time without a lease nothing is handed out before the group's coordinator has confirmed the member."""
+"""After a lease gap, no records are delivered until the coordinator has confirmed the member."""
 
 import asyncio
 import random

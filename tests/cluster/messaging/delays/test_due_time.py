@@ -1,4 +1,4 @@
-"""When records are due: bounds of what clients say."""
+"""Limits on the due times that clients request."""
 
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp

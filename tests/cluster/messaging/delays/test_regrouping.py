@@ -1,4 +1,4 @@
-"""Kept batches of a topic that has got more partitions since."""
+"""Stored batches of a topic that has since gained partitions."""
 
 from uuid import UUID
 

@@ -1,4 +1,4 @@
-"""The state machine of delayed records: what is due when, and what its log makes of it."""
+"""The state machine of delayed records: due times and log replay."""
 
 from collections.abc import Iterable
 from uuid import UUID
@@ -52,7 +52,7 @@ class Log:
             self.keep(step)
 
     def again(self, wall_ms: int = NOW.wall_ms) -> DelayStateMachine:
-        """What the next coordinator finds."""
+        """Replay the log after a failover."""
         machine = DelayStateMachine(Alarm())
         for offset, record in enumerate(self.records):
             machine.next_at(offset)
@@ -141,7 +141,7 @@ def test_a_failed_write_of_a_delivery_is_retried() -> None:
 
 
 def test_a_batch_that_may_be_in_delivery_keeps_its_partition_after_a_failover() -> None:
-    """Its clock may have been ahead. What it cannot have begun is free to go where its key belongs by then."""
+    """The old clock may have been ahead. Batches that cannot be in delivery yet may follow their key."""
     log = Log()
     log.take(1, NOW.wall_ms - 1)
     log.take(2, NOW.wall_ms + DIFFERS_MS)

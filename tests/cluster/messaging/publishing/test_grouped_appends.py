@@ -1,4 +1,4 @@
-"""Requests that arrive together are appended together, and wait for nobody for long."""
+"""Requests that arrive together are appended together, with little delay."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""What a leader does with requests that any node was given to publish."""
+"""A leader handles publish requests that any node has received."""
 
 import asyncio
 from typing import Any

@@ -1,4 +1,4 @@
-"""What the programs of this folder share: the list of things, and the records that it sends and expects back."""
+"""Shared by this folder's programs: the list of checks, and the records that they send and expect back."""
 
 import asyncio
 import sys

@@ -157,7 +157,7 @@ class Program:
             same(consumer.committed([where], LIMIT_S)[0].offset, 100)
 
         go_on(0, lambda consumer, _found: discard(consumer.commit(asynchronous=False)))
-        # What was committed asynchronously is sent before close() is done.
+        # Asynchronous commits are sent before close() returns.
         go_on(10, lambda consumer, _found: consumer.commit())
         go_on(20, given)
         go_on(100, lambda _consumer, _found: None)

@@ -130,7 +130,7 @@ class Program:
             await until(lambda: first() == PARTITIONS)
 
     async def commit(self) -> None:
-        """What was not acknowledged comes again after a restart, and nothing else."""
+        """Only unacknowledged records are redelivered after a restart."""
         topic = await self.topic("commit")
         found: list[bytes] = []
 

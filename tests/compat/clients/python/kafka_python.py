@@ -283,7 +283,7 @@ class Member:
 
     def _read(self) -> None:
         while not self._leaves.is_set():
-            # A join that a short poll gives up may leave the member outside for good, at Apache Kafka, too.
+            # If a short poll abandons a join, the member may never rejoin, with Apache Kafka too.
             for found in self._consumer.poll(1000).values():
                 self.values |= {each.value for each in found}
             self.partitions = self._consumer.assignment()

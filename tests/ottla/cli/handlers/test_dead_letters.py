@@ -1,4 +1,4 @@
-"""`ottla dead-letters`: what was given up is found, fixed, sent again or discarded."""
+"""`ottla dead-letters` finds, edits, redrives and discards dead letters."""
 
 import asyncio
 import json
@@ -18,7 +18,7 @@ from tests.timeouts import LIMIT_S
 
 
 class Order(msgspec.Struct):
-    """What handlers get."""
+    """A handler's input."""
 
     amount: int
 

@@ -1,4 +1,4 @@
-"""What `ottla run` is told of, and what it says when that is no app."""
+"""How `ottla run` loads an app, and its errors if there is none."""
 
 import subprocess
 import sys

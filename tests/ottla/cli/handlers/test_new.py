@@ -28,7 +28,7 @@ def written(ottla: Ottla, service: Service) -> Path:
 
 
 def run(folder: Path, *words: str) -> str:
-    """What a Python module says that ends well."""
+    """Run a module, which must succeed."""
     done = subprocess.run(
         [sys.executable, "-m", *words],
         cwd=folder,

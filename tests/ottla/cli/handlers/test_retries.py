@@ -1,4 +1,4 @@
-"""`ottla retries`: what waits for a retry is shown, retried at once, or given up."""
+"""`ottla retries` shows, retries or gives up on waiting records."""
 
 import asyncio
 import json

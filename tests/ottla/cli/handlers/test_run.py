@@ -1,4 +1,4 @@
-"""`ottla run`: processes that serve an app, and end in order."""
+"""`ottla run`: processes that serve an app and shut down cleanly."""
 
 import os
 import re
