@@ -85,7 +85,7 @@ async def _elect(
 
 def _ask(wanted: Sequence[tuple[str, int]]) -> None:
     names = ", ".join(f"{topic}-{number}" for topic, number in wanted)
-    typer.echo(f"Unclean election in {names}: records that only the dead replicas hold are lost for good.", err=True)
+    typer.echo(f"Unclean election in {names}: records that only the dead replicas hold are permanently lost.", err=True)
     if not sys.stdin.isatty():
         common.fail("an unclean election needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):

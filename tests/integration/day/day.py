@@ -218,7 +218,7 @@ class Day:
         node, duration_s = self._rng.choice(self._cluster.nodes).node_id, self._rng.uniform(*AWAY_S)
         async with self._cluster_lock:
             await asyncio.to_thread(self._cluster.kill, node)
-            self.timeline.add(f"node {node} is killed, and is away for {duration_s:.0f} s", "nodes killed")
+            self.timeline.add(f"node {node} is killed, and is down for {duration_s:.0f} s", "nodes killed")
             await asyncio.sleep(duration_s)
             self._cluster.start(node)
             await self._cluster.wait_serving([node])
@@ -234,7 +234,7 @@ class Day:
     async def _kill_database(self) -> None:
         duration_s = self._rng.uniform(*AWAY_S)
         await asyncio.to_thread(self._postgres.stop)
-        self.timeline.add(f"PostgreSQL is killed, and is away for {duration_s:.0f} s", "databases killed")
+        self.timeline.add(f"PostgreSQL is killed, and is down for {duration_s:.0f} s", "databases killed")
         await asyncio.sleep(duration_s)
         await asyncio.to_thread(self._postgres.start)
 

@@ -125,4 +125,4 @@ class Transaction:
     def _check(self) -> None:
         now_s = asyncio.get_running_loop().time()
         if self._crashes != self._database.crashes or now_s < self._database.back_s:
-            raise ConnectionError("the database is away")
+            raise ConnectionError("the database is down")

@@ -60,7 +60,7 @@ def test_an_hour_of_waiting_takes_no_time() -> None:
     async def charge(order: Order, message: Message) -> None:
         seen.append((order.number, message.attempt))
         if order.number == 0 and message.attempt < 5:
-            raise ConnectionError("the bank is away")
+            raise ConnectionError("the bank is down")
 
     with TestApp(app) as test:
         test.send("orders", numbered(3))

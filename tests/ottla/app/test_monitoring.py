@@ -78,7 +78,7 @@ def test_an_app_whose_handler_fails_for_all_keys_is_not_ready() -> None:
     @app.listen("orders", retry=Retry(attempts=2, backoff=Exponential("1s", "10s"), in_memory=1))
     async def charge() -> None:
         if is_away:
-            raise ConnectionError("the database is away")
+            raise ConnectionError("the database is down")
 
     with TestApp(app) as test:
         test.send("orders", [("ann", 1)])

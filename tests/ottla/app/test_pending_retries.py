@@ -17,7 +17,7 @@ class Shop:
     async def handle(self, value: str) -> None:
         """One order."""
         self.calls.append(value)
-        raise ConnectionError("the database is away")
+        raise ConnectionError("the database is down")
 
 
 def pending(test: TestApp) -> PendingRetries:
@@ -34,7 +34,7 @@ def test_waiting_records_are_listed_with_their_reason() -> None:
         run = test.run
         ann, bob = run(pending(test).find())
         assert (ann.offset, ann.key, ann.behind, ann.tries.how) == (0, b"ann", 1, OUTAGE)
-        assert ann.tries.reason == "ConnectionError: the database is away"
+        assert ann.tries.reason == "ConnectionError: the database is down"
         assert (bob.offset, bob.behind) == (2, 0)
         assert run(pending(test).record(bob)).value == b"three"
 
@@ -52,7 +52,7 @@ def test_giving_up_reaches_the_running_app() -> None:
         test.advance("1ms")
         (letter,) = test.read("shop.dead-letters")
         assert letter.value == b"one"
-        assert b"the database is away" in (dict(letter.headers)["kafka_dlt-exception-message"] or b"")
+        assert b"the database is down" in (dict(letter.headers)["kafka_dlt-exception-message"] or b"")
         assert shop.calls.count("three") == before + 1
         test.advance("2m")
         assert "two" in shop.calls, "its key goes on"

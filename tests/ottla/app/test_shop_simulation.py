@@ -71,7 +71,7 @@ class ShopHistory(Workers):
             if await transaction.first_time(message.id):
                 transaction.add(partial(self.database.payments.append, order))
         if order_id in self.shaky and message.attempt == 1:
-            raise ConnectionError("the mail server is away")
+            raise ConnectionError("the mail server is down")
 
     async def play(self) -> None:
         """Faults for some time, then quiet until all is done."""

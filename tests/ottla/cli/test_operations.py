@@ -144,7 +144,7 @@ def _dead_letters(run: Operator, cluster: LocalCluster) -> None:
     asyncio.run(_give_up(cluster.bootstrap, "123"))
     assert "TimeoutError" in run("dead-letters list billing")
     assert "TimeoutError" in run("dead-letters list GROUP", GROUP="billing")
-    assert "the bank is away" in run("dead-letters show billing 0")
+    assert "the bank is down" in run("dead-letters show billing 0")
     assert "was not changed" in run("dead-letters edit billing 0")
     assert "1 dead letter " in run("dead-letters redrive billing 0")
     assert "1 dead letter " in run("dead-letters redrive billing --exception Timeout", "--key 1")
@@ -159,7 +159,7 @@ async def _give_up(bootstrap: str, keys: str) -> None:
     @app.listen("orders", retry=Retry(non_retryable=TimeoutError))
     async def charge(_order: bytes) -> None:
         calls.release()
-        raise TimeoutError("the bank is away")
+        raise TimeoutError("the bank is down")
 
     async with app, asyncio.timeout(LIMIT_S):
         for key in keys:

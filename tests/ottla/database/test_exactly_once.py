@@ -97,7 +97,7 @@ def test_retries_and_redrives_after_the_commit_have_no_second_effect(
     def charge(message: Message) -> None:
         shop.charge(message)
         attempts[int(message.value or b"")] += 1
-        raise DeadLetter("wrong") if message.attempt == 3 else ConnectionError("the mail server is away")
+        raise DeadLetter("wrong") if message.attempt == 3 else ConnectionError("the mail server is down")
 
     with TestApp(app) as test:
         shop.order(1)

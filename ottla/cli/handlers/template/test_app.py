@@ -43,7 +43,7 @@ def test_a_wrong_order_is_a_dead_letter(paid: list[service.Order]) -> None:
 def test_orders_of_a_customer_keep_their_order_when_one_fails(
     paid: list[service.Order], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    take_money, failures = service.take_money, [ConnectionError("the bank is away")] * 5
+    take_money, failures = service.take_money, [ConnectionError("the bank is down")] * 5
 
     async def fail_first(order: service.Order) -> None:
         if order.customer == "ann" and failures:

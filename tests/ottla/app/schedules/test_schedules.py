@@ -101,7 +101,7 @@ def test_a_failed_run_is_retried_and_the_next_one_happens_anyway() -> None:
     @app.every("1h", retry=Retry(attempts=2))
     async def remind(due: datetime, message: Message) -> None:
         calls.append((minutes([due])[0], message.attempt))
-        raise ConnectionError("the mail server is away")
+        raise ConnectionError("the mail server is down")
 
     with TestApp(app) as test:
         test.advance("2h")
@@ -117,7 +117,7 @@ def test_runs_do_not_accumulate_while_one_is_retried() -> None:
     async def remind(due: datetime, message: Message) -> None:
         calls.extend(minutes([due]))
         if message.attempt < 6:
-            raise ConnectionError("the mail server is away")
+            raise ConnectionError("the mail server is down")
 
     with TestApp(app) as test:
         test.advance("10m")

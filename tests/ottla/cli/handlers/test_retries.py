@@ -20,7 +20,7 @@ def test_an_outage_is_shown_and_ended(ottla_cluster: Cluster) -> None:
     @app.listen(topic, retry=Retry(attempts=2, backoff=Exponential("100ms", "1h", 100), in_memory=1))
     async def handle(value: str) -> None:
         calls.append(value)
-        raise ConnectionError("the database is away")
+        raise ConnectionError("the database is down")
 
     async def run(line: str) -> str:
         """Run a command in another process."""
@@ -40,7 +40,7 @@ def test_an_outage_is_shown_and_ended(ottla_cluster: Cluster) -> None:
         async with app:
             await ottla_cluster.until(waits, timeout=LIMIT_S)
             listed = await run(f"retries list {group}")
-            assert "ConnectionError: the database is away" in listed
+            assert "ConnectionError: the database is down" in listed
             assert f"ottla retries give-up {group}" in listed
             assert "later records of its key: 1" in await run(f"retries show {group} 0")
             described = await run(f"groups describe {group}")
