@@ -169,6 +169,7 @@ class AppRunner:
         drained.cancel()
         is_late = any(each.partitions.is_late for each in self.workers) or has_running_threads()
         if is_late and self._process is not None:
+            log.warning("group %s: the process ends with code 1, because a handler cannot be stopped", self._group)
             # Other workers get the partitions of late handlers only after this process has ended.
             await self._leave_lifespan()
             self._process.end()

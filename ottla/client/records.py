@@ -61,6 +61,8 @@ def no_bytes(what: str, found: object) -> TypeError:
 
 def checked_headers_size(headers: Sequence[Header]) -> int:
     """Return the maximum size of headers in bytes. Raises TypeError unless each is a str with bytes or None."""
+    if iter(headers) is headers:
+        raise TypeError("the headers are an iterator, which can be read only once: pass list(headers)")
     size = 0
     for each in headers:
         if not (isinstance(each, tuple | list) and len(each) == 2 and isinstance(each[0], str)):

@@ -288,14 +288,19 @@ class RetryEngine:
         health = self._chosen.get(offset, self._health)
         item = self._end_unsuccessful(offset)
         item.tries = item.tries.failed(now_ms, failure.reason)
-        if failure.after_ms is None and not failure.non_retryable:
+        if failure.after_ms is not None:
+            health.postponed()
+        elif not failure.non_retryable:
             name = self._name(item.queue.key, item.offset)
-            self._health.failed(name, item.began_ms, now_ms)
-            if health is not self._health:
-                health.failed(name, item.began_ms, now_ms)
+            health.failed(name, item.began_ms, now_ms)
+            # The bad records of a rarely chosen handler accumulate. Their retries must not pause the other handlers.
+            if health is not self._health and (item.tries.calls == 1 or self._health.is_outage):
+                self._health.failed(name, item.began_ms, now_ms)
         is_final = failure.non_retryable or item.unwanted
         if is_final or (not failure.in_batch and self._is_given_up(item, health, now_ms, failure.undecodable)):
             self._moves.give_up(item)
+            if health is not self._health and not is_final:
+                health.end_outage()
             return True
         pause_ms = failure.after_ms
         if pause_ms is None:
@@ -305,6 +310,8 @@ class RetryEngine:
             if self._health.is_outage:
                 pause_ms = max(pause_ms, self._health.pause_ms)
                 self._scheduler.paused_until_ms = now_ms + pause_ms
+            elif health.is_outage:
+                pause_ms = pause_ms or health.pause_ms
         item.tries = item.tries._replace(due_ms=now_ms + pause_ms)
         if failure.kept or item.stage is IN_RETRY_LOG or item.stored is not None:
             self._writes.note_attempts(item)

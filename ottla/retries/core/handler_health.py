@@ -13,6 +13,8 @@ FAILING_KEYS = 10
 """When this many keys have failed without a success in between, it is an outage, even if no record is out of attempts
 yet.
 """
+OUTAGE_PAUSE_MS = 1000
+"""Replaces a backoff of 0 during an outage, in which attempts are unlimited."""
 
 
 class Outcome(NamedTuple):
@@ -41,6 +43,7 @@ class HandlerHealth:
         self._process = process
         self._last: OrderedDict[Hashable, Outcome] = OrderedDict()
         self._failing = 0
+        self._successes_wanted = 0
         self._failed_in_a_row: set[Hashable] = set()
         self._probes = 0
         self._outage_ms = 0
@@ -59,12 +62,17 @@ class HandlerHealth:
     @property
     def needs_successes(self) -> bool:
         """Whether another success changes anything: not while all recent keys have succeeded."""
-        return self._failing > 0 or len(self._last) < KEYS
+        return self.is_outage or self._failing > 0 or self._successes_wanted > 0 or len(self._last) < KEYS
+
+    def postponed(self) -> None:
+        """Note that a handler has asked for a later attempt. This is no failure, but it may be the record's last."""
+        self._successes_wanted = KEYS
 
     def succeeded(self, key: Hashable, began_ms: int) -> None:
         """Note that a call has returned that began at this time."""
         self._note(key, Outcome(began_ms, succeeded=True))
         self._failed_in_a_row.clear()
+        self._successes_wanted -= 1
         if self.is_outage:
             self._probes = 0
             self.successes += 1
@@ -90,6 +98,10 @@ class HandlerHealth:
             self.is_outage, self._outage_ms = True, now_ms
             self._probes, self.successes = 1, 0
 
+    def end_outage(self) -> None:
+        """Stop assuming an outage, because the record that suggested it was given up."""
+        self.is_outage = False
+
     @property
     def is_general(self) -> bool:
         """Whether so many keys have failed that no others are needed to recognise an outage."""
@@ -98,7 +110,7 @@ class HandlerHealth:
     @property
     def pause_ms(self) -> int:
         """During an outage: how long a partition waits after a failure."""
-        return self._backoff.after(self._probes)
+        return self._backoff.after(self._probes) or OUTAGE_PAUSE_MS
 
     def others_succeed(self, key: Hashable, since_ms: int) -> bool | None:
         """Return whether most other keys that were tried since then have succeeded; None if none was tried."""

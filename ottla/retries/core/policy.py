@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from enum import StrEnum
+from types import UnionType
 from typing import NamedTuple
 
 from ottla.durations import Duration, DurationError, milliseconds
@@ -10,7 +11,7 @@ from ottla.errors import ErrorCode, OttlaError
 DELAY_MAX_MS = 366 * 86_400_000
 MULTIPLIER_MAX = 1000
 
-ExceptionTypes = type[BaseException] | Iterable[type[BaseException]]
+ExceptionTypes = type[BaseException] | UnionType | Iterable[type[BaseException]]
 
 
 class RetryError(OttlaError, ValueError):
@@ -36,6 +37,8 @@ def attempt_count(count: object, what: str) -> int:
 
 def exception_types(given: object, what: str) -> tuple[type[BaseException], ...]:
     """Convert one exception class or several to a tuple. what: the name of the parameter. Raises RetryError."""
+    if isinstance(given, UnionType):
+        given = given.__args__
     found = tuple(given) if isinstance(given, Iterable) else (given,)
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in found):
         raise RetryError(f"{what}={given!r} is invalid: use exception classes, such as KeyError or [KeyError, OSError]")

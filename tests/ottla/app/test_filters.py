@@ -2,7 +2,7 @@
 
 import pytest
 
-from ottla import App
+from ottla import App, DeadLetter, Message, Retry, RetryLater
 from ottla.testing import TestApp
 
 
@@ -61,3 +61,67 @@ def test_a_wrong_record_does_not_delay_a_sibling_and_is_given_up_when_its_own_ha
         test.advance("15m")
         assert [each.key for each in test.read("billing.dead-letters")] == [b"ann"]
         assert shop.app.health().ready
+
+
+def test_retries_of_many_wrong_records_do_not_pause_a_sibling() -> None:
+    shop = Shop(sibling=True)
+    with TestApp(shop.app) as test:
+        for number in range(12):
+            test.send("orders", [(f"customer {number}", "wrong")])
+            send_others(test, 2)
+        test.advance("30m")
+        send_others(test, 1)
+        assert shop.others == 100
+
+
+def test_an_outage_of_one_handler_ends_when_its_record_is_given_up() -> None:
+    app, retry = App("billing"), Retry(attempts=3, outage_timeout="10m")
+
+    @app.listen("orders", filter=lambda message: message.value == b"refund", retry=retry)
+    async def refund() -> None:
+        raise ConnectionError("down")
+
+    @app.listen("orders", retry=retry)
+    async def order() -> None:
+        raise RetryLater("1h")
+
+    with TestApp(app) as test:
+        test.send("orders", [("ann", "refund")])
+        test.advance("15m")
+        assert len(test.read("billing.dead-letters")) == 1
+        test.send("orders", [("bob", "order")])
+        test.advance("1m")
+        assert app.health().ready
+
+
+def test_a_postponed_record_is_given_up_after_its_attempts_when_other_keys_succeed() -> None:
+    """The app has handled so many keys before that it no longer records their successes."""
+    app, attempts = App("billing"), list[int]()
+
+    @app.listen("orders", retry=Retry(attempts=3))
+    async def pay(value: str, message: Message) -> None:
+        if value == "later":
+            attempts.append(message.attempt)
+            raise RetryLater("2m")
+
+    with TestApp(app) as test:
+        send_others(test, 15)
+        test.send("orders", [("ann", "later")])
+        send_others(test, 15)
+        assert (attempts, len(test.read("billing.dead-letters"))) == ([1, 2, 3], 1)
+        assert app.health().ready
+
+
+@pytest.mark.parametrize("filtered", [False, True])
+def test_an_outage_without_a_backoff_is_not_a_busy_loop(filtered: bool) -> None:
+    app, calls = App("billing"), list[int]()
+
+    @app.listen("orders", retry=Retry(attempts=3, backoff=0), filter=bool if filtered else None)
+    async def pay(message: Message) -> None:
+        calls.append(message.attempt)
+        raise ConnectionError("down") if len(calls) < 100 else DeadLetter("a busy loop")
+
+    with TestApp(app) as test:
+        test.send("orders", [("ann", "one")])
+        test.advance("10s")
+    assert 3 < len(calls) <= 14

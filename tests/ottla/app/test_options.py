@@ -123,3 +123,15 @@ def test_a_wrapper_that_hides_a_generator_or_an_async_filter_fails_the_record(
         test.send("orders", ["one"])
         test.settle()
         assert len(test.read("billing.dead-letters")) == 1
+
+
+def test_non_retryable_accepts_a_union() -> None:
+    assert Retry(non_retryable=KeyError | OSError).non_retryable == (KeyError, OSError)
+
+
+def test_headers_from_a_generator_are_refused_instead_of_lost() -> None:
+    app = App("billing")
+    app.listen("orders")(lambda: None)
+    headers: Any = (each for each in [("kind", b"gift")])
+    with TestApp(app) as test, pytest.raises(TypeError, match=r"pass list\(headers\)"):
+        test.run(app.send("paid", "apple", headers=headers))
