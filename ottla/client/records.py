@@ -61,7 +61,7 @@ def no_bytes(what: str, found: object) -> TypeError:
 
 def checked_headers_size(headers: Sequence[Header]) -> int:
     """Return the maximum size of headers in bytes. Raises TypeError unless each is a str with bytes or None."""
-    if iter(headers) is headers:
+    if hasattr(headers, "__next__"):
         raise TypeError("the headers are an iterator, which can be read only once: pass list(headers)")
     size = 0
     for each in headers:
