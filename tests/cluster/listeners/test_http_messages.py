@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from google.protobuf import json_format
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -126,3 +127,10 @@ def test_fields_are_counted_however_deep(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(item_limits, "FIELDS_MAX", 9)
     with pytest.raises(TooManyItemsError):
         check_proto(request.SerializeToString(), pb.PublishRequest)
+
+
+def test_json_names_do_not_depend_on_the_locale() -> None:
+    """Protobuf derives them with C's `toupper`, which makes `ackid` of `ack_id` in a Turkish locale."""
+    file = FileDescriptorProto.FromString(pb.DESCRIPTOR.serialized_pb)
+    names = {each.name: each.json_name for kind in file.message_type for each in kind.field if "_i" in each.name}
+    assert names == {"ack_id": "ackId", "instance_id": "instanceId", "request_id": "requestId"}
