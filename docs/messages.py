@@ -18,7 +18,7 @@ compares it with the file. [gRPC and HTTP API](grpc.md) explains how to use the 
 
 BEGIN = re.compile(r"(service|message|enum) (\w+) \{")
 CALL = re.compile(r"rpc (\w+)\((.+)\) returns \((.+)\);")
-FIELD = re.compile(r"((?:repeated |optional )?[\w.]+) (\w+) = \d+;")
+FIELD = re.compile(r"((?:repeated |optional )?[\w.]+) (\w+) = \d+(?: \[.+\])?;")
 VALUE = re.compile(r"(\w+) = \d+;")
 
 
