@@ -5,7 +5,7 @@
 The benchmark starts two clusters of three nodes, one after the other: one with 100 partitions, one with 10,000, with
 three replicas each. In both, a producer sends to one partition while its leader is killed. The result is the longest
 time between two acknowledgements. This partition is created last: if it were idle, the controller would change it last,
-too.
+too. With `--busy`, all other partitions also count as busy, so that the controller cannot prefer this one.
 """
 
 import argparse
@@ -17,6 +17,7 @@ from statistics import median
 
 from ottla.bench.failover import failover
 from ottla.client.admin import Admin
+from ottla.client.producer import Producer
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 
@@ -26,8 +27,17 @@ NODES = 3
 RATE = 200
 
 
-async def measure(partitions: int, rounds: int) -> list[float]:
+async def send_to_all(bootstrap: str, partitions: int) -> None:
+    """Send one record to each of the other partitions."""
+    async with Producer(bootstrap) as producer:
+        for first in range(0, partitions, PER_TOPIC):
+            numbers = range(min(PER_TOPIC, partitions - first))
+            await asyncio.gather(*(producer.send_and_wait(f"other-{first}", b"x", partition=each) for each in numbers))
+
+
+async def measure(partitions: int, rounds: int, *, busy: bool) -> list[float]:
     """Return the gap of each failover in seconds."""
+    gaps = []
     with tempfile.TemporaryDirectory(prefix="ottla-many-") as name:
         folder = Path(name) / "c"
         cluster = LocalCluster.init(folder, nodes=NODES, base_port=free_base_port(NODES, random.Random()))
@@ -37,17 +47,23 @@ async def measure(partitions: int, rounds: int) -> list[float]:
                 for first in range(0, partitions, PER_TOPIC):
                     count = min(PER_TOPIC, partitions - first)
                     await admin.create_topic(f"other-{first}", partitions=count, replication_factor=NODES)
-                await admin.create_topic("measured", partitions=1, replication_factor=NODES)
             # The metadata contain the partitions long before all their logs are created.
             made = 0
-            while made < NODES * (partitions + 1):
+            while made < NODES * partitions:
                 await asyncio.sleep(1)
                 made = len(list(folder.glob("node?/*/partition.meta")))
-            found = await failover(cluster, "measured", how="kill", rounds=rounds, rate=RATE, progress=lambda _: None)
+            for number in range(rounds):
+                topic = f"measured-{number}"
+                async with Admin(cluster.bootstrap) as admin:
+                    await admin.create_topic(topic, partitions=1, replication_factor=NODES)
+                if busy:
+                    await send_to_all(cluster.bootstrap, partitions)
+                found = await failover(cluster, topic, how="kill", rounds=1, rate=RATE, progress=lambda _: None)
+                assert found.lost == found.duplicates == found.out_of_order == 0, found
+                gaps.append(found.rounds[0].gap_s)
         finally:
             await asyncio.to_thread(cluster.down)
-    assert found.lost == found.duplicates == found.out_of_order == 0, found
-    return [each.gap_s for each in found.rounds]
+    return gaps
 
 
 def main() -> None:
@@ -55,10 +71,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--partitions", type=int, default=MANY)
+    parser.add_argument("--busy", action="store_true", help="send a record to every partition before each kill")
     options = parser.parse_args()
     medians = []
     for partitions in (FEW, options.partitions):
-        gaps = asyncio.run(measure(partitions, options.rounds))
+        gaps = asyncio.run(measure(partitions, options.rounds, busy=options.busy))
         medians.append(median(gaps))
         print(f"{partitions} partitions: median {medians[-1]:.3f} s of", *(f"{s:.3f}" for s in gaps))
     print(f"{medians[1] / medians[0]:.1f} times as long")

@@ -175,6 +175,12 @@ class ViolationObserved(HistoryEvent, frozen=True, tag="violation"):
     text: str
 
 
+class WarningRaised(HistoryEvent, frozen=True, tag="warning"):
+    """A part of the scenario was replaced or left out, because the cluster does not support it."""
+
+    text: str
+
+
 class RunAborted(HistoryEvent, frozen=True, tag="aborted"):
     """The test could not be completed."""
 
@@ -186,7 +192,7 @@ E = TypeVar("E", bound=HistoryEvent)
 _DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
     RunStarted | ClientStarted | SendOp | PollOp | AssignOp | CommitOp | RegisterOp | FinalRead | FaultInjected
     | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
-    | AppRecordSent | HandlerOp | AppFinished
+    | AppRecordSent | HandlerOp | AppFinished | WarningRaised
 )  # fmt: skip
 
 
@@ -226,12 +232,15 @@ def encode_events(events: Iterable[HistoryEvent]) -> bytes:
 
 
 def decode_history(lines: Iterable[bytes]) -> History:
-    """Parse the lines of a `history.jsonl`. Raises ChaosError."""
+    """Parse the lines of a `history.jsonl`. A test that was killed may have left half a line. Raises ChaosError."""
     events = []
     for number, line in enumerate(lines, 1):
         try:
             if line.strip():
                 events.append(_DECODER.decode(line))
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            if events and not line.endswith(b"\n") and "truncated" in str(error):
+                events.append(RunAborted(events[-1].time, f"line {number} of the history is incomplete"))
+                continue
             raise ChaosError(f"line {number} of the history is invalid: {error}; see docs/chaos.md") from None
     return History(events)

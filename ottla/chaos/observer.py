@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from ottla.chaos.history import ControllerObserved, PartitionObserved
 from ottla.chaos.recorder import HistoryRecorder
-from ottla.chaos.targets.ports import ChaosTarget, PartitionLayout
+from ottla.chaos.targets.ports import ChaosTarget, PartitionLayout, SharedTarget
 from ottla.client.errors import ClientError
 from ottla.concurrency import run_until_first_ends
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
@@ -32,6 +32,12 @@ class ClusterObserver:
         self.other_topics: list[str] = []
         """Topics that clients use, and that must be in sync if they exist."""
         self._sources: list[int] = []
+        self._under_replicated_before: set[str] | None = None
+
+    @property
+    def has_dedicated_controller(self) -> bool:
+        """Whether the leader of the metadata quorum is not one of the brokers, as is usual for Apache Kafka."""
+        return self._controller >= 0 and self._controller not in self._target.ids
 
     async def run(self) -> None:
         """Observe until cancelled."""
@@ -112,4 +118,17 @@ class ClusterObserver:
                         return f"{topic}-{partition} has no leader"
                     if late := set(layout.replicas) - set(layout.isr):
                         return f"node {min(late)} is not in sync with {topic}-{partition}"
-        return ""
+        return await self._problem_of_other_users()
+
+    async def _problem_of_other_users(self) -> str:
+        """Find a partition that has lost replicas since the test began: the next fault could make it unavailable."""
+        if not isinstance(self._target, SharedTarget):
+            return ""
+        try:
+            found = await self._target.under_replicated_partitions()
+        except ClientError as error:
+            return str(error)
+        if self._under_replicated_before is None:
+            self._under_replicated_before = found
+        late = found - self._under_replicated_before
+        return f"{min(late)} is under-replicated" if late else ""

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 RECORDS_MAX = 5_000_000
 """The checkers keep a whole history in memory, about a kilobyte for each record."""
+AMOUNT_MIN = 0.001
 
 Seconds = Annotated[float, Meta(gt=0, le=86_400)]
 ProducerKind = Literal["grpc", "grpc-plain", "grpc-acks-1", "kafka", "kafka-plain", "kafka-acks-1", "publish"]
@@ -28,6 +29,7 @@ class Workload(_Section, frozen=True):
     each. rejoin_every: seconds after which the last member of each group is replaced, which causes a rebalance.
     offset_clients: commit and fetch the same offset concurrently, for the linearizability checker. metadata_clients:
     change and describe settings of the topic, for the same checker. swarm: each seed runs only some of the clients.
+    producer_config: settings of librdkafka's producers; the simulator ignores them.
     """
 
     partitions: Annotated[int, Meta(ge=1, le=100)] = 3
@@ -41,6 +43,7 @@ class Workload(_Section, frozen=True):
     offset_clients: Annotated[int, Meta(ge=0, le=5)] = 0
     metadata_clients: Annotated[int, Meta(ge=0, le=2)] = 0
     topic_config: dict[str, str] = {}
+    producer_config: dict[str, str] = {}
     swarm: bool = False
 
     def for_seed(self, seed: int) -> "Workload":
@@ -95,7 +98,14 @@ class FaultRule(_Section, frozen=True):
     seconds: Seconds = 2.0
     at: Annotated[float, Meta(ge=0, le=86_400)] | None = None
     seed: int | None = None
-    amount: Annotated[float, Meta(ge=0.001, le=10**9)] | None = None
+    amount: Annotated[float, Meta(ge=-(10**9), le=10**9)] | None = None
+
+    def __post_init__(self) -> None:
+        if self.amount is None:
+            return
+        has_sign = all(each.startswith("clock-") for each in self.kinds)
+        if (abs(self.amount) if has_sign else self.amount) < AMOUNT_MIN:
+            raise ValueError(f"amount = {self.amount:g} is below {AMOUNT_MIN:g}; only clock faults may be negative")
 
 
 class Guarantees(_Section, frozen=True):
@@ -103,7 +113,7 @@ class Guarantees(_Section, frozen=True):
 
     recovery_seconds: for the cluster and every client, after a fault has ended. downtime_seconds: the longest time in
     which a producer gets no acknowledgement from a partition. availability: the share of time without downtime.
-    acks_per_second: of all producers together, between faults. stable_leaders: no leader may change.
+    acks_per_second: of all producers together, outside failovers. stable_leaders: no leader may change.
     """
 
     recovery_seconds: Seconds = 60.0

@@ -28,18 +28,20 @@ CHECKS = {
     "slow-recovery": "Every client works again within recovery_seconds after a fault.",
     "downtime": "No producer waits longer than downtime_seconds for a partition.",
     "availability": "Every client reaches the required availability on every partition.",
-    "throughput": "Between faults, every second has at least acks_per_second acknowledgements.",
+    "throughput": "Outside failovers, every second has at least acks_per_second acknowledgements.",
     "election": "No leader changes, if the scenario has stable_leaders.",
 }
 """The guarantee that each anomaly violates."""
-TIMING = frozenset({"slow-recovery", "downtime", "availability", "throughput"})
-"""Anomalies that an overloaded host can cause."""
 
 
 class Anomaly(msgspec.Struct, frozen=True):
-    """A violated guarantee. name: a key of CHECKS. proof: the operations that show it."""
+    """A violated guarantee. name: a key of CHECKS. proof: the operations that show it.
+
+    host_explains: a limit of time was missed by less than an overloaded host has cost at that moment.
+    """
 
     name: str
     time: float
     text: str
     proof: tuple[HistoryEvent, ...] = ()
+    host_explains: bool = False

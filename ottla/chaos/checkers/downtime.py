@@ -1,5 +1,6 @@
 """Measures downtime for each client and partition, because a total would hide one partition that receives nothing."""
 
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
@@ -9,7 +10,8 @@ import msgspec
 
 from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.consumers import first_deliveries
-from ottla.chaos.history import FaultInjected, FinalRead, History, SendOp
+from ottla.chaos.checkers.host import host_delay_s
+from ottla.chaos.history import FaultInjected, FinalRead, History, HistoryEvent, SendOp
 
 GAP_MIN_S = 0.02
 """Shorter waits are not kept."""
@@ -103,20 +105,41 @@ def _cause(faults: Sequence[FaultInjected], start: float, end: float) -> FaultIn
 def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Iterator[Anomaly]:
     """Compare the gaps with the guarantees of the scenario."""
     limits = history.run.scenario.guarantees
-    faults = history.faults
     for each in downtimes:
         for gap in each.gaps:
-            proof = (gap.fault,) if gap.fault else ()
-            if gap.seconds > limits.recovery_seconds and _longest_without_fault(gap, faults) > limits.recovery_seconds:
-                text = f"a downtime of {gap}, exceeds recovery_seconds = {limits.recovery_seconds:g}"
-                yield Anomaly("slow-recovery", gap.start, text, proof)
-            if each.produces and limits.downtime_seconds is not None and gap.seconds > limits.downtime_seconds:
-                text = f"a downtime of {gap}, exceeds downtime_seconds = {limits.downtime_seconds:g}"
-                yield Anomaly("downtime", gap.start, text, proof)
+            exceeded = []
+            if gap.seconds > limits.recovery_seconds:
+                recovery_s = _longest_without_fault(gap, history.faults)
+                exceeded.append(("slow-recovery", "recovery_seconds", recovery_s, limits.recovery_seconds))
+            if each.produces and limits.downtime_seconds is not None:
+                exceeded.append(("downtime", "downtime_seconds", gap.seconds, limits.downtime_seconds))
+            for name, key, seconds, limit in exceeded:
+                if seconds > limit:
+                    text = f"a downtime of {gap}, exceeds {key} = {limit:g}"
+                    host_explains = seconds - host_delay_s(history, gap.start, gap.end) <= limit
+                    yield Anomaly(name, gap.start, text, _proof(history, gap), host_explains)
         if each.availability < limits.availability:
             text = f"partition {each.partition} served {each.client} for {each.availability:.2%} of the time"
-            worst = max(each.gaps, key=lambda gap: gap.seconds)
-            yield Anomaly("availability", worst.start, f"{text}, less than {limits.availability:.2%}")
+            text += f", less than {limits.availability:.2%}"
+            down = [gap for gap in each.gaps if gap.seconds >= DOWNTIME_MIN_S]
+            delay_s = sum(host_delay_s(history, gap.start, gap.end) for gap in down)
+            own_share = 1 - delay_s / sum(gap.seconds for gap in down)
+            host_explains = (1 - each.availability) * own_share <= 1 - limits.availability
+            worst = max(down, key=lambda gap: gap.seconds)
+            yield Anomaly("availability", worst.start, text, _proof(history, worst), host_explains)
+
+
+def _proof(history: History, gap: Gap) -> tuple[HistoryEvent, ...]:
+    """Return the fault of a gap, and the send that its producer waited longest for."""
+    sends = history.of_type(SendOp)
+    during = sends[bisect_left(sends, gap.start, key=_end_of) : bisect_right(sends, gap.end, key=_end_of)]
+    own = (each for each in during if (each.client, each.partition) == (gap.client, gap.partition))
+    slowest = max(own, key=lambda each: each.time - each.start, default=None)
+    return tuple(each for each in (gap.fault, slowest) if each is not None)
+
+
+def _end_of(send: SendOp) -> float:
+    return send.time
 
 
 def _longest_without_fault(gap: Gap, faults: Sequence[FaultInjected]) -> float:

@@ -1,4 +1,4 @@
-"""Checks that a cluster keeps its throughput between faults, and its leaders during faults that it should tolerate."""
+"""Checks that a cluster keeps its throughput outside failovers, and its leaders during faults that it can tolerate."""
 
 import math
 from collections import Counter
@@ -6,14 +6,18 @@ from collections.abc import Iterator, Sequence
 
 from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S, ClientDowntime
+from ottla.chaos.checkers.host import host_delay_s
 from ottla.chaos.history import ControllerObserved, History, PartitionObserved, SendOp
 
 
 def undisturbed_rates(history: History, downtimes: Sequence[ClientDowntime]) -> dict[int, int]:
-    """Return the acknowledgements in each whole second without a fault, and without downtime that began during one."""
+    """Return the acknowledgements in each whole second outside failovers.
+
+    A failover is the first second of a fault, and any downtime that began during a fault.
+    """
     sends = history.of_type(SendOp)
     acks = Counter(int(each.time) for each in sends if each.status == "ok")
-    disturbed = [(each.start, each.time) for each in history.faults]
+    disturbed = [(each.start, min(each.time, each.start + 1)) for each in history.faults]
     gaps = (gap for each in downtimes if each.produces for gap in each.gaps if gap.seconds >= DOWNTIME_MIN_S)
     disturbed += [(each.start, each.end) for each in gaps if each.fault and each.start <= each.fault.time]
     skipped = {second for start, end in disturbed for second in range(int(start), math.ceil(end))}
@@ -26,7 +30,8 @@ def check_throughput(history: History, rates: dict[int, int]) -> Iterator[Anomal
     least = history.run.scenario.guarantees.acks_per_second
     for second, count in rates.items():
         if count < least:
-            yield Anomaly("throughput", second, f"second {second} had {count} acknowledgements, fewer than {least}")
+            text = f"second {second} had {count} acknowledgements, fewer than {least}"
+            yield Anomaly("throughput", second, text, host_explains=host_delay_s(history, second, second + 1) > 0)
 
 
 def check_leaders(history: History) -> Iterator[Anomaly]:

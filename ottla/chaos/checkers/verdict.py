@@ -6,10 +6,11 @@ from typing import Literal
 
 import msgspec
 
-from ottla.chaos.checkers.anomaly import CHECKS, TIMING, Anomaly
+from ottla.chaos.checkers.anomaly import CHECKS, Anomaly
 from ottla.chaos.checkers.consumers import check_consumers
 from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
 from ottla.chaos.checkers.handlers import check_handlers
+from ottla.chaos.checkers.host import host_warnings
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
 from ottla.chaos.checkers.log import check_log
 from ottla.chaos.checkers.stability import check_leaders, check_throughput, undisturbed_rates
@@ -17,23 +18,23 @@ from ottla.chaos.history import (
     AppFinished,
     AssignOp,
     ClientStarted,
+    CommitOp,
     FaultInjected,
     FinalRead,
     HandlerOp,
     History,
-    HostObserved,
+    PollOp,
     RegisterOp,
     RunAborted,
     SendOp,
     ViolationObserved,
+    WarningRaised,
 )
 from ottla.chaos.scenario import FaultRule
 
 EXIT_CODES = {"pass": 0, "fail": 1, "inconclusive": 3}
 EXAMPLES_MAX = 5
 """Anomalies of each name that are kept with their proof."""
-STALL_S = 0.5
-LOAD_MAX = 2.0
 
 
 class Verdict(msgspec.Struct, frozen=True):
@@ -71,15 +72,15 @@ def judge_history(history: History) -> Verdict:
     except SearchLimitError as error:
         doubts.append(f"The search has ended: {error}.")
     counts, examples, order = Counter[str](), list[Anomaly](), list(CHECKS)
-    for each in sorted(found, key=lambda each: (order.index(each.name), each.time)):
+    for each in sorted(found, key=lambda each: (each.host_explains, order.index(each.name), each.time)):
         counts[each.name] += 1
         if counts[each.name] <= EXAMPLES_MAX:
             examples.append(each)
-    warnings, unused = list(_host_warnings(history)), _unused_checks(history, rates)
+    warnings, unused = list(host_warnings(history)), _unused_checks(history, rates)
     acknowledged = sum(each.status == "ok" for each in history.of_type(SendOp))
-    faults = history.faults
+    faults, skipped = history.faults, _skipped_kinds(history, history.run.scenario.faults)
     result: Literal["pass", "fail", "inconclusive"]
-    if found and warnings and counts.keys() <= TIMING:
+    if found and all(each.host_explains for each in found):
         result, explanation = "inconclusive", f"The host was overloaded, which may be why {examples[0].text}."
     elif found:
         more = f" ({len(found):,} anomalies in all)" if len(found) > 1 else ""
@@ -88,9 +89,12 @@ def judge_history(history: History) -> Verdict:
         result, explanation = "inconclusive", doubts.pop(0)
     else:
         through = f"{len(faults)} fault{'s' * (len(faults) != 1)}"
+        if skipped:
+            through += f"; not tested: {skipped[0] if len(skipped) == 1 else f'{len(skipped)} planned kinds of faults'}"
         result, explanation = "pass", f"Every guarantee held for {acknowledged:,} acknowledged records and {through}."
-    if skipped := _skipped_kinds(history, history.run.scenario.faults):
+    if skipped:
         warnings.append(f"These kinds of faults did not occur before the test ended: {', '.join(skipped)}.")
+    warnings += [each.text for each in history.of_type(WarningRaised)]
     checks = {name: counts.get(name, None if name in unused else 0) for name in CHECKS}
     longest = max((gap for each in downtime for gap in each.gaps), key=lambda gap: gap.seconds, default=None)
     return Verdict(result, explanation, warnings + doubts, acknowledged, checks, examples, longest, faults, downtime)
@@ -129,16 +133,6 @@ def _skipped_kinds(history: History, rules: Sequence[FaultRule]) -> list[str]:
     return sorted({kind for rule in rules for kind in rule.kinds} - injected)
 
 
-def _host_warnings(history: History) -> Iterator[str]:
-    samples = history.of_type(HostObserved)
-    stalled = max(samples, key=lambda each: each.stall, default=None)
-    if stalled is not None and stalled.stall >= STALL_S:
-        yield f"The test itself could not run for {stalled.stall:.1f} s at {stalled.time:.0f} s, which adds to gaps."
-    load = max((each.load for each in samples), default=0.0)
-    if load > LOAD_MAX:
-        yield f"The host's load reached {load:.1f} per core, so gaps are longer than on an idle host."
-
-
 def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
     run = history.run
     assigned = Counter(
@@ -146,15 +140,20 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         for each in history.of_type(AssignOp)
         for partition in each.partitions
     )
-    has_handover = any(count > 1 for count in assigned.values())
+    has_commit = any(each.status == "ok" for each in history.of_type(CommitOp))
+    has_handover = has_commit and any(count > 1 for count in assigned.values())
+    has_read = any(each.records for each in history.of_type(PollOp))
+    has_write = any(each.status == "ok" and each.function != "read" for each in history.of_type(RegisterOp))
     is_complete = bool(history.of_type(FinalRead))
     used = {
+        **dict.fromkeys(("poll-skip", "int-poll-skip", "nonmonotonic-poll", "int-nonmonotonic-poll"), has_read),
+        "lost-write": has_read or is_complete,
         "G1a": any(each.status == "fail" for each in history.of_type(SendOp)),
         "unexpected-read": is_complete,
         "unseen": is_complete and any(each.reads for each in history.of_type(ClientStarted)),
         "lost-commit": has_handover,
         "overlapping-owners": has_handover,
-        "nonlinearizable": any(each.status == "ok" for each in history.of_type(RegisterOp)),
+        "nonlinearizable": has_write,
         "unhandled": bool(history.of_type(AppFinished)),
         "effect-order": bool(history.of_type(AppFinished)) and (run.scenario.app is None or run.scenario.app.ordered),
         "app-check": bool(history.of_type(AppFinished)) and "app-check" in run.watches,

@@ -17,6 +17,7 @@ from ottla.chaos.clients.ports import (
     NotSentError,
     as_text,
 )
+from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import Polled
 from ottla.client.errors import ClientError
 
@@ -50,7 +51,10 @@ class KafkaWorkloadProducer:
             "linger.ms": 2,
             "delivery.timeout.ms": DELIVERY_TIMEOUT_S * 1000,
         }
-        self._producer = Producer(SETTINGS | own)
+        try:
+            self._producer = Producer({**SETTINGS, **own, **setup.producer_config})
+        except KafkaException as error:
+            raise ChaosError(f"librdkafka refuses the scenario's producer_config: {error.args[0].str()}") from None
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._report_deliveries, name="ottla chaos producer", daemon=True)
 

@@ -19,7 +19,10 @@ class NotSentError(ClientError):
 
 
 class ClientSetup(NamedTuple):
-    """How to create a client. kind: its name in the scenario. group: empty for none. seed: for its random choices."""
+    """How to create a client. kind: its name in the scenario. group: empty for none. seed: for its random choices.
+
+    producer_config: settings of librdkafka.
+    """
 
     kind: str
     bootstrap: str
@@ -28,6 +31,7 @@ class ClientSetup(NamedTuple):
     group: str
     seed: str
     sockets: KafkaSockets | None
+    producer_config: Mapping[str, str]
 
 
 class MemberPositions:

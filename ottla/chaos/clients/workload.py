@@ -9,12 +9,16 @@ from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer, RecordedProducer
 from ottla.chaos.clients.registers import SETTINGS, MetadataRegisterClient, OffsetRegisterClient
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.history import ClientStarted, FinalRead, ViolationObserved
+from ottla.chaos.history import ClientStarted, CommitOp, FinalRead, RegisterOp, ViolationObserved, WarningRaised
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import Workload
 from ottla.chaos.targets.ports import ChaosTarget
 
 POLL_S = 0.1
+COMMITS_MIN_S = 30.0
+"""Register clients write at random times, so they get more time than a short `recovery_seconds`."""
+UNORDERED = ("consume", "pull")
+"""These members acknowledge single records instead of committing offsets."""
 
 
 class WorkloadClients:
@@ -32,6 +36,9 @@ class WorkloadClients:
         self.readers: dict[str, ClientProgress] = {}
         self.groups: set[str] = set()
         """The ids of the groups in the cluster."""
+        # The groups that commit offsets, and the clients that write to a register.
+        self._committers: set[str] = set()
+        self._group_of: dict[str, str] = {}
         self._stop = asyncio.Event()
         self._producing: list[asyncio.Task[None]] = []
         self._reading: list[asyncio.Task[None]] = []
@@ -44,12 +51,16 @@ class WorkloadClients:
             group = f"{self._topic}-{group}"
             self.groups.add(group)
         seed = f"{self._seed} {name}"
-        setup = ClientSetup(kind, bootstrap, self._topic, self._workload.partitions, group, seed, self._target.sockets)
+        partitions, config = self._workload.partitions, self._workload.producer_config
+        setup = ClientSetup(kind, bootstrap, self._topic, partitions, group, seed, self._target.sockets, config)
         return f"{name}-{kind}", setup
 
     async def start_clients(self, tasks: asyncio.TaskGroup, timeout_s: float) -> None:
         """Start all clients, and wait until every partition has served each. Raises ChaosError."""
         workload, recorder = self._workload, self._recorder
+        if not self._target.grpc and (lacking := _only_in_ottla(workload)):
+            text = f"Only the Kafka protocol was used, so these clients were not tested: {', '.join(lacking)}."
+            recorder.record(WarningRaised(recorder.now(), text))
         for number, kind in enumerate(workload.producers, 1):
             producer = RecordedProducer(*self._setup(f"producer-{number}", kind), recorder)
             self.producers[producer.name] = producer.progress
@@ -60,13 +71,17 @@ class WorkloadClients:
             for number, member in enumerate(members, 1):
                 rejoin_s = workload.rejoin_every if number == len(members) else None
                 self._start_consumer(tasks, f"member-{group}.{number}", member, f"group-{group}", rejoin_s)
+            if all(available_kind(each, self._target) not in UNORDERED for each in members):
+                self._committers.add(f"group-{group}")
         values = itertools.count()
         for number in range(workload.offset_clients if self._target.grpc else 0):
-            client = OffsetRegisterClient(*self._setup(f"offsets-{number + 1}", "grpc", "offsets"), values, recorder)
-            self._reading.append(tasks.create_task(client.run()))
+            name, setup = self._setup(f"offsets-{number + 1}", "grpc", "offsets")
+            self._committers.add(name)
+            self._reading.append(tasks.create_task(OffsetRegisterClient(name, setup, values, recorder).run()))
         for number, setting in enumerate(SETTINGS[: workload.metadata_clients if self._target.grpc else 0], 1):
-            writer = MetadataRegisterClient(*self._setup(f"metadata-{number}", "grpc"), setting, recorder)
-            self._reading.append(tasks.create_task(writer.run()))
+            name, setup = self._setup(f"metadata-{number}", "grpc")
+            self._committers.add(name)
+            self._reading.append(tasks.create_task(MetadataRegisterClient(name, setup, setting, recorder).run()))
 
         def unserved() -> list[str]:
             clients = self.producers | self.readers
@@ -80,7 +95,8 @@ class WorkloadClients:
         self, tasks: asyncio.TaskGroup, name: str, kind: str, group: str, rejoin_s: float | None
     ) -> None:
         name, setup = self._setup(name, kind, group)
-        ordered = setup.kind not in ("consume", "pull")
+        ordered = setup.kind not in UNORDERED
+        self._group_of[name] = group
         self._recorder.record(ClientStarted(self._recorder.now(), name, reads=True, group=group, ordered=ordered))
         progress = self.readers.setdefault(group or name, ClientProgress())
         consumer = RecordedConsumer(name, setup, progress, self._recorder)
@@ -88,6 +104,7 @@ class WorkloadClients:
 
     async def finish_clients(self, timeout_s: float) -> None:
         """Stop the producers, read the whole topic, and give all readers `timeout_s` to receive the same records."""
+        await self._require_commits(timeout_s)
         self._stop.set()
         await asyncio.wait(self._producing)
         final = ClientProgress()
@@ -105,7 +122,36 @@ class WorkloadClients:
         for task in self._reading:
             task.cancel()
 
+    async def _require_commits(self, timeout_s: float) -> None:
+        """Wait until commits and settings are accepted again. A cluster that refuses them all would break no rule."""
+        recorder, waiting = self._recorder, set(self._committers)
+        checked, since = len(recorder.events), recorder.now()
+
+        def still_waiting() -> set[str]:
+            nonlocal checked
+            new = recorder.events[checked:]
+            checked += len(new)
+            for each in new:
+                match each:
+                    case CommitOp(status="ok"):
+                        waiting.discard(self._group_of[each.client])
+                    case RegisterOp(status="ok", function="write"):
+                        waiting.discard(each.client)
+            return waiting
+
+        await self._wait_while(still_waiting, max(timeout_s, COMMITS_MIN_S))
+        if still_waiting():
+            text = f"{recorder.now() - since:.0f} s after the last fault, no write of {min(waiting)} has been accepted"
+            recorder.record(ViolationObserved(recorder.now(), "no-recovery", text))
+
     async def _wait_while(self, condition: Callable[[], object], timeout_s: float) -> None:
         deadline = self._recorder.now() + timeout_s
         while condition() and self._recorder.now() < deadline:  # noqa: ASYNC110 - cheaper than an event per record
             await asyncio.sleep(POLL_S)
+
+
+def _only_in_ottla(workload: Workload) -> list[str]:
+    """Return the clients of a workload that have no counterpart in the Kafka protocol."""
+    kinds = {*workload.producers, *(member for group in workload.groups for member in group)}
+    registers = {"offset_clients": workload.offset_clients, "metadata_clients": workload.metadata_clients}
+    return sorted(kinds & {"publish", *UNORDERED}) + [name for name, count in registers.items() if count]

@@ -9,7 +9,7 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import Injection
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.plan import PlannedFault
-from ottla.chaos.history import FaultInjected, RunAborted, ViolationObserved
+from ottla.chaos.history import FaultInjected, RunAborted, ViolationObserved, WarningRaised
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
@@ -30,6 +30,7 @@ class Nemesis:
         self._observer = observer
         self._recorder = recorder
         self._interrupted = asyncio.Event()
+        self._has_warned = False
         self._active: list[asyncio.Task[None]] = []
 
     async def inject_faults(self, plan: Sequence[PlannedFault]) -> bool:
@@ -46,6 +47,9 @@ class Nemesis:
             await self._wait_for_active()
 
     async def _follow_plan(self, plan: Sequence[PlannedFault]) -> None:
+        for fault in plan:
+            if fault.role.startswith("node:") and int(fault.role.removeprefix("node:")) not in self._target.ids:
+                raise ChaosError(f"the role {fault.role} does not exist: use one of the nodes {self._target.ids}")
         began = self._recorder.now()
         ends, was_exclusive = began + self._scenario.seconds, False
         for number, fault in enumerate(plan):
@@ -56,6 +60,9 @@ class Nemesis:
             if not KINDS[fault.kind].overlaps_itself and fault.kind in self._observer.faulty.values():
                 await self._wait_for_active()
             was_exclusive, rng = is_exclusive, random.Random(fault.seed)
+            if fault.role == "controller" and self._observer.has_dedicated_controller:
+                self._warn_of_dedicated_controller()
+                continue
             nodes = await self._choose_nodes(fault.role, rng)
             if not nodes:
                 if not await self._recovers():
@@ -79,6 +86,12 @@ class Nemesis:
             self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))
         await self._wait_until(ends)
         await self._recovers()
+
+    def _warn_of_dedicated_controller(self) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            text = "The controller is not a broker, so its faults were left out."
+            self._recorder.record(WarningRaised(self._recorder.now(), text))
 
     async def _wait_until(self, time: float) -> None:
         with suppress(TimeoutError):
@@ -104,6 +117,9 @@ class Nemesis:
         except ChaosError as error:
             recorder.record(RunAborted(recorder.now(), str(error)))
             self._interrupted.set()
+        except Exception:
+            self._interrupted.set()
+            raise
         finally:
             recorder.record(FaultInjected(recorder.now(), start, fault.kind, fault.role, injection.nodes, evidence))
             for node in injection.nodes:

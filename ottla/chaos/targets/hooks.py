@@ -25,7 +25,7 @@ OUTPUT_MAX = 500
 
 
 class HookTarget:
-    """Implements ChaosTarget."""
+    """Implements ChaosTarget and SharedTarget."""
 
     sockets: KafkaSockets | None = None
     watches: tuple[str, ...] = ()
@@ -72,6 +72,9 @@ class HookTarget:
                 output.seek(0)
                 said = output.read(OUTPUT_MAX).decode(errors="replace").strip()
                 raise ChaosError(f"the hook `{command}` ended with code {code}: {said or 'no output'}")
+
+    async def under_replicated_partitions(self) -> set[str]:
+        return await self._admin.under_replicated_partitions()
 
     def has_joined(self, node: int) -> bool:
         return node in self.ids

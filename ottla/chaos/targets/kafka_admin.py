@@ -42,6 +42,16 @@ class KafkaTargetAdmin(KafkaConnectionPool):
             for each in described.partitions
         }
 
+    async def under_replicated_partitions(self) -> set[str]:
+        """Return the partitions of all topics that have a replica outside their ISR."""
+        found = await self._ask_any(MetadataRequest(topics=None), MetadataResponse, 7)
+        return {
+            f"{topic.name}-{each.partition_index}"
+            for topic in found.topics
+            for each in topic.partitions
+            if set(each.replica_nodes) - set(each.isr_nodes)
+        }
+
     async def controller(self, node: int) -> tuple[int, int]:
         # The controller in Apache Kafka's Metadata response is a random broker.
         log = describe_quorum.TopicData(topic_name="__cluster_metadata", partitions=(describe_quorum.PartitionData(),))
@@ -63,12 +73,12 @@ class KafkaTargetAdmin(KafkaConnectionPool):
             name=topic, num_partitions=partitions, replication_factor=replicas, configs=configs
         )
         request = create_topics.CreateTopicsRequest(topics=(new,), timeout_ms=CHANGE_TIMEOUT_MS)
-        (found,) = (await self._change(request, create_topics.CreateTopicsResponse, 4)).topics
+        (found,) = (await self._ask_any(request, create_topics.CreateTopicsResponse, 4)).topics
         check(found.error_code, found.error_message, f"topic {topic}")
 
     async def delete_topic(self, topic: str) -> None:
         request = DeleteTopicsRequest(topic_names=(topic,), timeout_ms=CHANGE_TIMEOUT_MS)
-        (found,) = (await self._change(request, DeleteTopicsResponse, 3)).responses
+        (found,) = (await self._ask_any(request, DeleteTopicsResponse, 3)).responses
         check(found.error_code, None, f"topic {topic}")
 
     async def delete_group(self, group: str) -> None:
@@ -81,7 +91,7 @@ class KafkaTargetAdmin(KafkaConnectionPool):
         request = moves.AlterPartitionReassignmentsRequest(
             timeout_ms=CHANGE_TIMEOUT_MS, topics=(moves.ReassignableTopic(name=topic, partitions=(move,)),)
         )
-        found = await self._change(request, moves.AlterPartitionReassignmentsResponse, 0)
+        found = await self._ask_any(request, moves.AlterPartitionReassignmentsResponse, 0)
         check(found.error_code, found.error_message, f"{topic}-{partition}")
         moved = found.responses[0].partitions[0]
         check(moved.error_code, moved.error_message, f"{topic}-{partition}")
@@ -92,5 +102,5 @@ class KafkaTargetAdmin(KafkaConnectionPool):
                 return node
         raise NoBrokerError(f"no broker responds at {', '.join(self.addresses.values())}")
 
-    async def _change(self, request: Request, response: type[R], version: int) -> R:
+    async def _ask_any(self, request: Request, response: type[R], version: int) -> R:
         return await self.ask(await self._responding_node(), request, response, version, CHANGE_TIMEOUT_MS / 1000)

@@ -1,4 +1,4 @@
-"""A chaos test's interface to a cluster. The interfaces after ChaosTarget are optional: each allows more faults."""
+"""A chaos test's interface to a cluster. The interfaces after ChaosTarget are optional."""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
@@ -77,6 +77,15 @@ class ChaosTarget(Protocol):
 
     async def watch(self, recorder: HistoryRecorder) -> None:
         """Record violations that clients cannot see. May run until cancelled."""
+        ...
+
+
+@runtime_checkable
+class SharedTarget(Protocol):
+    """A cluster that was running before the test, and that may have other users."""
+
+    async def under_replicated_partitions(self) -> set[str]:
+        """Return the partitions of all topics that have a replica outside their ISR. Raises ClientError."""
         ...
 
 

@@ -2,6 +2,7 @@
 
 import os
 import random
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib.util import find_spec
@@ -33,8 +34,8 @@ OUT_HELP = "The directory for report.html, verdict.json and junit.xml."
 
 
 @contextmanager
-def _usage_errors() -> Iterator[None]:
-    """Exit with code 2 for an error that prevents a test, because 1 means that the cluster has failed it."""
+def _exit_codes() -> Iterator[None]:
+    """Exit with code 2 for an error that prevents a test, and 3 for a bug: 1 means that the cluster has failed."""
     try:
         yield
     except (OttlaError, OSError) as error:
@@ -42,6 +43,12 @@ def _usage_errors() -> Iterator[None]:
             raise
         typer.echo(f"ottla: {error}", err=True)
         raise typer.Exit(2) from None
+    except (typer.Exit, typer.Abort, typer.BadParameter):
+        raise
+    except Exception as error:  # noqa: BLE001 - it is printed
+        traceback.print_exception(error)
+        typer.echo(f"ottla: inconclusive, because the test itself has failed: {error!r}", err=True)
+        raise typer.Exit(3) from None
 
 
 def _seeded(name: str, seed: int | None, minutes: float | None, nodes: int | None) -> "ChaosScenario":
@@ -86,7 +93,7 @@ def run(
     from ottla.chaos.targets.processes import ProcessTarget
     from ottla.cli.chaos.real_run import confirm_faults, run_and_report
 
-    with _usage_errors():
+    with _exit_codes():
         if sum(map(bool, (folder, compose, bootstrap, nodes))) > 1 or (hook and not bootstrap):
             raise ChaosError("choose one cluster: --nodes, --dir, --compose, or --bootstrap with --hook")
         if find_spec("confluent_kafka") is None:
@@ -112,7 +119,7 @@ def check(
     from ottla.chaos.history import decode_history
     from ottla.cli.chaos.output import judge_and_report
 
-    with _usage_errors():
+    with _exit_codes():
         with history.open("rb") as lines, common.waiting("reading the history"):
             found = decode_history(lines)
         raise typer.Exit(judge_and_report(found, out, json=json))
@@ -126,7 +133,7 @@ def scenarios(
     """List the built-in scenarios, or print one."""
     from ottla.chaos.scenario_files import BUILT_IN, load_scenario, scenario_text
 
-    with _usage_errors():
+    with _exit_codes():
         found = [load_scenario(each) for each in ([name] if name else BUILT_IN)]
     if json:
         common.print_json(found)
@@ -145,15 +152,17 @@ def simulate(
     nodes: NodeCount = None,
     out: Annotated[Path | None, typer.Option(help=f"{OUT_HELP} They show the first seed that fails.")] = None,
     state: Annotated[
-        Path | None, typer.Option(help="A file for finished seeds. With the same --seed, a run continues from it.")
+        Path | None, typer.Option(help="A file for finished seeds. An interrupted run continues from it.")
     ] = None,
     shrink: Annotated[bool, typer.Option(help="Reduce a failing seed to the faults that matter.")] = True,
     json: common.Json = False,
 ) -> None:
     """Run real brokers and clients in virtual time under faults, and judge the result. A seed replays exactly."""
-    from ottla.cli.chaos.seeds import report_seeds, run_seeds
+    from ottla.cli.chaos.seeds import finished_seeds, report_seeds, run_seeds
 
-    with _usage_errors():
+    with _exit_codes():
         chosen = _seeded(scenario, seed, minutes, nodes)
+        if seed is None and (finished := finished_seeds(chosen, state)):
+            chosen = _seeded(scenario, min(finished), minutes, nodes)
         results = run_seeds(chosen, seeds, jobs, state)
         raise typer.Exit(report_seeds(scenario, chosen, results, out, shrink=shrink, json=json))

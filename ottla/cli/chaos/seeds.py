@@ -2,6 +2,7 @@
 
 import hashlib
 import multiprocessing
+import os
 import shlex
 import signal
 import time
@@ -14,6 +15,7 @@ import msgspec
 import typer
 from msgspec.structs import replace
 
+import ottla
 from ottla.chaos.checkers.verdict import EXIT_CODES
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import History, encode_events
@@ -27,7 +29,7 @@ LISTED_MAX = 20
 
 
 class SeedResult(msgspec.Struct):
-    """The verdict of one seed. key: identifies its scenario and versions. anomaly: the gravest one, if any.
+    """The verdict of one seed. key: identifies its scenario and the code that ran it. anomaly: the gravest one, if any.
 
     faults: how often each occurred, as in {"kill leader": 2}.
     """
@@ -40,17 +42,19 @@ class SeedResult(msgspec.Struct):
     virtual_seconds: float
     cpu_seconds: float
     trace: str
-    key: str
+    key: str = ""
 
 
 def run_seeds(scenario: ChaosScenario, count: int, jobs: int, state: Path | None) -> list[SeedResult]:
     """Return the results of `count` seeds from the scenario's on. state: a file with the finished ones."""
-    key, first = _key(scenario), scenario.seed or 0
-    results = {each.seed: each for each in _read_state(state) if each.key == key}
+    first, results = scenario.seed or 0, finished_seeds(scenario, state)
     missing = [replace(scenario, seed=seed) for seed in range(first, first + count) if seed not in results]
+    if len(missing) < count:
+        typer.echo(f"{count - len(missing):,} finished seeds were read from {state}", err=True)
+    key = _key(scenario) if state is not None else ""
     with common.progress_bar(f"seeds {first} to {first + count - 1}", len(missing)) as advance:
         for result in _run_all(missing, min(jobs, len(missing))):
-            results[result.seed] = result
+            result.key, results[result.seed] = key, result
             if state is not None:
                 with state.open("ab") as file:
                     file.write(msgspec.json.encode(result) + b"\n")
@@ -58,15 +62,31 @@ def run_seeds(scenario: ChaosScenario, count: int, jobs: int, state: Path | None
     return [results[seed] for seed in range(first, first + count)]
 
 
-def _key(scenario: ChaosScenario) -> str:
-    return hashlib.sha256(msgspec.json.encode((replace(scenario, seed=None), describe_host()))).hexdigest()[:16]
-
-
-def _read_state(state: Path | None) -> list[SeedResult]:
+def finished_seeds(scenario: ChaosScenario, state: Path | None) -> dict[int, SeedResult]:
+    """Return the results in a file that belong to this scenario and this code. Raises ChaosError."""
+    if state is None or not state.exists():
+        return {}
+    whole, newline, torn = state.read_bytes().rpartition(b"\n")
     try:
-        return msgspec.json.Decoder(SeedResult).decode_lines(state.read_bytes()) if state and state.exists() else []
+        results = msgspec.json.Decoder(SeedResult).decode_lines(whole if newline else torn)
     except msgspec.DecodeError as error:
         raise ChaosError(f"--state {state} is not a file of finished seeds ({error}): name a new file") from None
+    if newline and torn:
+        # A run that was killed has left half a line.
+        os.truncate(state, len(whole) + 1)
+    key = _key(scenario)
+    return {each.seed: each for each in results if each.key == key}
+
+
+def _key(scenario: ChaosScenario) -> str:
+    """Return a hash of the scenario, the versions, Ottla's sources, and the file of the user's app."""
+    digest = hashlib.sha256(msgspec.json.encode((replace(scenario, seed=None), describe_host())))
+    sources = [Path(scenario.app.file)] if scenario.app and scenario.app.file else []
+    for folder, _, names in sorted(os.walk(ottla.__path__[0], followlinks=True)):
+        sources += [Path(folder, name) for name in sorted(names) if name.endswith(".py")]
+    for source in sources:
+        digest.update(source.read_bytes())
+    return digest.hexdigest()[:16]
 
 
 def _run_all(scenarios: Sequence[ChaosScenario], jobs: int) -> Iterator[SeedResult]:
@@ -93,7 +113,6 @@ def _run_seed(scenario: ChaosScenario) -> SeedResult:
         virtual_seconds=history.end,
         cpu_seconds=time.process_time() - began_s,
         trace=trace,
-        key=_key(scenario),
     )
 
 

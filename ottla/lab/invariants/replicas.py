@@ -137,9 +137,9 @@ class ReplicaInvariants:
         while offset < committed and not log.config.compacts:
             try:
                 batches = log.read(offset, 1 << 20, end_offset=committed)
-            except LogDamagedError:
+            except LogDamagedError as error:
                 if broker.node_id not in self._ever_damaged:
-                    raise
+                    raise AssertionError(f"{where}: its log is damaged without a fault: {error}") from error
                 # The node refuses to serve what a fault has destroyed, as it should.
                 offset = committed
                 break

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from ottla.chaos.checkers.anomaly import CHECKS
+from ottla.chaos.clients.simulated_kafka.consumer import SimKafkaConsumer
 from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, Workload
 from ottla.chaos.simulation import simulate_scenario
 from ottla.client.errors import ClientError
@@ -19,6 +20,7 @@ from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.partition import LogRead, Partition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.kraft.metadata.draft import Draft
 from ottla.lab.disk import SimDisk
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
@@ -131,6 +133,27 @@ def a_valid_offset_is_out_of_range(patch: pytest.MonkeyPatch) -> None:
 @found_by(GROUP, "lost-commit", "nonlinearizable")
 def the_coordinator_forgets_offsets(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(CommittedOffsets, "put", lambda *_: None)
+
+
+@found_by(GROUP, "no-recovery")
+def all_commits_fail_after_some_seconds(patch: pytest.MonkeyPatch) -> None:
+    commits = itertools.count()
+
+    def commit(original: Any, *args: Any, **kwargs: Any) -> Any:
+        if next(commits) > 10:
+            raise ClientError("the coordinator is not available")
+        return original(*args, **kwargs)
+
+    wrap(patch, SimKafkaConsumer, "commit_offsets", commit)
+
+
+@found_by(replace(FAILOVER, faults=(FaultRule(("kill",), ("follower",), at=1),)), "invariant")
+def a_fenced_follower_stays_in_the_isr(patch: pytest.MonkeyPatch) -> None:
+    def change(original: Any, draft: Draft, topic_id: object, number: int, partition: Any, *wanted: Any) -> Any:
+        is_led = not wanted and partition.leader in draft.eligible
+        return None if is_led else original(draft, topic_id, number, partition, *wanted)
+
+    wrap(patch, Draft, "change", change)
 
 
 @found_by(GROUP, "overlapping-owners", "invariant")

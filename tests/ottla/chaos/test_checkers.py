@@ -139,6 +139,46 @@ def test_an_overloaded_host_does_not_excuse_a_lost_record() -> None:
     assert judge_history(History([*SENDS, *final("0a"), HostObserved(2, 8.0, 9.0)])).result == "fail"
 
 
+@pytest.mark.parametrize(
+    ("host", "result"),
+    [
+        (HostObserved(0.6, 0.5, 9.0), "fail"),
+        (HostObserved(5, 0.6, 1.0), "fail"),
+        (HostObserved(5, 0.0, 2.1), "fail"),
+        (HostObserved(5, 0.0, 9.0), "inconclusive"),
+        (HostObserved(20, 17.0, 1.0), "inconclusive"),
+    ],
+    ids=["earlier", "a short stall", "some load", "much load", "a stall that is recorded after the gap"],
+)
+@pytest.mark.parametrize("limit", [{"downtime_seconds": 2}, {"recovery_seconds": 2}, {"availability": 0.8}], ids=str)
+def test_the_host_excuses_only_the_time_that_it_has_cost(limit: Any, host: HostObserved, result: str) -> None:
+    assert judge_history(History([*slow_ack(**limit), host])).result == result
+
+
+def test_throughput_counts_during_a_fault_once_the_failover_is_over() -> None:
+    run = RunStarted(0, ChaosScenario(guarantees=Guarantees(acks_per_second=1)), "", ())
+    events = [run, send(0.5, "0a"), send(4.5, "1b"), send(5.5, "2c"), *final("0a 1b 2c"), kill(1, 4)]
+    assert [each.time for each in judge_history(History(events)).anomalies] == [2, 3]
+
+
+def test_a_check_without_operations_is_not_shown_as_held() -> None:
+    refused = [commit(5, "x", 2, "info"), RegisterOp(7, 6, "y", "r", "read", None, "ok")]
+    checks = judge_history(History([*HANDOVER, *refused])).checks
+    assert checks["lost-commit"] is checks["nonlinearizable"] is None
+    checks = judge_history(History(SENDS)).checks
+    assert checks["lost-write"] is checks["poll-skip"] is None
+
+
+def test_a_pass_names_a_planned_fault_that_did_not_occur() -> None:
+    run = RunStarted(0, ChaosScenario(faults=(FaultRule(("kill", "pause")),)), "", ())
+    assert judge_history(History([*GOOD, kill(1, 2), run])).explanation.endswith("1 fault; not tested: pause.")
+
+
+def test_the_history_of_a_killed_test_is_judged_without_its_last_half_line() -> None:
+    lines = encode_events([*GOOD, kill(1, 2)])[:-9].splitlines(keepends=True)
+    assert "is incomplete" in judge_history(decode_history(lines)).explanation
+
+
 def test_downtime_is_measured_for_each_partition_and_attributed_to_its_fault() -> None:
     """Sends that fail at once do not end a gap."""
     failing = [send(time, f"0x{time}", "fail", partition=1) for time in (1.5, 2.5)]

@@ -10,9 +10,14 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
+from ottla.chaos.observer import ClusterObserver
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.targets.hooks import HookTarget
+from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.lossy_file_system import can_mount
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
@@ -106,3 +111,24 @@ def test_an_interrupted_test_ends_its_fault_and_removes_its_topic(cluster: Local
         while left := [each.name for each in admin.topics() if not each.internal]:
             assert time.monotonic() < deadline_s, left
             time.sleep(0.05)
+
+
+def test_the_next_fault_waits_for_the_topics_of_other_users(monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = [{"old-0"}, {"old-0", "orders-3"}, {"old-0"}]
+    monkeypatch.setattr(KafkaTargetAdmin, "under_replicated_partitions", AsyncMock(side_effect=answers))
+
+    async def problems() -> list[str]:
+        observer = ClusterObserver(HookTarget("", {}), "t", "g", HistoryRecorder())
+        return [await observer.wait_until_healthy(0) for _ in answers]
+
+    assert asyncio.run(problems()) == ["", "orders-3 is under-replicated", ""]
+
+
+def test_a_rolling_upgrade_starts_each_node_with_its_hook(cluster: LocalCluster, tmp_path: Path) -> None:
+    local = f"{sys.executable} -m ottla local %s {{node}} --dir {cluster.folder}"
+    hooks = f"--hook=stop={local % 'stop'}", f"--hook=upgrade={local % 'start'} && touch {tmp_path}/new-{{node}}"
+    addresses = ",".join(each.kafka for each in cluster.nodes)
+    workload = "producers = ['kafka', 'publish']"
+    upgrade = command(tmp_path, "rolling-upgrade", 0.1, "--bootstrap", addresses, *hooks, "--yes", workload=workload)
+    assert any(each.endswith("were not tested: publish.") for each in verdict_of(upgrade, 0)["warnings"])
+    assert len(list(tmp_path.glob("new-*"))) == 3

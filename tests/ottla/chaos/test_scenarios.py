@@ -35,6 +35,7 @@ def test_a_plan_can_be_written_as_a_scenario_with_the_same_plan(name: str) -> No
         ("[[faults]]\nkinds = ['kil']", "use one of kill,"),
         ("[[faults]]\nkinds = ['kill']\nroles = ['leader:3']", "partition below 3"),
         ("[[faults]]\nkinds = ['lose-data']\nroles = ['all']", "another role"),
+        ("[[faults]]\nkinds = ['slow']\namount = -1", "only clock faults"),
     ],
 )
 def test_an_invalid_scenario_is_refused_with_the_reason(text: str, message: str) -> None:

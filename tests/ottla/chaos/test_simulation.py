@@ -6,14 +6,16 @@ import subprocess
 import sys
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from typer.testing import CliRunner
 
 from ottla.chaos.faults.kinds import KINDS
-from ottla.chaos.scenario import ChaosScenario, FaultRule, Workload
+from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Workload
 from ottla.chaos.scenario_files import load_scenario, parse_scenario, scenario_text
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
+from ottla.chaos.targets.simulated import _SimulatedAdmin
 from ottla.cli.main import app
 from ottla.cluster.replication.partition import Partition
 from tests.soak import histories
@@ -102,3 +104,38 @@ def test_a_run_continues_with_the_seeds_that_are_not_finished(tmp_path: Path) ->
         assert result.exit_code == 0, result.output
     assert [json.loads(each)["seed"] for each in state.read_text().splitlines()] == [5, 6, 5]
     assert CliRunner().invoke(app, f"chaos check {tmp_path}/history.jsonl").exit_code == 0
+
+
+def test_a_run_does_not_trust_the_seeds_of_another_app_and_survives_half_a_line(tmp_path: Path) -> None:
+    file, state, code = tmp_path / "app.toml", tmp_path / "state", tmp_path / "billing.py"
+    code.write_text("import ottla\napp = ottla.App('a')\n@app.listen('orders')\ndef charge(order: int) -> None: ...\n")
+    file.write_text(scenario_text(ChaosScenario(seconds=1, workload=LIGHT, app=AppWorkload(str(code)))))
+    command = f"simulate {file} --jobs 1 --state {state} --no-shrink"
+    assert CliRunner().invoke(app, command).exit_code == 0
+    state.write_text(state.read_text() + '{"seed": 4')
+    assert "1 finished seeds were read" in CliRunner().invoke(app, command).output
+    code.write_text(code.read_text() + "def check() -> None: assert False\n")
+    assert CliRunner().invoke(app, command).exit_code == 1
+
+
+def test_a_bug_of_the_tool_is_not_a_failure_of_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(KINDS["kill"], "apply_fault", lambda _: 1 / 0)
+    result = CliRunner().invoke(app, "simulate failover --seed 1 --jobs 1")
+    assert result.exit_code == 3
+    assert "ZeroDivisionError" in result.output
+
+
+def test_a_node_that_does_not_exist_ends_the_test_at_once() -> None:
+    verdict, history, _, _ = simulate_scenario(
+        ChaosScenario(workload=LIGHT, faults=(FaultRule(("kill",), ("node:7",)),))
+    )
+    assert "node:7 does not exist" in verdict.explanation
+    assert history.end < history.ready_at + 5
+
+
+def test_faults_of_a_dedicated_controller_are_left_out_with_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_SimulatedAdmin, "controller", AsyncMock(return_value=(3000, 1)))
+    rules = (FaultRule(("kill",), ("controller", "leader"), 1),)
+    verdict = simulate_scenario(ChaosScenario(seconds=8, fault_every=2, workload=LIGHT, faults=rules)).verdict
+    assert verdict.result == "pass", verdict.explanation
+    assert verdict.warnings == ["The controller is not a broker, so its faults were left out."]

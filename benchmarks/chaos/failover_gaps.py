@@ -1,47 +1,72 @@
 """Measures how long producers wait when a node fails, and draws docs/reports/failover-gaps.svg.
 
-It runs `ottla chaos run` in rounds of a minute. Finished rounds stay in --out, so an interrupted run continues.
+It runs `ottla chaos run` in rounds of a minute. Finished rounds stay in --out, so an interrupted run continues. The
+host must be idle. The exit code is 1 if a target is missed.
 """
 
 import argparse
 import itertools
 import math
+import operator
+import sys
 from collections import defaultdict
 from pathlib import Path
 from xml.etree.ElementTree import Element, tostring
 
-from benchmarks.chaos_rounds import passed_rounds
+from benchmarks.chaos.rounds import passed_rounds
 from ottla.chaos.checkers.downtime import GAP_MIN_S
+from ottla.chaos.history import ControllerObserved, FaultInjected, History, PartitionObserved, decode_history
 from ottla.chaos.report.markup import add_element
 
 CHART = Path(__file__).parents[1] / "docs" / "reports" / "failover-gaps.svg"
 SCENARIO = """
 fault_every = 1
-workload = {{ partitions = 1, rate = 100, consumers = [], groups = [] }}
-faults = [{{ kinds = ["{kind}"], roles = ["leader", "controller"], seconds = {seconds} }}]
+faults = [{{ kinds = ["{kind}"], roles = ["leader", "leader", "controller"], seconds = {seconds} }}]
+
+[workload]
+partitions = 1
+rate = 100
+consumers = []
+groups = []
+producer_config = {{ "socket.timeout.ms" = "700" }}
 """
 FAULT_S = {"kill": 0.5, "pause": 3}
+TARGETS_MS = {"kill": (60, 150, 500), "pause": (1000, 2000, 2000)}
+"""For p50, p99 and the maximum."""
 CLIENTS = {"producer-1-grpc": "SDK", "producer-2-kafka": "librdkafka"}
-LEFT, DECADE, ROW = 150, 160, 54
+LEFT, DECADE, ROW = 290, 160, 50
 
 
 def measure_gaps(kind: str, count: int, out: Path) -> dict[str, list[float]]:
-    """Return the longest gap of each client that began during each fault, in ms. Shorter ones count as GAP_MIN_S."""
+    """Return the longest gap during each fault in ms, by the node's role and the client. GAP_MIN_S is the least."""
     scenario, found = out / f"{kind}.toml", defaultdict[str, list[float]](list)
     scenario.write_text(SCENARIO.format(kind=kind, seconds=FAULT_S[kind]), encoding="utf-8")
     rounds = passed_rounds(scenario)
-    while min(map(len, found.values()), default=0) < count:
-        verdict = next(rounds)
+    while sum(map(len, found.values())) < count * len(CLIENTS):
+        verdict, folder = next(rounds)
+        history = decode_history((folder / "history.jsonl").read_bytes().splitlines())
         for client, fault in itertools.product(verdict.downtime, verdict.faults):
             gaps = [each.seconds for each in client.gaps if each.end > fault.start and each.start < fault.time]
-            found[f"{kind}, {CLIENTS[client.client]}"].append(1000 * max(gaps, default=GAP_MIN_S))
-    return found
+            name = f"{kind} {role_of(fault, history)}, {CLIENTS[client.client]}"
+            found[name].append(1000 * max(gaps, default=GAP_MIN_S))
+    return dict(sorted(found.items()))
+
+
+def role_of(fault: FaultInjected, history: History) -> str:
+    """Return what the node was when its fault began."""
+    leader = [each.leader for each in history.of_type(PartitionObserved) if each.time <= fault.start][-1]
+    controller = [each.node for each in history.of_type(ControllerObserved) if each.time <= fault.start][-1]
+    return " and ".join(name for name, node in (("leader", leader), ("controller", controller)) if node in fault.nodes)
+
+
+def percentiles(gaps: list[float]) -> list[float]:
+    """Return p50, p99 and the maximum, by nearest rank."""
+    return [sorted(gaps)[math.ceil(share * len(gaps)) - 1] for share in (0.5, 0.99, 1)]
 
 
 def summary(gaps: list[float]) -> str:
-    """Return the count and the percentiles, by nearest rank."""
-    median, high, longest = (sorted(gaps)[math.ceil(share * len(gaps)) - 1] for share in (0.5, 0.99, 1))
-    return f"{len(gaps)} faults: p50 {median:,.0f} ms, p99 {high:,.0f} ms, max {longest:,.0f} ms"
+    """Return the count and the percentiles."""
+    return "{} faults: p50 {:,.0f} ms, p99 {:,.0f} ms, max {:,.0f} ms".format(len(gaps), *percentiles(gaps))
 
 
 def draw_chart(series: dict[str, list[float]]) -> str:
@@ -65,14 +90,18 @@ def main() -> None:
     """Measure, print and draw."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--kills", type=int, default=200)
-    parser.add_argument("--pauses", type=int, default=15)
+    parser.add_argument("--pauses", type=int, default=30)
     parser.add_argument("--out", type=Path, default=Path("chaos-report/failover-gaps"))
     options = parser.parse_args()
     options.out.mkdir(parents=True, exist_ok=True)
     series = measure_gaps("kill", options.kills, options.out) | measure_gaps("pause", options.pauses, options.out)
-    for name, gaps in series.items():
-        print(f"{name}: {summary(gaps)}")
     CHART.write_text(draw_chart(series), encoding="utf-8")
+    missed = False
+    for name, gaps in series.items():
+        is_met = all(map(operator.le, percentiles(gaps), TARGETS_MS[name.split()[0]]))
+        print(f"{name}: {summary(gaps)}{'' if is_met else ' (missed)'}")
+        missed |= not is_met
+    sys.exit(missed)
 
 
 if __name__ == "__main__":

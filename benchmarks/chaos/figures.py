@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from benchmarks.chaos_rounds import passed_rounds
+from benchmarks.chaos.rounds import passed_rounds
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.scenario import ChaosScenario, FaultRule, Guarantees, Workload
 from ottla.chaos.scenario_files import load_scenario, scenario_text
@@ -70,7 +70,7 @@ class RealFigure(NamedTuple):
         faults = Counter({kind: 0 for rule in self.scenario.faults for kind in rule.kinds})
         rounds, minutes, records = passed_rounds(file), 0.0, 0
         while minutes < self.minutes or min(faults.values()) < self.times:
-            verdict = next(rounds)
+            verdict, _ = next(rounds)
             faults.update(each.kind for each in verdict.faults)
             minutes, records = minutes + self.scenario.seconds / 60, records + verdict.acknowledged
         return f"{minutes:.0f} min, {records:,} records, {faults.total()} faults of {len(faults)} kinds"

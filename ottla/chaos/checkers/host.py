@@ -1,0 +1,29 @@
+"""Estimates how much time an overloaded host has added to what the clients saw."""
+
+from collections.abc import Iterator
+
+from ottla.chaos.history import History, HostObserved
+
+STALL_S = 0.5
+"""Shorter stalls of the test's own process are normal."""
+LOAD_MAX = 2.0
+SAMPLE_S = 1.0
+
+
+def host_delay_s(history: History, start: float, end: float) -> float:
+    """Return how many seconds between two times the host may have cost: its stalls, or the share of other programs."""
+    samples = [each for each in history.of_type(HostObserved) if start <= each.time <= end + SAMPLE_S + each.stall]
+    stalled_s = sum(each.stall for each in samples if each.stall >= STALL_S)
+    load = max((each.load for each in samples), default=0.0)
+    return max(stalled_s, (end - start) * (1 - 1 / load) if load > LOAD_MAX else 0.0)
+
+
+def host_warnings(history: History) -> Iterator[str]:
+    """Return a sentence about the longest stall and one about the highest load, if they are not normal."""
+    samples = history.of_type(HostObserved)
+    stalled = max(samples, key=lambda each: each.stall, default=None)
+    if stalled is not None and stalled.stall >= STALL_S:
+        yield f"The test itself could not run for {stalled.stall:.1f} s at {stalled.time:.0f} s, which adds to gaps."
+    load = max((each.load for each in samples), default=0.0)
+    if load > LOAD_MAX:
+        yield f"The host's load reached {load:.1f} per core, so gaps are longer than on an idle host."
