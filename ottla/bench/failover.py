@@ -135,11 +135,11 @@ async def _round(cluster: LocalCluster, admin: Admin, stream: _Stream, topic: st
     await asyncio.sleep(SETTLE_S)
     victim = (await admin.topics([topic]))[0].partitions[0].leader_id
     was_controller = (await admin.describe_cluster()).controller_id == victim
-    struck_s = time.perf_counter()
-    strike = {"kill": cluster.kill, "pause": cluster.pause, "stop": cluster.stop}[how]
-    await asyncio.to_thread(strike, victim)
+    injected_s = time.perf_counter()
+    inject = {"kill": cluster.kill, "pause": cluster.pause, "stop": cluster.stop}[how]
+    await asyncio.to_thread(inject, victim)
     await stream.acked_after(time.perf_counter() + AFTER_S)
-    gap_s = stream.gap_since(struck_s)
+    gap_s = stream.gap_since(injected_s)
     if how == "pause":
         cluster.resume(victim)
     else:

@@ -1,8 +1,10 @@
 """The faults that can be injected into a cluster.
 
 `inject` returns when the fault has taken effect, `end` when the cluster has recovered from it. Both need a majority of
-nodes that can reach each other; without one there is no leader, and they return without waiting. `strike` injects a
+nodes that can reach each other; without one there is no leader, and they return without waiting. `apply` injects a
 fault and does not wait for its effect. The schedules of simulated clusters use it (`schedules.py`).
+
+Each fault has the name that it has in chaos scenarios: `PowerCut` is `power-cut`.
 """
 
 import asyncio
@@ -19,7 +21,7 @@ MAX_WAIT_S = 60.0
 class Fault(Protocol):
     """A fault that can be injected into a cluster."""
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         """Inject the fault. Raises FaultUnavailableError."""
         ...
 
@@ -39,12 +41,12 @@ class Kill:
         self._nodes = nodes
         self._victims = victims
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         await self._nodes.kill(*self._victims)
 
     async def inject(self) -> None:
         """Kill the nodes, and wait until other nodes lead their partitions."""
-        await self.strike()
+        await self.apply()
         await led_by_others(self._nodes, self._victims)
 
     async def end(self) -> None:
@@ -61,12 +63,12 @@ class PowerCut:
         self._nodes = nodes
         self._victims = victims or tuple(nodes.ids)
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         await self._nodes.cut_power(*self._victims)
 
     async def inject(self) -> None:
         """Cut the power."""
-        await self.strike()
+        await self.apply()
 
     async def end(self) -> None:
         """Start the nodes again, and wait until they are in sync."""
@@ -81,12 +83,12 @@ class Pause:
         self._nodes = nodes
         self._victim = victim
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         self._nodes.pause(self._victim)
 
     async def inject(self) -> None:
         """Pause the node, and wait until other nodes lead its partitions."""
-        await self.strike()
+        await self.apply()
         await led_by_others(self._nodes, [self._victim])
 
     async def end(self) -> None:
@@ -95,50 +97,68 @@ class Pause:
         await in_sync(self._nodes, [self._victim])
 
 
-class Isolate:
-    """Cuts a node off from all other nodes, so that others take over. Clients can still reach it."""
+class CutLinks:
+    """The base class of faults that cut directed links between nodes. Clients can still reach all nodes."""
+
+    def __init__(self, nodes: Nodes, links: Sequence[tuple[int, int]], *victims: int) -> None:
+        """links: pairs of source and target. victims: the nodes that must be in sync again after the fault."""
+        self._nodes = nodes
+        self._links = links
+        self._victims = victims
+
+    async def apply(self) -> None:
+        for link in self._links:
+            self._nodes.cut(*link)
+
+    async def inject(self) -> None:
+        """Cut the links."""
+        await self.apply()
+
+    async def end(self) -> None:
+        """Restore the links, and wait until the victims are in sync."""
+        for link in self._links:
+            self._nodes.heal(*link)
+        await in_sync(self._nodes, self._victims)
+
+
+class Isolate(CutLinks):
+    """Cuts a node off from all other nodes, so that others take over."""
 
     def __init__(self, nodes: Nodes, victim: int) -> None:
-        self._nodes = nodes
-        self._victim = victim
-        self._ways = both_ways(victim, nodes.ids)
-
-    async def strike(self) -> None:
-        for way in self._ways:
-            self._nodes.cut(*way)
+        super().__init__(nodes, both_ways(victim, nodes.ids), victim)
 
     async def inject(self) -> None:
         """Cut the node off, and wait until other nodes lead its partitions."""
-        await self.strike()
-        await led_by_others(self._nodes, [self._victim])
-
-    async def end(self) -> None:
-        """Reconnect the node, and wait until it is in sync."""
-        for way in self._ways:
-            self._nodes.heal(*way)
-        await in_sync(self._nodes, [self._victim])
+        await self.apply()
+        await led_by_others(self._nodes, self._victims)
 
 
-class Cut:
+class IsolateOutgoing(CutLinks):
+    """Cuts all links from a node. It still receives what the others send."""
+
+    def __init__(self, nodes: Nodes, victim: int) -> None:
+        super().__init__(nodes, [(victim, other) for other in nodes.ids if other != victim], victim)
+
+
+class IsolateIncoming(CutLinks):
+    """Cuts all links to a node. The others still receive what it sends."""
+
+    def __init__(self, nodes: Nodes, victim: int) -> None:
+        super().__init__(nodes, [(other, victim) for other in nodes.ids if other != victim], victim)
+
+
+class Cut(CutLinks):
     """Cuts the connection between two nodes. Both can still reach the others."""
 
     def __init__(self, nodes: Nodes, one: int, other: int) -> None:
-        self._nodes = nodes
-        self._ends = (one, other)
+        super().__init__(nodes, both_ways(one, [other]), one, other)
 
-    async def strike(self) -> None:
-        for way in both_ways(self._ends[0], self._ends):
-            self._nodes.cut(*way)
 
-    async def inject(self) -> None:
-        """Cut the connection."""
-        await self.strike()
+class CutOneWay(CutLinks):
+    """Cuts the link from one node to another. The opposite direction stays open."""
 
-    async def end(self) -> None:
-        """Restore the connection, and wait until both nodes are in sync."""
-        for way in both_ways(self._ends[0], self._ends):
-            self._nodes.heal(*way)
-        await in_sync(self._nodes, self._ends)
+    def __init__(self, nodes: Nodes, source: int, target: int) -> None:
+        super().__init__(nodes, [(source, target)], source, target)
 
 
 class Slow:
@@ -149,12 +169,12 @@ class Slow:
         self._victim = victim
         self._by_s = by_s
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         self._add(self._by_s)
 
     async def inject(self) -> None:
         """Add the delay."""
-        await self.strike()
+        await self.apply()
 
     async def end(self) -> None:
         """Remove the delay, and wait until the node is in sync."""
@@ -173,12 +193,12 @@ class FullDisk:
         self._nodes = nodes
         self._victim = victim
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         self._nodes.fill_disk(self._victim)
 
     async def inject(self) -> None:
         """Fill the disk."""
-        await self.strike()
+        await self.apply()
 
     async def end(self) -> None:
         """Free the disk, and wait until the node is in sync."""
@@ -198,12 +218,12 @@ class Intercept:
         """Return how many requests were intercepted so far."""
         return self._interception.count
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         self._nodes.intercept(self._interception)
 
     async def inject(self) -> None:
         """Start to intercept requests."""
-        await self.strike()
+        await self.apply()
 
     async def end(self) -> None:
         """Stop intercepting requests."""

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from ottla.lab.faults import Cut, FullDisk, Isolate, Kill, PowerCut, both_ways
+from ottla.lab.faults import Cut, CutOneWay, FullDisk, Isolate, IsolateIncoming, IsolateOutgoing, Kill, PowerCut
 from ottla.lab.sim_cluster import SimCluster
 
 # Used instead of a node id: the leader of partition 0 of TOPIC, or of the metadata quorum, at the time of the fault.
@@ -21,133 +21,98 @@ BREAK_CHANCE = 0.01
 SLOW_SYNC_S = 0.1
 
 
-class OfAll:
-    """A fault that affects a whole simulated cluster."""
+class SimClusterFault:
+    """The base class of faults that affect a whole simulated cluster."""
 
     def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
 
 
-class OfOne:
-    """A fault that affects one node of a simulated cluster."""
+class SimNodeFault:
+    """The base class of faults that affect one node of a simulated cluster."""
 
     def __init__(self, cluster: SimCluster, victim: int) -> None:
         self._cluster = cluster
         self._victim = victim
 
 
-class StartAll(OfAll):
+class StartAll(SimClusterFault):
     """Starts all nodes that are down."""
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         self._cluster.start_all()
 
 
-class HealAll(OfAll):
+class HealAll(SimClusterFault):
     """Restores all links between nodes."""
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         self._cluster.heal_all()
 
 
-class FreeDisks(OfAll):
+class FreeDisks(SimClusterFault):
     """Frees the space on all disks, and restores their normal speed."""
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         for each in self._cluster.nodes:
             each.disk.capacity = None
             each.disk.sync_seconds = self._cluster.sync_seconds
 
 
-class ShortPowerCut(OfAll):
-    """Cuts the power of all nodes and starts them again at once."""
-
-    async def strike(self) -> None:
-        await PowerCut(self._cluster).strike()
-        self._cluster.start_all()
-
-
-class Restart(OfOne):
+class Restart(SimNodeFault):
     """Restarts a node with a controlled shutdown."""
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         await self._cluster.node(self._victim).leave()
         self._cluster.start_all()
 
 
-class CutOneWay:
-    """Cuts the link from one node to another. The opposite direction stays open."""
-
-    def __init__(self, cluster: SimCluster, source: int, target: int) -> None:
-        self._cluster = cluster
-        self._way = (source, target)
-
-    async def strike(self) -> None:
-        self._cluster.cut(*self._way)
-
-
-class Mute(OfOne):
-    """Cuts all links from a node. It still receives what the others send."""
-
-    async def strike(self) -> None:
-        for source, target in both_ways(self._victim, self._cluster.ids):
-            if source == self._victim:
-                self._cluster.cut(source, target)
-
-
-class Deafen(OfOne):
-    """Cuts all links to a node. The others still receive what it sends."""
-
-    async def strike(self) -> None:
-        for source, target in both_ways(self._victim, self._cluster.ids):
-            if target == self._victim:
-                self._cluster.cut(source, target)
-
-
-class SlowNetwork(OfAll):
+class SlowNetwork(SimClusterFault):
     """Delays every message by up to SLOW_S. The next SlowNetwork in a schedule ends it."""
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         network = self._cluster.network
         network.delay_s = SLOW_S if network.delay_s != SLOW_S else NORMAL_S
 
 
-class BreakingConnections(OfAll):
+class BreakingConnections(SimClusterFault):
     """Breaks connections at random, which is how lost messages show over TCP. The next one in a schedule ends it."""
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         network = self._cluster.network
         network.break_chance = 0.0 if network.break_chance else BREAK_CHANCE
 
 
-class FailingDisk(OfOne):
+class FailingDisk(SimNodeFault):
     """Makes every sync of a node fail."""
 
-    async def strike(self) -> None:
-        self._cluster.node(self._victim).disk.failing = ""
+    path_prefix = ""
+    """Only the files whose paths begin with this text are affected."""
+
+    async def apply(self) -> None:
+        self._cluster.node(self._victim).disk.failing = self.path_prefix
 
 
-class FailingLogs(OfOne):
+class FailingLogs(FailingDisk):
     """Makes every sync of the logs of TOPIC fail on a node. Its metadata log still works."""
 
-    async def strike(self) -> None:
-        self._cluster.node(self._victim).disk.failing = f"{TOPIC}-"
+    path_prefix = f"{TOPIC}-"
 
 
-class SlowDisk(OfOne):
+class SlowDisk(SimNodeFault):
     """Makes every sync of a node take SLOW_SYNC_S."""
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         self._cluster.node(self._victim).disk.sync_seconds = (SLOW_SYNC_S, SLOW_SYNC_S)
 
 
-# Each fault with the number of nodes that it affects. Repeated ones are drawn more often.
+# Each fault with the number of nodes that it names; 0 means the whole cluster. Repeated ones are drawn more often.
 DRAWN: Sequence[tuple[type[Any], int]] = (
     *((Kill, 1), (PowerCut, 1), (StartAll, 0)) * 3,
-    *((ShortPowerCut, 0), (HealAll, 0), (HealAll, 0), (BreakingConnections, 0)),
+    *((PowerCut, 0), (HealAll, 0), (HealAll, 0), (BreakingConnections, 0)),
     *((FullDisk, 1), (FreeDisks, 0), (FailingDisk, 1), (FailingLogs, 1)),
     *((SlowNetwork, 0), (SlowNetwork, 0)),
-    *((Cut, 2), (CutOneWay, 2), (Isolate, 1), (Deafen, 1), (Mute, 1)),
+    *((Cut, 2), (CutOneWay, 2), (Isolate, 1), (IsolateIncoming, 1), (IsolateOutgoing, 1)),
 )
 CRASHES = (Kill, PowerCut)
 
@@ -156,7 +121,7 @@ class ScheduledFault:
     """A fault and its time. at_s: seconds since the schedule began. victims: node ids, LEADER or CONTROLLER."""
 
     def __init__(self, at_s: float, kind: type[Any], *victims: int) -> None:
-        """kind: a class with a `strike` method, constructed with the cluster and the victims."""
+        """kind: a class with an `apply` method, constructed with the cluster and the victims."""
         self.at_s = at_s
         self.kind = kind
         self.victims = victims
@@ -176,7 +141,9 @@ def random_faults(cluster: SimCluster, seconds: float) -> list[ScheduledFault]:
         other = rng.choice([each for each in cluster.ids if each != node] or cluster.ids)
         kind, count = rng.choice(DRAWN)
         faults.append(ScheduledFault(at_s, kind, *(node, other)[:count]))
-        if kind in CRASHES and rng.random() < 0.6:
+        if kind in CRASHES and count == 0:
+            faults.append(ScheduledFault(at_s, StartAll))
+        elif kind in CRASHES and rng.random() < 0.6:
             faults.append(ScheduledFault(at_s + rng.uniform(0.1, 1.0), StartAll))
         at_s += rng.expovariate(1.2)
     return faults
@@ -189,7 +156,7 @@ async def inject_faults(cluster: SimCluster, schedule: Iterable[ScheduledFault],
     for fault in sorted(schedule, key=lambda each: each.at_s):
         await asyncio.sleep(max(0.0, began_s + fault.at_s - loop.time()))
         victims = [_resolved(cluster, each) for each in fault.victims]
-        await fault.kind(cluster, *victims).strike()
+        await fault.kind(cluster, *victims).apply()
     await asyncio.sleep(max(0.0, began_s + seconds - loop.time()))
 
 

@@ -10,24 +10,20 @@ from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL, ACKS_LEADER, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.faults import Cut, FullDisk, Isolate, Kill, PowerCut
+from ottla.lab.faults import Cut, CutOneWay, FullDisk, Isolate, IsolateIncoming, IsolateOutgoing, Kill, PowerCut
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import (
     CONTROLLER,
     LEADER,
     TOPIC,
     BreakingConnections,
-    CutOneWay,
-    Deafen,
     FailingDisk,
     FailingLogs,
     FreeDisks,
     HealAll,
-    Mute,
-    OfAll,
     Restart,
     ScheduledFault,
-    ShortPowerCut,
+    SimClusterFault,
     SlowDisk,
     SlowNetwork,
     StartAll,
@@ -46,10 +42,10 @@ CHANGES = 1100
 TOPICS = 10
 
 
-class MoreTopics(OfAll):
+class MoreTopics(SimClusterFault):
     """TOPICS more topics are made, by the broker with the newest metadata: it is not cut off."""
 
-    async def strike(self) -> None:
+    async def apply(self) -> None:
         broker = max(self._cluster.brokers(), key=lambda each: each.image.offset)
         topics = tuple(
             NewTopic(name=f"more-{number}", partitions=1, replication_factor=self._cluster.size)
@@ -67,16 +63,18 @@ SCHEDULES = {
         ScheduledFault(0.5, Cut, LEADER, CONTROLLER),
         ScheduledFault(3.5, HealAll),
     ],
-    "the leader is not heard": [ScheduledFault(0.5, Mute, LEADER), ScheduledFault(3.5, HealAll)],
-    "the leader hears nothing": [ScheduledFault(0.5, Deafen, LEADER), ScheduledFault(3.5, HealAll)],
-    "the controller is not heard": [ScheduledFault(0.5, Mute, CONTROLLER), ScheduledFault(3.5, HealAll)],
+    "the leader is not heard": [ScheduledFault(0.5, IsolateOutgoing, LEADER), ScheduledFault(3.5, HealAll)],
+    "the leader hears nothing": [ScheduledFault(0.5, IsolateIncoming, LEADER), ScheduledFault(3.5, HealAll)],
+    "the controller is not heard": [ScheduledFault(0.5, IsolateOutgoing, CONTROLLER), ScheduledFault(3.5, HealAll)],
     "one way to the leader is cut, then it loses power": [
         ScheduledFault(0.5, CutOneWay, 1, LEADER),
         ScheduledFault(1.5, PowerCut, LEADER),
         ScheduledFault(3.0, HealAll),
         ScheduledFault(3.1, StartAll),
     ],
-    "every node loses power, again and again": [ScheduledFault(0.4 + 0.7 * index, ShortPowerCut) for index in range(6)],
+    "every node loses power, again and again": [
+        ScheduledFault(0.4 + 0.7 * index, kind) for index in range(6) for kind in (PowerCut, StartAll)
+    ],
     "the leader dies, the next leader dies (KIP-279)": [
         ScheduledFault(0.5, Kill, LEADER),
         ScheduledFault(1.0, StartAll),
@@ -199,7 +197,7 @@ def test_a_leader_redirects_waiting_requests_when_its_lease_ends() -> None:
         old = cluster.node(old_id).broker
         assert old is not None
         await produce(old, ACKS_ALL, 1.0)
-        await Isolate(cluster, old_id).strike()
+        await Isolate(cluster, old_id).apply()
         cut_s = loop.time()
         async with asyncio.TaskGroup() as tasks:
             producing = tasks.create_task(_error_of(produce(old, ACKS_ALL, 30.0)))

@@ -12,7 +12,7 @@ from ottla.errors import ErrorCode
 RETRY_S = 0.25
 
 
-class ReplicaMove(FaultKind):
+class Reassign(FaultKind):
     """Moves a partition's replica off a node, and back."""
 
     overlaps_itself = False
@@ -49,7 +49,7 @@ class TopicChurn(FaultKind):
         return f"{topic} was created and deleted"
 
 
-class VoterRemoval(FaultKind):
+class RemoveVoter(FaultKind):
     """Removes a node from the voters of the metadata quorum, restarts it so that it rejoins, and adds it again."""
 
     needs_own_cluster = True

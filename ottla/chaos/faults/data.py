@@ -14,7 +14,7 @@ SECTOR_BYTES = 512
 Damage = Literal["flip", "zero", "truncate", "delete"]
 
 
-class DataLoss(FaultKind):
+class LoseData(FaultKind):
     """Restarts a node with an empty data directory."""
 
     needs_own_cluster = is_exclusive = True
@@ -37,7 +37,7 @@ class DataLoss(FaultKind):
         return f"{files} files were deleted" if files else ""
 
 
-class FileDamage(DataLoss):
+class FileDamage(LoseData):
     """Damages one file. A node that does not recover gets an empty directory, as docs/OPERATIONS.md says."""
 
     def __init__(self, damage: Damage) -> None:

@@ -82,7 +82,7 @@ def links_of(shape: LinkShape, node: int, others: list[int]) -> list[tuple[int, 
             return [link for each in (node, *others[: half - 1]) for link in both_ways(each, others[half - 1 :])]
 
 
-class FileLimit(HardwareFault):
+class FdLimit(HardwareFault):
     """Lets a node open no files. One that is starting then ends with an error, and is started again afterwards."""
 
     def __init__(self) -> None:
@@ -107,11 +107,8 @@ class MemoryPressure(HardwareFault):
         super().__init__("reclaim", "intervals in which it read pages from the disk again")
 
 
-class DiskFailure(HardwareFault):
-    """Makes every fsync fail. Then it restarts the node, as docs/OPERATIONS.md tells an operator to."""
-
-    def __init__(self) -> None:
-        super().__init__("failing-sync", "fsyncs that failed")
+class HardwareFaultWithRestart(HardwareFault):
+    """Impairs nodes and then restarts them, as docs/OPERATIONS.md tells an operator to after a failed fsync."""
 
     async def apply_fault(self, injection: Injection) -> str:
         injection.owned.damaged.update(injection.nodes)

@@ -1,10 +1,10 @@
 """All kinds of faults, by their names in scenario files. docs/chaos.md describes them."""
 
-from ottla.chaos.faults.administration import ReplicaMove, TopicChurn, VoterRemoval
-from ottla.chaos.faults.data import DataLoss, FileDamage
-from ottla.chaos.faults.hardware import DiskFailure, FileLimit, HardwareFault, LinkFault, MemoryPressure
+from ottla.chaos.faults.administration import Reassign, RemoveVoter, TopicChurn
+from ottla.chaos.faults.data import FileDamage, LoseData
+from ottla.chaos.faults.hardware import FdLimit, HardwareFault, HardwareFaultWithRestart, LinkFault, MemoryPressure
 from ottla.chaos.faults.injection import FaultKind
-from ottla.chaos.faults.processes import CpuThrottling, ProcessFault, RollingRestart
+from ottla.chaos.faults.processes import CpuPressure, ProcessFault, RollingRestart
 
 HELD = "messages held back"
 DAY_S = 86_400
@@ -15,12 +15,12 @@ KINDS: dict[str, FaultKind] = {
     "restart": ProcessFault("stop", "start"),
     "rolling-restart": RollingRestart("stop", "start"),
     "rolling-upgrade": RollingRestart("stop", "upgrade"),
-    "cpu-pressure": CpuThrottling(),
+    "cpu-pressure": CpuPressure(),
     "memory-pressure": MemoryPressure(),
     "power-cut": ProcessFault("power-cut", "start"),
     "isolate": LinkFault("all", "cut", HELD),
-    "mute": LinkFault("outgoing", "cut", HELD),
-    "deafen": LinkFault("incoming", "cut", HELD),
+    "isolate-outgoing": LinkFault("outgoing", "cut", HELD),
+    "isolate-incoming": LinkFault("incoming", "cut", HELD),
     "cut": LinkFault("one", "cut", HELD),
     "cut-one-way": LinkFault("one-way", "cut", HELD),
     "bridge": LinkFault("bridge", "cut", HELD),
@@ -29,19 +29,19 @@ KINDS: dict[str, FaultKind] = {
     "throttle": LinkFault("all", "throttle", "messages limited to {:g} bytes/s", 2000, 20_000),
     "breaking-connections": LinkFault("all", "reset", "connections reset", 0.05, 0.3),
     "half-open": LinkFault("all", "half-open", "streams that went silent"),
-    "fd-limit": FileLimit(),
+    "fd-limit": FdLimit(),
     "full-disk": HardwareFault("full", "operations that found no space"),
     "slow-disk": HardwareFault("slow-sync", "fsyncs delayed by {:g} s", 0.1, 0.5),
     "hanging-disk": HardwareFault("slow-sync", "fsyncs that hung", DAY_S),
-    "failing-disk": DiskFailure(),
+    "failing-disk": HardwareFaultWithRestart("failing-sync", "fsyncs that failed"),
     "clock-jump": HardwareFault("jump", "clock readings off by {:.0f} s", -30 * DAY_S, -10, 10, 30 * DAY_S),
     "clock-drift": HardwareFault("drift", "clock readings with a drift of {:+.0%}", -0.5, 0.1, 10),
-    "lose-data": DataLoss(),
+    "lose-data": LoseData(),
     "flip-bit": FileDamage("flip"),
     "zero-bytes": FileDamage("zero"),
     "truncate-file": FileDamage("truncate"),
     "delete-file": FileDamage("delete"),
-    "reassign": ReplicaMove(),
-    "remove-voter": VoterRemoval(),
+    "reassign": Reassign(),
+    "remove-voter": RemoveVoter(),
     "topic-churn": TopicChurn(),
 }

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.faults.data import DataLoss
+from ottla.chaos.faults.data import LoseData
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.scenario import ChaosScenario, FaultRule
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
@@ -58,7 +58,7 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
 def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
     if kind not in KINDS:
         raise ChaosError(f"there is no fault {kind!r}: use one of {', '.join(KINDS)}")
-    if role == "all" and isinstance(KINDS[kind], DataLoss):
+    if role == "all" and isinstance(KINDS[kind], LoseData):
         raise ChaosError(f"no cluster survives {kind} on all nodes: choose another role")
     name, _, number = role.partition(":")
     if name != "node" and number and int(number) >= scenario.workload.partitions:

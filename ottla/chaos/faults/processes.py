@@ -47,7 +47,7 @@ class RollingRestart(ProcessFault):
         return "each node in turn gave no response"
 
 
-class CpuThrottling(FaultKind):
+class CpuPressure(FaultKind):
     """Lets nodes run for a tenth of the time, as the CPU limit of a container does. Hooks are too slow for this."""
 
     needs_own_cluster = True

@@ -32,7 +32,7 @@ class Fault:
         self._after_s = after_s
         self.raised = 0
 
-    def strike(self, method: str) -> None:
+    def raise_if_active(self, method: str) -> None:
         """Raise the error if it is time."""
         begins_s = 1000.0 + self._after_s
         if method == self._method and begins_s <= asyncio.get_running_loop().time() < begins_s + AWAY_S:
@@ -57,7 +57,7 @@ class Faulty:
             return found
 
         async def call(*given: Any, **named: Any) -> Any:
-            self._fault.strike(f"{type(self._target).__name__}.{name}")
+            self._fault.raise_if_active(f"{type(self._target).__name__}.{name}")
             result = await found(*given, **named)
             if name == "join":
                 return Faulty(result, self._fault)
@@ -74,7 +74,7 @@ class Delivery:
         self._fault = fault
 
     def __await__(self) -> Generator[Any, None, int]:
-        self._fault.strike("delivery")
+        self._fault.raise_if_active("delivery")
         return self._offset.__await__()
 
 

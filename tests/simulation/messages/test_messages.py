@@ -172,7 +172,7 @@ def test_a_half_closed_stream_gets_records_while_its_group_has_no_coordinator() 
         image = cluster.brokers()[0].image
         coordinator = image.partition(OFFSETS_TOPIC, 0)
         assert coordinator is not None
-        await Isolate(cluster, coordinator.leader).strike()
+        await Isolate(cluster, coordinator.leader).apply()
         (asked, *_) = (each for each in cluster.brokers() if each.node_id != coordinator.leader)
         found = await look_on(cluster, journal, asked)
         await cluster.stop()
