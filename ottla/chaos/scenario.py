@@ -27,8 +27,9 @@ class Workload(_Section, frozen=True):
 
     rate: records per second of each producer. consumers: read all partitions, without a group. groups: the members of
     each. rejoin_every: seconds after which the last member of each group is replaced, which causes a rebalance.
-    offset_clients: commit and fetch the same offset concurrently, for the linearizability checker. metadata_clients:
-    change and describe settings of the topic, for the same checker. swarm: each seed runs only some of the clients.
+    offset_clients, kafka_offset_clients: commit and fetch the same offset concurrently, for the linearizability
+    checker. metadata_clients: change and describe settings of the topic, for the same checker. swarm: each seed runs
+    only some of the clients.
     producer_config: settings of librdkafka's producers; the simulator ignores them.
     """
 
@@ -41,6 +42,7 @@ class Workload(_Section, frozen=True):
     ] = (("grpc", "kafka"),)
     rejoin_every: Annotated[float, Meta(ge=1)] | None = None
     offset_clients: Annotated[int, Meta(ge=0, le=5)] = 0
+    kafka_offset_clients: Annotated[int, Meta(ge=0, le=5)] = 0
     metadata_clients: Annotated[int, Meta(ge=0, le=2)] = 0
     topic_config: dict[str, str] = {}
     producer_config: dict[str, str] = {}
@@ -55,12 +57,13 @@ class Workload(_Section, frozen=True):
             return self
         rng = random.Random(f"{seed} swarm")
         producers = (rng.choice(self.producers),)
-        alone = replace(self, producers=producers, consumers=(), groups=(), offset_clients=0, metadata_clients=0)
+        registers = replace(self, producers=producers, consumers=(), groups=())
+        alone = replace(registers, offset_clients=0, kafka_offset_clients=0, metadata_clients=0)
         return rng.choice(
             [
                 *(replace(alone, consumers=(each,)) for each in self.consumers),
                 *(replace(alone, groups=(each,)) for each in self.groups),
-                replace(alone, offset_clients=self.offset_clients, metadata_clients=self.metadata_clients),
+                registers,
             ]
         )
 
@@ -90,7 +93,7 @@ class FaultRule(_Section, frozen=True):
 
     seconds: how long a fault lasts. at: inject it once, so many seconds after the start, instead of repeatedly. seed:
     decides what the role leaves open, and the strength; by default it is drawn from the scenario's seed. amount: the
-    strength of a fault that has one, in the unit of its evidence.
+    strength of a fault that has one, in the unit of its evidence. files: the pattern of the files that may be damaged.
     """
 
     kinds: Annotated[tuple[str, ...], Meta(min_length=1)]
@@ -99,6 +102,7 @@ class FaultRule(_Section, frozen=True):
     at: Annotated[float, Meta(ge=0, le=86_400)] | None = None
     seed: int | None = None
     amount: Annotated[float, Meta(ge=-(10**9), le=10**9)] | None = None
+    files: Annotated[str, Meta(min_length=1, max_length=200)] | None = None
 
     def __post_init__(self) -> None:
         if self.amount is None:

@@ -5,81 +5,78 @@ import itertools
 import random
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, Literal
+from typing import Any, Literal, Protocol
 
 import grpc.aio
 
+from ottla.chaos.clients.offset_stores import TIMEOUT_S, GrpcOffsetStore, KafkaOffsetStore
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.history import OpStatus, RegisterOp
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.cluster_view import ClusterView
-from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.errors import BrokerError, ClientError
-from ottla.v1 import admin_pb2, admin_pb2_grpc, common_pb2, groups_pb2_grpc
-from ottla.v1 import groups_pb2 as pb
+from ottla.v1 import admin_pb2, admin_pb2_grpc
 
 PAUSE_MAX_S = 1.0
-TIMEOUT_S = 3.0
 SETTINGS = ("delete.retention.ms", "min.compaction.lag.ms")
 """They have no effect on a topic that is not compacted."""
 FIRST_SETTING = 10**9
 
 
+class OffsetStore(Protocol):
+    """The committed offset of partition 0. Each request is sent once, because a hidden retry could write a value twice.
+
+    `fetch_offset` and `commit_offset` raise ClientError.
+    """
+
+    async def find_coordinator(self) -> None:
+        """Find the coordinator, unless the last request to it has succeeded. Raises ClientError."""
+        ...
+
+    async def fetch_offset(self) -> int: ...
+    async def commit_offset(self, offset: int) -> None: ...
+    async def disconnect(self) -> None: ...
+
+
 class OffsetRegisterClient:
-    """Commits and fetches an offset. It sends each request once, because a hidden retry could write a value twice."""
+    """Commits and fetches an offset, with the protocol of its setup."""
 
     def __init__(self, name: str, setup: ClientSetup, values: Iterator[int], recorder: HistoryRecorder) -> None:
         """values: shared by all clients of the register, so that each write is unique."""
         self._name = name
-        self._setup = setup
         self._values = values
         self._recorder = recorder
         self._rng = random.Random(setup.seed)
-        self._view = ClusterView(setup.bootstrap)
+        self._store: OffsetStore = (
+            KafkaOffsetStore(setup, self._rng) if setup.kind == "kafka" else GrpcOffsetStore(setup, self._rng)
+        )
 
     async def run(self) -> None:
         """Read and write until cancelled."""
-        link, stub = CoordinatorLink(self._view, self._setup.group, self._rng), None
         try:
             while True:
                 await asyncio.sleep(self._rng.uniform(0, PAUSE_MAX_S))
-                try:
-                    stub = stub or groups_pb2_grpc.GroupServiceStub(self._view.channel(await link.find()))
-                    await self._operate(stub, "read" if self._rng.random() < 0.6 else "write")
-                except (ClientError, grpc.aio.AioRpcError):
-                    # The history has the operation with an unknown result.
-                    stub = None
+                # The history has a failed operation with an unknown result.
+                with suppress(ClientError):
+                    await self._store.find_coordinator()
+                    await self._operate("read" if self._rng.random() < 0.6 else "write")
         finally:
-            await self._view.close_channels()
+            await self._store.disconnect()
 
-    async def _operate(self, stub: Any, function: Literal["read", "write"]) -> None:
+    async def _operate(self, function: Literal["read", "write"]) -> None:
         start, value = self._recorder.now(), None
         status: OpStatus = "info"
         try:
             if function == "read":
-                value = await self._fetch(stub)
+                offset = await self._store.fetch_offset()
+                value = offset if offset >= 0 else None
             else:
                 value = next(self._values)
-                await self._commit(stub, value)
+                await self._store.commit_offset(value)
             status = "ok"
         finally:
             end = self._recorder.now()
             self._recorder.record(RegisterOp(end, start, self._name, "the committed offset", function, value, status))
-
-    async def _fetch(self, stub: Any) -> int | None:
-        partitions = [common_pb2.TopicPartition(topic=self._setup.topic)]
-        request = pb.FetchOffsetsRequest(group_id=self._setup.group, partitions=partitions)
-        reply = await stub.FetchOffsets(request, timeout=TIMEOUT_S)
-        if reply.HasField("error"):
-            raise BrokerError(reply.error)
-        return int(reply.offsets[0].offset) if reply.offsets[0].offset >= 0 else None
-
-    async def _commit(self, stub: Any, value: int) -> None:
-        offsets = [pb.OffsetToCommit(topic=self._setup.topic, offset=value)]
-        request = pb.CommitOffsetsRequest(group_id=self._setup.group, offsets=offsets)
-        (result,) = (await stub.CommitOffsets(request, timeout=TIMEOUT_S)).offsets
-        if result.HasField("error"):
-            raise BrokerError(result.error)
 
 
 class MetadataRegisterClient:

@@ -74,8 +74,9 @@ class WorkloadClients:
             if all(available_kind(each, self._target) not in UNORDERED for each in members):
                 self._committers.add(f"group-{group}")
         values = itertools.count()
-        for number in range(workload.offset_clients if self._target.grpc else 0):
-            name, setup = self._setup(f"offsets-{number + 1}", "grpc", "offsets")
+        protocols = ["grpc"] * workload.offset_clients + ["kafka"] * workload.kafka_offset_clients
+        for number, protocol in enumerate(protocols, 1):
+            name, setup = self._setup(f"offsets-{number}", protocol, "offsets")
             self._committers.add(name)
             self._reading.append(tasks.create_task(OffsetRegisterClient(name, setup, values, recorder).run()))
         for number, setting in enumerate(SETTINGS[: workload.metadata_clients if self._target.grpc else 0], 1):
@@ -153,5 +154,4 @@ class WorkloadClients:
 def _only_in_ottla(workload: Workload) -> list[str]:
     """Return the clients of a workload that have no counterpart in the Kafka protocol."""
     kinds = {*workload.producers, *(member for group in workload.groups for member in group)}
-    registers = {"offset_clients": workload.offset_clients, "metadata_clients": workload.metadata_clients}
-    return sorted(kinds & {"publish", *UNORDERED}) + [name for name, count in registers.items() if count]
+    return sorted(kinds & {"publish", *UNORDERED}) + ["metadata_clients"] * bool(workload.metadata_clients)

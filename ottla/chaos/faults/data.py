@@ -3,6 +3,8 @@
 import random
 import re
 from collections import defaultdict
+from collections.abc import Sequence
+from fnmatch import fnmatch
 from typing import Literal
 
 from ottla.chaos.faults.injection import FaultKind, Injection
@@ -46,7 +48,11 @@ class FileDamage(LoseData):
     async def _destroy(self, injection: Injection, node: int) -> str:
         target, rng = injection.owned, injection.rng
         await injection.perform(rng.choice(("kill", "stop")))
-        path = _choose_file(target.file_sizes(node), rng)
+        matching = [path for path, size in target.file_sizes(node).items() if size and fnmatch(path, injection.files)]
+        if not matching:
+            await injection.perform("start")
+            return ""
+        path = _choose_file(matching, rng)
         before = await target.read_data_file(node, path)
         # Zeros at the end of a file could not be zeroed.
         size = max(1, len(before.rstrip(b"\0")))
@@ -67,12 +73,11 @@ class FileDamage(LoseData):
         return f"{path} {what}; {outcome}" if after != before else ""
 
 
-def _choose_file(sizes: dict[str, int], rng: random.Random) -> str:
+def _choose_file(paths: Sequence[str], rng: random.Random) -> str:
     """Choose a type of file first, so that rare types are damaged as often as frequent ones."""
     by_type = defaultdict(list)
-    for path, size in sizes.items():
-        if size:
-            by_type[re.sub(r"\d+", "", path)].append(path)
+    for path in paths:
+        by_type[re.sub(r"\d+", "", path)].append(path)
     return rng.choice(by_type[rng.choice(sorted(by_type))])
 
 

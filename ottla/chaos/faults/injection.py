@@ -14,7 +14,8 @@ class Injection:
     """One fault on certain nodes.
 
     number: unique in the test. recovery_s: the scenario's limit. interrupted: set when all faults must end at once.
-    amount: the strength, if the scenario sets it. overlap: whether faults of the scenario overlap.
+    amount: the strength, if the scenario sets it. files: a pattern of the files to damage. overlap: whether faults of
+    the scenario overlap.
     """
 
     number: int
@@ -26,6 +27,7 @@ class Injection:
     observer: ClusterObserver
     interrupted: asyncio.Event
     amount: float | None
+    files: str
     overlap: bool
 
     @property

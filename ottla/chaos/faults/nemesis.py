@@ -81,6 +81,7 @@ class Nemesis:
                 self._observer,
                 self._interrupted,
                 fault.amount,
+                fault.files or "*",
                 self._scenario.overlap,
             )
             self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))

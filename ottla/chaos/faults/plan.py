@@ -22,10 +22,11 @@ class PlannedFault(NamedTuple):
     seconds: float
     seed: int
     amount: float | None
+    files: str | None
 
     def as_rule(self) -> FaultRule:
         """Return the rule that plans exactly this fault."""
-        return FaultRule((self.kind,), (self.role,), self.seconds, self.at, self.seed, self.amount)
+        return FaultRule((self.kind,), (self.role,), self.seconds, self.at, self.seed, self.amount, self.files)
 
 
 def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
@@ -43,7 +44,7 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
             seconds = max(0.001, round(seconds * rng.choice((0.1, 1, 2)) * rng.uniform(0.2, 1), 3))
         own_seed = rng.randrange(10**6) if rule.seed is None else rule.seed
         role = "all" if kind.startswith("rolling-") else role
-        return PlannedFault(round(at, 3), kind, role, seconds, own_seed, rule.amount)
+        return PlannedFault(round(at, 3), kind, role, seconds, own_seed, rule.amount, rule.files)
 
     plan = [planned(rule.at, rule, kind, role) for rule, kind, role in choices if rule.at is not None]
     repeated = [each for each in choices if each[0].at is None]

@@ -25,6 +25,7 @@ ImpairmentKind = Literal[
     "throttle",
     "slow-sync",
     "failing-sync",
+    "failing-io",
     "full",
     "no-files",
     "reclaim",
@@ -37,7 +38,8 @@ HANG_POLL_S = 0.05
 class Impairment(NamedTuple):
     """A fault of a node, or of the link from it to `peer`.
 
-    amount: seconds (delay, slow-sync, jump), a probability (reset), bytes per second (throttle) or a factor (drift).
+    amount: seconds (delay, slow-sync, jump), a probability (reset, failing-io), bytes per second (throttle) or a factor
+    (drift).
     """
 
     kind: ImpairmentKind
@@ -87,6 +89,11 @@ class Impairments(Links):
             total += amount
         return total
 
+    def hit_by_chance(self, kind: ImpairmentKind, node: int, peer: int = 0) -> bool:
+        """Decide whether an impairment whose amount is a probability affects an operation, and count it."""
+        chance = self.amount(kind, node, peer)
+        return bool(chance and self._rng.random() < chance and self.hit(kind, node, peer))
+
     async def pass_through(self, source: int, target: int, size: int = 0, opened_s: float = inf) -> None:
         """Delay a frame of `size` bytes as the link demands. Raises PeerGoneError when its connection breaks."""
         if not self._by_place:
@@ -94,8 +101,7 @@ class Impairments(Links):
         if opened_s < self._half_open_s.get((source, target), -inf) and self.hit("half-open", source, target):
             await asyncio.sleep(MAX_WAIT_S)
             raise PeerGoneError(f"the connection from node {source} to node {target} has timed out")
-        if (chance := self.amount("reset", source, target)) and self._rng.random() < chance:
-            self.hit("reset", source, target)
+        if self.hit_by_chance("reset", source, target):
             raise PeerGoneError(f"the connection from node {source} to node {target} was reset")
         if delay_s := self.hit("delay", source, target):
             await asyncio.sleep(delay_s)
@@ -137,6 +143,10 @@ class ImpairedDisk:
         self._require_descriptor(path)
         return _ImpairedFile(self._disk.open(path, create=create), self)
 
+    def read_file(self, path: str) -> bytes:
+        self.require_working(path)
+        return self._disk.read_file(path)
+
     async def sync(self, files: Sequence["_ImpairedFile"]) -> None:
         # Call the disk first: it must get the files before their owner can close them.
         await self._disk.sync([each.file for each in files])
@@ -148,6 +158,7 @@ class ImpairedDisk:
     async def write_atomic(self, path: str, data: Buffer) -> None:
         self._require_descriptor(path)
         self.require_space(path)
+        self.require_working(path)
         await self._impair_sync()
         await self._disk.write_atomic(path, data)
 
@@ -158,6 +169,11 @@ class ImpairedDisk:
         """Raise OSError while the disk is full."""
         if self._impairments.hit("full", self._node):
             raise OSError(errno.ENOSPC, "No space left on device", path)
+
+    def require_working(self, path: str) -> None:
+        """Raise OSError if a read or a write fails."""
+        if self._impairments.hit_by_chance("failing-io", self._node):
+            raise OSError(errno.EIO, "Input/output error", path)
 
     def _require_descriptor(self, path: str) -> None:
         if self._impairments.hit("no-files", self._node):
@@ -183,4 +199,9 @@ class _ImpairedFile:
 
     def append(self, data: Buffer) -> None:
         self._disk.require_space(self.file.path)
+        self._disk.require_working(self.file.path)
         self.file.append(data)
+
+    def read(self, position: int, length: int) -> memoryview:
+        self._disk.require_working(self.file.path)
+        return self.file.read(position, length)

@@ -1,16 +1,19 @@
 """Invariants of the metadata quorum."""
 
 from ottla.cluster.node.broker import Broker
+from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.raft.messages import Entry
 
 
 class RaftInvariants:
-    """Checks three properties of the Raft paper's figure 3 in the metadata quorum."""
+    """Checks three properties of the Raft paper's figure 3 in the metadata quorum, and the images that result."""
 
     def __init__(self) -> None:
         self._leaders: dict[int, int] = {}
         self._committed: dict[int, Entry] = {}
         self._checked_to: dict[Broker, int] = {}
+        self._images: dict[int, MetadataImage] = {}
+        self._checked_image: dict[Broker, MetadataImage] = {}
         # The highest committed index, and a term in which it was already committed.
         self._highest = self._highest_term = 0
 
@@ -31,3 +34,8 @@ class RaftInvariants:
         self._checked_to[broker] = raft.commit_index + 1
         if raft.commit_index > self._highest:
             self._highest, self._highest_term = raft.commit_index, raft.term
+        if self._checked_image.get(broker) is not broker.image:
+            image = self._checked_image[broker] = broker.image
+            assert self._images.setdefault(image.offset, image) == image, (
+                f"node {node} has other metadata at offset {image.offset} than an earlier node or process (R10)"
+            )

@@ -10,7 +10,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.concurrency import run_until_first_ends
 from ottla.kraft.metadata.brokers import AT_ONCE
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.invariants.groups import OffsetInvariant, check_groups
+from ottla.lab.invariants.groups import ClassicGroupInvariant, OffsetInvariant, check_groups
 from ottla.lab.invariants.metadata import check_image
 from ottla.lab.invariants.raft import RaftInvariants
 from ottla.lab.invariants.replicas import ReplicaInvariants
@@ -28,6 +28,7 @@ class InvariantWatch:
         self._cluster = cluster
         self._replicas = ReplicaInvariants(cluster, damaged)
         self._raft = RaftInvariants()
+        self._classic_groups = ClassicGroupInvariant()
         self.of_clients: list[OffsetInvariant] = []
         self._checked_image = -1
         self._changed = asyncio.Event()
@@ -67,6 +68,7 @@ class InvariantWatch:
 
     def _check_coordinators(self, broker: Broker) -> None:
         check_groups(broker)
+        self._classic_groups.check_generations(broker)
         brokers = self._replicas.intact_brokers() if self.of_clients else []
         if broker in brokers:
             for invariant, shard in product(self.of_clients, broker.coordinators.all_shards()):

@@ -15,13 +15,17 @@ from ottla.chaos.simulation import simulate_scenario
 from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
 from ottla.cluster.errors import NotEnoughReplicasError
+from ottla.cluster.groups.classic.group import ClassicGroup
 from ottla.cluster.groups.consumer import reconciliation
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.partition import LogRead, Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.kraft.metadata.draft import Draft
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.disk import SimDisk
+from ottla.lab.pausable_loop import NODE
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
 from ottla.retries.core.retry_log_state import RetryLogState
@@ -38,6 +42,7 @@ QUIET = ChaosScenario(
     guarantees=Guarantees(5, downtime_seconds=1, availability=0.95, acks_per_second=5, stable_leaders=True),
 )
 FAILOVER = ChaosScenario(seconds=6, workload=CLIENTS, faults=(FaultRule(("isolate",), ("leader",), 3, at=1),))
+COORDINATOR_KILL = replace(FAILOVER, faults=(FaultRule(("kill",), ("coordinator",), at=1),))
 SDK = replace(QUIET, workload=replace(CLIENTS, producers=("grpc",)))
 GROUP = ChaosScenario(
     seconds=12, workload=replace(CLIENTS, partitions=2, groups=(("kafka-848",) * 2,), rejoin_every=4, offset_clients=2)
@@ -154,6 +159,30 @@ def a_fenced_follower_stays_in_the_isr(patch: pytest.MonkeyPatch) -> None:
         return None if is_led else original(draft, topic_id, number, partition, *wanted)
 
     wrap(patch, Draft, "change", change)
+
+
+@found_by(replace(QUIET, workload=replace(CLIENTS, kafka_offset_clients=2)), "nonlinearizable")
+def the_coordinator_forgets_the_offsets_of_kafka_clients(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(CommittedOffsets, "put", lambda *_: None)
+
+
+@found_by(replace(COORDINATOR_KILL, workload=replace(CLIENTS, groups=(("kafka",),))), "invariant")
+def a_new_coordinator_restores_a_group_without_its_assignment(patch: pytest.MonkeyPatch) -> None:
+    def restored(original: Any, *args: Any) -> Any:
+        group = original(*args)
+        for member in group.members.values():
+            member.assignment = b""
+        return group
+
+    wrap(patch, ClassicGroup, "restored", restored)
+
+
+@found_by(QUIET, "invariant")
+def one_node_applies_a_metadata_record_differently(patch: pytest.MonkeyPatch) -> None:
+    def become(original: Any, cache: MetadataCache, image: MetadataImage, *args: Any) -> Any:
+        return original(cache, replace(image, unclean_elections=1) if NODE.get() == 2 else image, *args)
+
+    wrap(patch, MetadataCache, "_become", become)
 
 
 @found_by(GROUP, "overlapping-owners", "invariant")

@@ -55,7 +55,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 
 def test_every_kind_of_client_survives_a_killed_leader(tmp_path: Path) -> None:
     workload = (
-        "producers = ['grpc', 'kafka-plain', 'publish']\noffset_clients = 2\n"
+        "producers = ['grpc', 'kafka-plain', 'publish']\noffset_clients = 1\nkafka_offset_clients = 1\n"
         "groups = [['grpc', 'kafka', 'kafka-848'], ['consume'], ['pull']]"
     )
     verdict = verdict_of(command(tmp_path, "kill", 1, workload=workload), 0)

@@ -4,11 +4,13 @@ import json
 import os
 import subprocess
 import sys
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
+from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from ottla.chaos.faults.kinds import KINDS
@@ -139,3 +141,14 @@ def test_faults_of_a_dedicated_controller_are_left_out_with_a_warning(monkeypatc
     verdict = simulate_scenario(ChaosScenario(seconds=8, fault_every=2, workload=LIGHT, faults=rules)).verdict
     assert verdict.result == "pass", verdict.explanation
     assert verdict.warnings == ["The controller is not a broker, so its faults were left out."]
+
+
+@pytest.mark.parametrize("files", ["*.index", "*checkpoint*"])
+def test_a_node_rebuilds_a_missing_index_or_checkpoint(files: str) -> None:
+    workload = replace(LIGHT, topic_config={"segment.ms": "1000"})
+    rule = FaultRule(("delete-file",), ("leader",), at=8, files=files, seed=0)
+    verdict = simulate_scenario(ChaosScenario(seconds=9, workload=workload, faults=(rule,))).verdict
+    assert verdict.result == "pass", verdict.explanation
+    path, _, outcome = verdict.faults[0].evidence.partition(" ")
+    assert fnmatch(path, files)
+    assert outcome == "was deleted; the node rejoined"
