@@ -24,11 +24,18 @@ FEW_CLIENTS = Workload(partitions=2, rate=10, consumers=(), topic_config={"segme
 
 
 class SimulatedFigure(NamedTuple):
-    """Seeds of a built-in scenario. replayed: so many run again with another hash seed and must have the same trace."""
+    """Seeds of a built-in scenario.
+
+    replayed: so many run again with another hash seed and must have the same trace. hours, faults: the least cluster
+    time and number of faults in all. times: how often each kind of fault must hit each of its roles.
+    """
 
     name: str
     seeds: int
     replayed: int = 0
+    hours: int = 0
+    faults: int = 0
+    times: int = 1
 
     def measure_figure(self, out: Path) -> str:
         """Return a summary. Raises SystemExit unless all seeds pass."""
@@ -37,12 +44,18 @@ class SimulatedFigure(NamedTuple):
         if changed := [each.seed for each in again if each.trace != results[each.seed].trace]:
             raise SystemExit(f"the seeds {changed} of {self.name} have another trace with another PYTHONHASHSEED")
         virtual_s, cpu_s = sum(each.virtual_seconds for each in results), sum(each.cpu_seconds for each in results)
-        faults = sum((Counter(each.faults) for each in results), Counter[str]())
-        return (
+        rules = load_scenario(self.name).faults
+        faults = Counter({f"{kind} {role}": 0 for rule in rules for kind in rule.kinds for role in rule.roles})
+        for each in results:
+            faults.update(each.faults)
+        summary = (
             f"{len(results):,} seeds, {virtual_s / 3600:.1f} h at {virtual_s / cpu_s:.0f} times real time, "
             f"{faults.total():,} faults, {len(faults)} pairs of kind and role at least {min(faults.values())} times, "
             f"{len(again)} equal traces"
         )
+        if virtual_s < self.hours * 3600 or faults.total() < self.faults or min(faults.values()) < self.times:
+            raise SystemExit(f"{summary}: this is less than {self}")
+        return summary
 
     def _run_seeds(self, out: Path, count: int, hash_seed: int) -> list[SeedResult]:
         options = "--seed=0", f"--seeds={count}", f"--state={out}/{self.name}-{hash_seed}.jsonl", "--no-shrink"
@@ -83,8 +96,12 @@ def _repeated(seconds: float, *kinds: str, role: str = "leader", fault_s: float 
 
 def figures(*, short: bool) -> Iterator[SimulatedFigure | RealFigure]:
     """Return all figures, in full or in their short form."""
-    yield SimulatedFigure("soak", *((100, 50) if short else (2000, 500)))
-    yield SimulatedFigure("corruption", 20 if short else 300)
+    if short:
+        yield SimulatedFigure("soak", 100, replayed=50, hours=5)
+        yield SimulatedFigure("corruption", 20, faults=50)
+    else:
+        yield SimulatedFigure("soak", 2000, replayed=500, hours=100, times=100)
+        yield SimulatedFigure("corruption", 300, faults=1000)
     yield RealFigure("real-power-loss", _repeated(60, "power-cut", role="all", fault_s=0.1), times=5 if short else 50)
     yield RealFigure("real-full-disk", _repeated(60, "full-disk", fault_s=3), times=1 if short else 20)
     if not short:

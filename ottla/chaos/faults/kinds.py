@@ -34,7 +34,7 @@ KINDS: dict[str, FaultKind] = {
     "slow-disk": HardwareFault("slow-sync", "fsyncs delayed by {:g} s", 0.1, 0.5),
     "hanging-disk": HardwareFault("slow-sync", "fsyncs that hung", DAY_S),
     "failing-disk": HardwareFaultWithRestart("failing-sync", "fsyncs that failed"),
-    "io-errors": HardwareFaultWithRestart("failing-io", "reads and writes that failed", 0.05, 0.3, 1),
+    "io-errors": HardwareFaultWithRestart("failing-io", "reads and writes that failed", 0.5, 1),
     "clock-jump": HardwareFault("jump", "clock readings off by {:.0f} s", -30 * DAY_S, -10, 10, 30 * DAY_S),
     "clock-drift": HardwareFault("drift", "clock readings with a drift of {:+.0%}", -0.5, 0.1, 10),
     "lose-data": LoseData(),

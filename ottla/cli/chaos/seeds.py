@@ -22,6 +22,7 @@ from ottla.chaos.history import History, encode_events
 from ottla.chaos.host import describe_host
 from ottla.chaos.report.files import HISTORY, PAGE, write_reports
 from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.scenario_files import load_scenario
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
 from ottla.cli import common
 
@@ -123,7 +124,11 @@ def report_seeds(
     bad = sorted((each for each in results if each.result != "pass"), key=lambda each: each.result != "fail")
     worst = bad[0] if bad else results[0]
     scenario = replace(scenario, seed=worst.seed)
-    options = f"--seed {worst.seed} --minutes {scenario.seconds / 60} --nodes {scenario.nodes}"
+    options, as_written = f"--seed {worst.seed}", load_scenario(name)
+    if scenario.seconds != as_written.seconds:
+        options += f" --minutes {scenario.seconds / 60}"
+    if scenario.nodes != as_written.nodes:
+        options += f" --nodes {scenario.nodes}"
     command, test = f"ottla simulate {shlex.quote(name)} {options}", ""
     if not json:
         for each in results if len(results) == 1 else bad[:LISTED_MAX]:
