@@ -1,15 +1,16 @@
 """An asyncio event loop with virtual time: when nothing is ready, it jumps to the next timer.
 
 It has no selector and no threads. Code that waits for real I/O is a mistake in the test and fails at once.
+Callbacks run in the same order as on asyncio's loop, but the scheduling is written here: asyncio's own took a quarter
+of the time of a simulation.
 """
 
 import asyncio
 import math
-import selectors
 from collections import deque
 from collections.abc import Coroutine
-from contextvars import copy_context
-from heapq import heappush
+from contextvars import Context, copy_context
+from heapq import heapify, heappop, heappush
 from typing import Any, TypeVar
 
 from ottla.clock import IS_SIMULATED
@@ -17,22 +18,15 @@ from ottla.lab.pausable_loop import PausableCallbacks
 
 T = TypeVar("T")
 
+RESOLUTION_S = 1e-9
+"""Timers that are closer together fire in the same round."""
+LONGEST_JUMP_S = 24 * 3600.0
+"""As in asyncio. It keeps the clock finite while a task sleeps forever."""
+SPARE_TIMERS = 100
+
 
 class DeadlockError(AssertionError):
     """All tasks are waiting and no timer is set."""
-
-
-class _Clockwork:
-    """Replaces the selector. Instead of waiting it advances the clock."""
-
-    def __init__(self) -> None:
-        self.now_s = 0.0
-
-    def select(self, timeout: float | None) -> list[tuple[selectors.SelectorKey, int]]:
-        if timeout is None:
-            raise DeadlockError("deadlock: no callback is ready and no timer is set")
-        self.now_s += timeout
-        return []
 
 
 class _Task(asyncio.Task[Any]):
@@ -46,18 +40,25 @@ class _Task(asyncio.Task[Any]):
         return self._number
 
 
-class _Timer(asyncio.TimerHandle):
-    """A timer. Timers with equal times fire in the order in which they were set; a heap alone does not ensure it."""
+class _Callback:
+    """Replaces asyncio's Handle and TimerHandle, without their support for debugging."""
 
-    __slots__ = ("_order",)
+    __slots__ = ("_context", "_when", "args", "function")
 
-    def __init__(self, number: int, when: float, *what: Any) -> None:
-        super().__init__(when, *what)
-        self._order = when, number
+    def __init__(self, when: float, function: Any, args: tuple[Any, ...], context: Context | None) -> None:
+        self._when = when
+        self.function = function
+        self.args = args
+        self._context = copy_context() if context is None else context
 
-    def __lt__(self, other: object) -> bool:
-        assert isinstance(other, _Timer)
-        return self._order < other._order
+    def when(self) -> float:
+        return self._when
+
+    def cancel(self) -> None:
+        self.function, self.args = None, ()
+
+    def cancelled(self) -> bool:
+        return self.function is None
 
 
 class SimLoop(asyncio.BaseEventLoop):
@@ -65,22 +66,22 @@ class SimLoop(asyncio.BaseEventLoop):
 
     def __init__(self, started_s: float = 1000.0) -> None:
         super().__init__()
-        self._selector = _Clockwork()
-        self._selector.now_s = started_s
-        self._clock_resolution = 1e-9
+        self._now_s = started_s
         self._tasks_made = self._timers_set = 0
-        self._scheduled: list[_Timer]
-        self._ready: deque[asyncio.Handle]
+        # A heap of (time, number, callback). The number keeps timers with equal times in order.
+        self._scheduled: list[tuple[float, int, _Callback]]
+        self._timers_max = SPARE_TIMERS
+        self._ready: deque[Any]
         self.errors: list[dict[str, Any]] = []
         self.set_exception_handler(lambda _, context: self.errors.append(context))
 
     def time(self) -> float:
         """Return the virtual time in seconds."""
-        return self._selector.now_s
+        return self._now_s
 
     def hold_up(self, seconds: float) -> None:
         """Advance the clock without running anything, as when the machine gives its cores to other processes."""
-        self._selector.now_s += seconds
+        self._now_s += seconds
 
     def pause(self, node: int) -> None:
         """Hold back all callbacks of a node from now on."""
@@ -102,37 +103,77 @@ class SimLoop(asyncio.BaseEventLoop):
         while isinstance(self._ready, PausableCallbacks):
             self.resume(min(self._ready.held))
 
-    def call_later(  # type: ignore[override]  # typeshed wants to know the arguments
-        self, delay: float, callback: Any, *args: Any, context: Any = None
-    ) -> asyncio.TimerHandle:
-        """Schedule a callback. A positive delay advances the clock, even if rounding would swallow it."""
-        now_s = self._selector.now_s
-        when = max(now_s + delay, math.nextafter(now_s, math.inf)) if delay > 0 else now_s + delay
-        return self.call_at(when, callback, *args, context=context)
+    def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
+        """Schedule a callback for the next round."""
+        if self._closed:  # type: ignore[attr-defined]  # typeshed does not know it
+            raise RuntimeError("Event loop is closed")
+        handle = _Callback(self._now_s, callback, args, context)
+        self._ready.append(handle)
+        return handle
 
-    def call_at(  # type: ignore[override]  # typeshed wants to know the arguments
-        self, when: float, callback: Any, *args: Any, context: Any = None
-    ) -> asyncio.TimerHandle:
+    call_soon_threadsafe = call_soon  # type: ignore[assignment]
+
+    def call_later(self, delay: float, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
+        """Schedule a callback. A positive delay advances the clock, even if rounding would swallow it."""
+        when = self._now_s + delay
+        if when == self._now_s and delay > 0:
+            when = math.nextafter(when, math.inf)
+        return self._set_timer(when, _Callback(when, callback, args, context))
+
+    def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
         """Schedule a callback. Callbacks with equal times keep their order."""
-        if 0 < when - self._selector.now_s < self._clock_resolution:
-            # asyncio would run it without advancing the clock, and code that waits for the rest would loop forever.
-            self._selector.now_s = when
+        return self._set_timer(when, _Callback(when, callback, args, context))
+
+    def _set_timer(self, when: float, timer: _Callback) -> _Callback:
+        if 0 < when - self._now_s < RESOLUTION_S:
+            # It would run without advancing the clock, and code that waits for the rest would loop forever.
+            self._now_s = when
         self._timers_set += 1
-        timer = _Timer(self._timers_set, when, callback, args, self, context)
-        heappush(self._scheduled, timer)
-        timer._scheduled = True  # type: ignore[attr-defined]  # noqa: SLF001  # as BaseEventLoop does
+        heappush(self._scheduled, (when, self._timers_set, timer))
+        if len(self._scheduled) > self._timers_max:
+            self._drop_cancelled_timers()
         return timer
+
+    def _drop_cancelled_timers(self) -> None:
+        """Most timers are timeouts that are cancelled long before their time."""
+        self._scheduled[:] = [each for each in self._scheduled if each[2].function is not None]
+        heapify(self._scheduled)
+        self._timers_max = 2 * len(self._scheduled) + SPARE_TIMERS
+
+    def _run_once(self) -> None:
+        """Run one round: the ready callbacks, then the due timers. Those that they schedule wait for the next one."""
+        timers = self._scheduled
+        if not self._ready and not self._stopping:  # type: ignore[attr-defined]  # typeshed does not know it
+            self._jump_to_next_timer()
+        due_s = self._now_s + RESOLUTION_S
+        while timers and timers[0][0] < due_s:
+            self._ready.append(heappop(timers)[2])
+        for _ in range(len(self._ready)):
+            # A callback may replace `_ready` by pausing a node.
+            handle = self._ready.popleft()
+            if handle.function is not None:
+                try:
+                    handle._context.run(handle.function, *handle.args)  # noqa: SLF001  # named as in asyncio's Handle
+                except (SystemExit, KeyboardInterrupt):
+                    raise
+                except BaseException as error:  # noqa: BLE001  # as asyncio does
+                    message = f"Exception in callback {handle.function!r}"
+                    self.call_exception_handler({"message": message, "exception": error})
+
+    def _jump_to_next_timer(self) -> None:
+        timers = self._scheduled
+        while timers and timers[0][2].function is None:
+            heappop(timers)
+        if not timers:
+            raise DeadlockError("deadlock: no callback is ready and no timer is set")
+        wait_s = timers[0][0] - self._now_s
+        if wait_s > 0:
+            self._now_s += min(wait_s, LONGEST_JUMP_S)
 
     def create_task(self, coro: Any, *, name: Any = None, context: Any = None) -> "asyncio.Task[Any]":
         """Create a task with a number."""
         self._tasks_made += 1
         return _Task(self._tasks_made, coro, loop=self, name=name, context=context)
-
-    def _process_events(self, _event_list: object) -> None:
-        """Do nothing: there are no I/O events."""
-
-    def _write_to_self(self) -> None:
-        """Do nothing: no other thread calls this loop."""
 
     def run_in_executor(self, *_: Any) -> Any:  # type: ignore[override]
         """Raise AssertionError: a simulation has no threads."""
