@@ -313,8 +313,10 @@ class SimDisk:
             raise OSError(errno.EIO, f"simulated failure of {step}")
 
     def _is_dying(self, step: str) -> bool:
+        if self.failing is None:
+            return False
         paths = step.partition(" ")[2].strip("[]").split(", ")
-        return self.failing is not None and any(path.strip("'").startswith(self.failing) for path in paths)
+        return any(path.strip("'").startswith(self.failing) for path in paths)
 
     def _fails(self) -> bool:
         if self.fail_every_sync and self.syncs % self.fail_every_sync == 0:

@@ -10,6 +10,7 @@ import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from contextvars import copy_context
+from functools import cached_property
 from math import inf
 
 from ottla.cluster.peers.network import (
@@ -44,6 +45,11 @@ class SimNetwork:
         self.frames = 0
         self._trace = hashlib.sha256()
 
+    @cached_property
+    def loop(self) -> asyncio.AbstractEventLoop:
+        """The running loop. It is kept, because finding it costs CPython 3.11 a system call."""
+        return asyncio.get_running_loop()
+
     @property
     def trace(self) -> str:
         """Return the digest of everything so far."""
@@ -51,7 +57,7 @@ class SimNetwork:
 
     def note(self, what: str) -> None:
         """Add an event to the trace."""
-        self._trace.update(f"{asyncio.get_running_loop().time():.9f} {what}\n".encode())
+        self._trace.update(f"{self.loop.time():.9f} {what}\n".encode())
 
     async def travel(self, source: int, target: int, size: int, opened_s: float = inf) -> None:
         """Wait as long as a frame takes to arrive. Raises PeerGoneError when the connection breaks."""

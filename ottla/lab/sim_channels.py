@@ -71,10 +71,10 @@ class SimChannels:
         TCP retransmits lost data after pauses that double each time, so delivery may take up to twice as long as the
         link was cut. Messages on newer connections may arrive earlier.
         """
-        loop = asyncio.get_running_loop()
-        began_s = loop.time()
-        await self._cluster.network.travel(source, target, size)
-        waited_s = loop.time() - began_s
+        network = self._cluster.network
+        began_s = network.loop.time()
+        await network.travel(source, target, size)
+        waited_s = network.loop.time() - began_s
         if waited_s > REPEATED_AFTER_S:
             await asyncio.sleep(self._rng.uniform(0, waited_s))
 

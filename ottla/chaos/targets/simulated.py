@@ -21,6 +21,7 @@ from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.image import TopicImage
 from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, SimNode
@@ -160,6 +161,7 @@ class _SimulatedAdmin:
     def __init__(self, cluster: SimCluster, admin: Admin) -> None:
         self._cluster = cluster
         self._admin = admin
+        self._layouts: dict[str, tuple[TopicImage, dict[int, PartitionLayout]]] = {}
 
     def _broker(self, node: int) -> Broker:
         machine = self._cluster.node(node)
@@ -177,10 +179,17 @@ class _SimulatedAdmin:
 
     async def layouts(self, node: int, topic: str) -> dict[int, PartitionLayout]:
         found = self._broker(node).image.topic(topic)
-        return {
-            number: PartitionLayout(each.leader, each.leader_epoch, each.isr, each.replicas)
-            for number, each in (found.partitions.items() if found else ())
-        }
+        if found is None:
+            return {}
+        # The observer asks 20 times a second, and an image never changes.
+        image, layouts = self._layouts.get(topic, (None, {}))
+        if image is not found:
+            layouts = {
+                number: PartitionLayout(each.leader, each.leader_epoch, each.isr, each.replicas)
+                for number, each in found.partitions.items()
+            }
+            self._layouts[topic] = found, layouts
+        return dict(layouts)
 
     async def controller(self, node: int) -> tuple[int, int]:
         raft = self._broker(node).driver.node

@@ -69,7 +69,8 @@ class ReplicaInvariants:
     def check_commit(self, broker: Broker, partition: Partition) -> None:
         """Check a replica whose high watermark has moved, and those that may be elected. Raises AssertionError."""
         identity, replicas = partition.identity, dict[int, Partition]()
-        for each in self.intact_brokers():
+        brokers = self.intact_brokers()
+        for each in brokers:
             if each.image.offset > self._image.offset:
                 self._image = each.image
             replica = each.replicas.partitions.get(identity)
@@ -78,7 +79,7 @@ class ReplicaInvariants:
         found = self._image.partition(*identity)
         if replicas.get(broker.node_id) is partition and found is not None:
             self._note_committed(partition)
-            self._check_leader(broker, partition)
+            self._check_leader(broker, partition, brokers)
             if broker.node_id not in self._ever_damaged:
                 check_storage(broker.node_id, partition.log, self._cluster.node(broker.node_id).disk)
             for node_id, candidate in replicas.items():
@@ -98,28 +99,30 @@ class ReplicaInvariants:
     def _check_candidate(self, node_id: int, candidate: Partition) -> None:
         offset, epoch = self._committed.get(candidate.identity, (0, 0))
         log = candidate.log
-        where = f"{candidate.name} on node {node_id}, which may be elected"
         assert log.synced_offset >= offset, (
-            f"{where}: its disk holds {log.synced_offset} of {offset} committed (I2, I3)"
+            f"{candidate.name} on node {node_id}, which may be elected: "
+            f"its disk holds {log.synced_offset} of {offset} committed (I2, I3)"
         )
         found = log.epoch_at(offset - 1)
         assert offset <= log.log_start_offset or found == epoch, (
-            f"{where}: the record before {offset} is of epoch {found}, the committed one was of {epoch} (I1)"
+            f"{candidate.name} on node {node_id}, which may be elected: "
+            f"the record before {offset} is of epoch {found}, the committed one was of {epoch} (I1)"
         )
 
     def check_logs(self) -> None:
         """Check the batches that were committed since the last call. Raises AssertionError."""
-        for broker in self.intact_brokers():
+        brokers = self.intact_brokers()
+        for broker in brokers:
             for partition in broker.replicas.partitions.values():
                 if _is_online(partition):
                     self._check_replica(broker, partition)
-                    self._check_leader(broker, partition)
+                    self._check_leader(broker, partition, brokers)
 
     def _check_served(self, broker: Broker) -> None:
         """A role is served only while the newest image gives it to this node, in that epoch. Raises AssertionError."""
         for identity, partition in broker.replicas.partitions.items():
-            found = broker.image.partition(*identity)
             if isinstance(partition.role, LeaderState):
+                found = broker.image.partition(*identity)
                 named = (found.leader, found.leader_epoch) if found is not None else None
                 assert named == (broker.node_id, partition.leader_epoch), (
                     f"node {broker.node_id} serves {partition.name} as its leader of epoch {partition.leader_epoch}; "
@@ -158,7 +161,7 @@ class ReplicaInvariants:
                 offset = header.last_offset + 1
         self._checked_to[partition] = offset
 
-    def _check_leader(self, broker: Broker, partition: Partition) -> None:
+    def _check_leader(self, broker: Broker, partition: Partition, intact: list[Broker]) -> None:
         state = partition.role
         if not isinstance(state, LeaderState):
             return
@@ -167,13 +170,13 @@ class ReplicaInvariants:
         assert other == broker.node_id, (
             f"nodes {other} and {broker.node_id} both led {partition.name} in epoch {state.leader_epoch}"
         )
-        self._check_durable(partition, state)
+        self._check_durable(partition, state, intact)
 
-    def _check_durable(self, partition: Partition, state: LeaderState) -> None:
+    def _check_durable(self, partition: Partition, state: LeaderState, intact: list[Broker]) -> None:
         """Check that committed records are fsynced on `min.insync.replicas` nodes (S5), if all nodes are up."""
         holders = [
             found.log.synced_offset
-            for broker in self.intact_brokers()
+            for broker in intact
             if broker.node_id in state.replicas
             and (found := broker.replicas.partitions.get(partition.identity)) is not None
         ]
