@@ -6,26 +6,35 @@ from typing import NamedTuple
 from xml.etree.ElementTree import Element, tostring
 
 from ottla.chaos.checkers.anomaly import CHECKS
-from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S, Gap
+from ottla.chaos.checkers.downtime import Gap
 from ottla.chaos.checkers.verdict import Verdict
-from ottla.chaos.history import FaultInjected, History, HostObserved, encode_events
-from ottla.chaos.report.failovers import find_failovers
+from ottla.chaos.history import FaultInjected, History, HostObserved, PartitionObserved, encode_events
+from ottla.chaos.report.failovers import Failover, FailoverFinder
+from ottla.chaos.report.legend import add_legend
 from ottla.chaos.report.markup import add_element
 from ottla.chaos.report.timeline import TimelineDrawing
 from ottla.chaos.scenario_files import scenario_text
 
-LEGEND = {
-    "up": "working",
-    "down": f"node down, no leader, or a client waits {DOWNTIME_MIN_S:g} s or longer",
-    "hurt": "other fault, or replicas out of sync",
-    "leads": "leader (node id)",
-    "shade": "during a fault",
-}
+BAR_WIDTH = 90
+PHASES_WIDTH = 400
+OPEN_FAILOVERS = 10
+"""So many failovers, those with the longest gaps, show their phases without a click."""
+FIRST_FAULTS = 10
+"""The other faults are folded, so that they do not push the time line away."""
 
 
 class _Anchor(NamedTuple):
     text: str
     href: str
+
+
+class _CellBar(NamedTuple):
+    """A bar in a table. All lengths are in pixels."""
+
+    start: float
+    end: float
+    width: float
+    css: str
 
 
 class ReportPage:
@@ -47,14 +56,13 @@ class ReportPage:
         page.append(self._body)
         self._add_verdict()
         self._add_anomalies()
-        add_element(self._body, "h2", "Time line")
-        legend = add_element(self._body, "p", css="legend")
-        for css, meaning in LEGEND.items():
-            add_element(legend, "span", meaning, css)
-        TimelineDrawing(self._body, self._history, self._verdict).draw_timeline()
         self._add_faults()
-        self._add_clients()
+        self._add_heading("Time line", "Nodes come first, then all producers together, then each partition's clients.")
+        add_legend(self._body, has_anomalies=bool(self._verdict.anomalies))
+        TimelineDrawing(self._body, self._history, self._verdict).draw_timeline()
         self._add_failovers()
+        self._add_isr_changes()
+        self._add_clients()
         self._add_checks()
         self._add_setup()
         return f"<!doctype html>\n{tostring(page, encoding='unicode', method='html')}\n"
@@ -66,9 +74,13 @@ class ReportPage:
         add_element(header, "p", verdict.explanation)
         if (gap := verdict.longest_gap) is not None:
             line = add_element(header, "p")
-            add_element(line, "strong", "Longest downtime: ").tail = f"{gap}. "
+            victim = f"{gap.seconds:.2f} s for {gap.client} on partition {gap.partition}"
+            add_element(line, "strong", "Longest downtime: ")
+            link = add_element(line, "a", victim, href="#longest")
+            link.tail = ", after fault " if gap.fault else f", at {gap.start:.1f} s, without a fault."
             if gap.fault is not None:
-                add_element(line, "a", "Show the fault", href=self._anchor(gap.fault).href)
+                anchor = self._anchor(gap.fault)
+                add_element(line, "a", anchor.text, href=anchor.href).tail = "."
         for warning in verdict.warnings:
             add_element(header, "p", f"⚠ {warning}")
 
@@ -92,28 +104,34 @@ class ReportPage:
         number = self._verdict.faults.index(fault) + 1
         return _Anchor(f"#{number} {fault}", f"#fault-{number}")
 
-    def _add_table(self, title: str, note: str, columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+    def _add_heading(self, title: str, note: str) -> None:
         add_element(self._body, "h2", title)
         add_element(self._body, "p", note, "faint")
-        table = add_element(add_element(self._body, "div", css="scrolls"), "table")
-        for row in (columns, *rows):
-            line = add_element(table, "tr")
-            for cell in row:
-                if isinstance(cell, _Anchor):
-                    add_element(add_element(line, "td"), "a", cell.text, href=cell.href)
-                else:
-                    add_element(line, "th" if row is columns else "td", cell)
+
+    def _add_table(self, title: str, note: str, columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+        self._add_heading(title, note)
+        _add_rows(self._body, columns, rows)
 
     def _add_faults(self) -> None:
-        gaps = sorted((gap for each in self._verdict.downtime for gap in each.gaps), key=_length)
-        longest = {gap.fault: gap for gap in gaps}
+        gaps = [gap for each in self._verdict.downtime for gap in each.gaps]
+        # Of equal gaps the first is kept, as in the verdict.
+        longest = {gap.fault: gap for gap in sorted(gaps, key=_length, reverse=True)[::-1]}
+        scale = BAR_WIDTH / (_length(self._verdict.longest_gap) or 1.0)
         rows = []
         for fault in sorted(self._verdict.faults, key=lambda each: -_length(longest.get(each))):
-            gap = longest.get(fault)
-            victim = (_seconds(gap.seconds), f"{gap.client}, partition {gap.partition}") if gap else ("none", "")
-            rows.append((self._anchor(fault), _seconds(fault.time - fault.start), *victim, fault.evidence or "NONE"))
-        note = "The longest downtime comes first. A gap is attributed to the latest fault before it."
-        self._add_table("Faults", note, ("fault", "lasted", "longest downtime", "for", "observed effect"), rows)
+            victim: tuple[object, ...] = ("none", "", "")
+            if gap := longest.get(fault):
+                bar = _CellBar(0, gap.seconds * scale, BAR_WIDTH, "down")
+                victim = _seconds(gap.seconds), bar, f"{gap.client}, partition {gap.partition}"
+            rows.append((self._anchor(fault), *victim, _seconds(fault.time - fault.start), fault.evidence or "NONE"))
+        note = (
+            "Downtime is a time in which a producer, a consumer or a consumer group waited for a partition in vain. "
+            "It is attributed to the latest fault before it. The longest comes first."
+        )
+        columns = "fault", "downtime", "", "for", "lasted", "observed effect"
+        self._add_table("Faults and their longest downtime", note, columns, rows[:FIRST_FAULTS])
+        if others := rows[FIRST_FAULTS:]:
+            _add_rows(_add_details(self._body, f"The other faults: {len(others):,}"), columns, others)
 
     def _add_clients(self) -> None:
         rows = []
@@ -126,20 +144,57 @@ class ReportPage:
         self._add_table("Downtime of each client", note, columns, rows)
 
     def _add_failovers(self) -> None:
-        rows = [
-            (
-                self._anchor(each.fault),
-                each.elected.partition,
-                f"{each.old_leader} → {each.elected.leader}",
-                _seconds(each.elected.time - each.fault.start),
-                ", ".join(f"{gap.client} {_seconds(gap.seconds)}" for gap in each.gaps) or "none",
-                _seconds(each.in_sync.time - each.fault.start) if each.in_sync else "never",
+        finder = FailoverFinder(self._history, self._verdict)
+        failovers = finder.failovers()
+        note = (
+            "Times count from the start of the fault. The test polls for leaders every 50 ms and for the controller "
+            "every 200 ms, so clients may see a change first. Each protocol has its longest gap in acks, which may "
+            "begin with a send shortly before the fault."
+        )
+        self._add_heading("Failovers", note if failovers else "No fault changed the controller or a leader.")
+        opened = {each.fault for each in sorted(failovers, key=lambda each: -_length(each.gap))[:OPEN_FAILOVERS]}
+        for each in failovers:
+            self._add_failover(each, is_open=each.fault in opened)
+        if changes := finder.changes_without_fault():
+            details = _add_details(self._body, f"Changes without a fault: {len(changes):,}")
+            _add_rows(details, ("seen at", "change"), [(_seconds(each.time), each) for each in changes])
+
+    def _add_failover(self, failover: Failover, *, is_open: bool) -> None:
+        fault, anchor = failover.fault, self._anchor(failover.fault)
+        details = add_element(self._body, "details", css="failover")
+        if is_open:
+            details.set("open", "")
+        roles = sorted({"controller" if each.partition is None else "leader" for each in failover.changes})
+        gap = f"gap in acks {_seconds(failover.gap.seconds)}" if failover.gap else "no gap in acks"
+        link = add_element(add_element(details, "summary"), "a", anchor.text, href=anchor.href)
+        link.tail = f": new {' and '.join(roles)}, {gap}"
+        ends = [self._history.end if each.end is None else each.end for each in failover.phases]
+        scale = PHASES_WIDTH / (max(ends) - fault.start or 1.0)
+        rows = []
+        for phase, end in zip(failover.phases, ends, strict=True):
+            bar = _CellBar(
+                max(phase.start - fault.start, 0) * scale, (end - fault.start) * scale, PHASES_WIDTH, phase.css
             )
-            for each in find_failovers(self._history, self._verdict)
-        ]
-        note = "Times count from the start of the fault. The test looks at the metadata every 50 ms."
-        columns = "fault", "partition", "leader", "new leader seen", "gap in acks", "all in sync"
-        self._add_table("Failovers", note, columns, rows)
+            rows.append((phase.text, "never" if phase.end is None else _seconds(end - fault.start), bar))
+        _add_rows(details, (), rows)
+
+    def _add_isr_changes(self) -> None:
+        rows, before = [], dict[int, set[int]]()
+        for each in self._history.of_type(PartitionObserved):
+            isr = set(each.isr)
+            if (old := before.get(each.partition, isr)) != isr:
+                moves = [f"node {node} {'joined' if node in isr else 'left'}" for node in sorted(old ^ isr)]
+                members, leader = (
+                    ", ".join(map(str, sorted(isr))) or "empty",
+                    "none" if each.leader < 0 else each.leader,
+                )
+                rows.append((_seconds(each.time), each.partition, ", ".join(moves), members, leader, each.epoch))
+            before[each.partition] = isr
+        note = "The ISR is the set of a partition's in-sync replicas. The time line has a row for each replica."
+        self._add_heading("ISR changes", note if rows else "The test saw no change of the in-sync replicas.")
+        if rows:
+            columns = "seen at", "partition", "change", "ISR", "leader", "leader epoch"
+            _add_rows(_add_details(self._body, f"All changes: {len(rows):,}"), columns, rows)
 
     def _add_checks(self) -> None:
         rows = [
@@ -155,9 +210,27 @@ class ReportPage:
             facts["load per core"] = f"{min(loads):.1f} to {max(loads):.1f}"
         note = "A seed repeats the plan of faults. Only the simulator also repeats the timing."
         self._add_table("Setup", note, (), facts.items())
-        details = add_element(self._body, "details")
-        add_element(details, "summary", "The scenario")
-        add_element(details, "pre", scenario_text(run.scenario))
+        add_element(_add_details(self._body, "The scenario"), "pre", scenario_text(run.scenario))
+
+
+def _add_details(parent: Element, summary: str) -> Element:
+    details = add_element(parent, "details")
+    add_element(details, "summary", summary)
+    return details
+
+
+def _add_rows(parent: Element, columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+    table = add_element(add_element(parent, "div", css="scrolls"), "table")
+    for row in filter(None, (columns, *rows)):
+        line = add_element(table, "tr")
+        for cell in row:
+            if isinstance(cell, _Anchor):
+                add_element(add_element(line, "td"), "a", cell.text, href=cell.href)
+            elif isinstance(cell, _CellBar):
+                picture = add_element(add_element(line, "td"), "svg", width=cell.width, height=10)
+                add_element(picture, "rect", css=cell.css, x=cell.start, width=max(cell.end - cell.start, 1), height=10)
+            else:
+                add_element(line, "th" if row is columns else "td", cell)
 
 
 def _length(gap: Gap | None) -> float:

@@ -2,19 +2,22 @@
 
 import math
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from xml.etree.ElementTree import Element
 
-from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S
+from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S, ClientDowntime
 from ottla.chaos.checkers.verdict import Verdict
-from ottla.chaos.history import ControllerObserved, History, HostObserved, PartitionObserved, SendOp
+from ottla.chaos.history import History, HostObserved, SendOp
+from ottla.chaos.report.lanes import LaneBar, controller_bars, leader_bars, replica_bars, state_bars
+from ottla.chaos.report.legend import PATTERNS
 from ottla.chaos.report.markup import add_element
 
 WIDTH_MIN, WIDTH_MAX, WIDTH_A_FAULT = 930, 60_000, 70
-LABELS_WIDTH = 210
+LABELS_WIDTH, NOTE_WIDTH = 210, 190
 ROW, CHART, CHARACTER = 16, 70, 6.2
 BUCKET_WIDTH = 5
-DOWN = ("kill", "restart", "power-cut", "lose-data")
+PATTERN_WIDTH_MIN = 10
+"""So much of a pattern stays visible beside the text on its bar."""
 
 
 class TimelineDrawing:
@@ -34,26 +37,30 @@ class TimelineDrawing:
         """Add all rows."""
         self._draw_axis()
         self._draw_faults()
+        self._draw_anomalies()
         self._draw_nodes()
         self._draw_charts()
         self._draw_partitions()
         self._draw_axis()
-        for number, each in enumerate(self._verdict.anomalies, 1):
-            x = min(each.time * self._scale, self._width - 2)
-            mark = add_element(self._plot, "rect", css="anomaly", id=f"anomaly-{number}", x=x, width=2, height="100%")
-            add_element(mark, "title", f"{each.name}: {each.text}")
         for picture in (self._labels, self._plot):
             picture.set("height", f"{self._y:g}")
 
     def _label(self, text: str, css: str = "") -> None:
         add_element(self._labels, "text", text, css, x=0 if css == "heading" else 10, y=self._y + 11)
 
-    def _bar(self, start: float, end: float, css: str, text: str, title: str) -> None:
-        x, width = start * self._scale, max((end - start) * self._scale, 1.0)
-        bar = add_element(self._plot, "rect", css=css, x=x, y=self._y, width=width, height=ROW - 2)
-        add_element(bar, "title", title)
-        if text and len(text) * CHARACTER < width:
-            add_element(self._plot, "text", text, f"on-{css}", x=x + 2, y=self._y + 11)
+    def _draw_row(self, label: str, bars: Iterable[LaneBar], css: str = "") -> None:
+        self._label(label, css)
+        for bar in bars:
+            x, width = bar.start * self._scale, max((bar.end - bar.start) * self._scale, 1.0)
+            shape = add_element(self._plot, "rect", css=bar.css, x=x, y=self._y, width=width, height=ROW - 2)
+            add_element(shape, "title", f"{bar.title} ({bar.start:.2f} to {bar.end:.2f} s)")
+            room = width - PATTERN_WIDTH_MIN * (bar.css in PATTERNS)
+            if text := next((each for each in bar.texts if len(each) * CHARACTER < room), ""):
+                if bar.css in PATTERNS:
+                    length = len(text) * CHARACTER
+                    add_element(self._plot, "rect", css="plate", x=x + 1, y=self._y + 2, width=length, height=ROW - 5)
+                add_element(self._plot, "text", text, f"on-{bar.css}", x=x + 2, y=self._y + 11)
+        self._y += ROW
 
     def _draw_axis(self) -> None:
         step = next(n * 10**power for power in range(9) for n in (1, 2, 5) if n * 10**power * self._scale >= 60)
@@ -75,21 +82,24 @@ class TimelineDrawing:
             add_element(self._plot, "text", text, x=x, y=self._y + 11 + row * ROW)
         self._y += ROW * max(1, len(row_ends)) + 6
 
+    def _draw_anomalies(self) -> None:
+        """Draw a line for each, behind the bars, whose texts stay readable."""
+        for number, each in enumerate(self._verdict.anomalies, 1):
+            x = min(each.time * self._scale, self._width - 2)
+            mark = add_element(
+                self._plot, "rect", css="anomaly", id=f"anomaly-{number}", x=x, y=self._y, width=2, height="100%"
+            )
+            add_element(mark, "title", f"{each.name}: {each.text}")
+        if self._verdict.anomalies:
+            self._draw_row("anomalies", (), "heading")
+
     def _draw_nodes(self) -> None:
         history = self._history
-        terms = history.of_type(ControllerObserved)
         for node in history.run.nodes:
-            self._label(f"node {node}", "heading")
-            self._bar(0, history.end, "up", "", "no fault")
-            for fault in self._verdict.faults:
-                if node in fault.nodes:
-                    self._bar(fault.start, fault.time, "down" if fault.kind in DOWN else "hurt", fault.kind, str(fault))
-            self._y += ROW
-            self._label("controller", "faint")
-            for each, end in zip(terms, [*(each.time for each in terms[1:]), history.end], strict=False):
-                if each.node == node:
-                    self._bar(each.time, end, "leads", f"term {each.term}", f"controller in term {each.term}")
-            self._y += ROW + 4
+            self._draw_row(f"node {node}", state_bars(history, node), "heading")
+            self._draw_row("controller", controller_bars(history, node), "faint")
+            self._draw_row("leader of partitions", leader_bars(history, node), "faint")
+            self._y += 6
 
     def _draw_charts(self) -> None:
         bucket_s = BUCKET_WIDTH / self._scale
@@ -122,22 +132,28 @@ class TimelineDrawing:
         self._y = bottom + 12
 
     def _draw_partitions(self) -> None:
-        history, downtime = self._history, self._verdict.downtime
-        observed = history.of_type(PartitionObserved)
+        downtime = self._verdict.downtime
         for partition in sorted({each.partition for each in downtime}):
-            self._label(f"partition {partition}: leader and ISR", "heading")
-            states = [each for each in observed if each.partition == partition]
-            for state, end in zip(states, [*(each.time for each in states[1:]), history.end], strict=False):
-                css = "down" if state.leader < 0 else "leads" if set(state.isr) >= set(state.replicas) else "hurt"
-                leader = "none" if state.leader < 0 else str(state.leader)
-                title = f"leader {leader}, epoch {state.epoch}, ISR {sorted(state.isr)}, since {state.time:.2f} s"
-                self._bar(state.time, end, css, leader, title)
-            self._y += ROW
+            self._draw_row(f"partition {partition}", (), "heading")
+            for node, bars in replica_bars(self._history, partition).items():
+                self._draw_row(f"replica on node {node}", bars, "faint")
+            self._y += 4
             for client in (each for each in downtime if each.partition == partition):
-                self._label(client.client)
-                self._bar(history.ready_at, history.end, "up", "", f"{client.availability:.2%} available")
-                for gap in client.gaps:
-                    if gap.seconds >= DOWNTIME_MIN_S:
-                        self._bar(gap.start, gap.end, "down", f"{gap.seconds:.1f} s", str(gap))
-                self._y += ROW
+                self._draw_client(client)
             self._y += 8
+
+    def _draw_client(self, client: ClientDowntime) -> None:
+        longest, y = self._verdict.longest_gap, self._y
+        bars = [LaneBar(self._history.ready_at, self._history.end, "up", (), f"{client.availability:.2%} available")]
+        gaps = (gap for gap in client.gaps if gap.seconds >= DOWNTIME_MIN_S)
+        bars += [LaneBar(gap.start, gap.end, "down", (f"{gap.seconds:.1f} s",), str(gap)) for gap in gaps]
+        self._draw_row(client.client, bars)
+        if longest is not None and longest in client.gaps:
+            x, width = longest.start * self._scale, max(longest.seconds * self._scale, 1.0)
+            add_element(self._plot, "rect", css="longest", id="longest", x=x, y=y - 1, width=width, height=ROW)
+            text = f"longest downtime: {longest.seconds:.2f} s"
+            if x + NOTE_WIDTH < self._width:
+                add_element(self._plot, "text", f"▲ {text}", "note", x=x, y=self._y + 11)
+            else:
+                add_element(self._plot, "text", f"{text} ▲", "note right", x=x + width, y=self._y + 11)
+            self._y += ROW

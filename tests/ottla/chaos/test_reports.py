@@ -37,11 +37,15 @@ def test_the_page_shows_failovers_escapes_values_and_links_only_to_itself(tmp_pa
     fault = FaultInjected(6, 4, "kill", "leader:0", (1,), "no response")
     check([*SENDS, *leaders, fault, send(4, "3<script>", took=2), *final("0a 1b 2c")], tmp_path)
     page = (tmp_path / "report.html").read_text(encoding="utf-8")
-    assert "2.00 s for p on partition 0, after kill on node 1 (leader of partition 0)" in page
-    assert "<td>1 → 2</td><td>1.50" in page
+    text = re.sub("<.*?>", "", page)
+    assert "2.00 s for p on partition 0, after fault #1 kill on node 1 (leader of partition 0)" in text
+    assert "<td>new leader of partition 0: node 1 → 2</td><td>1.50" in page
+    assert "<td>all in sync</td><td>never</td>" in page
+    assert "<td>0</td><td>node 1 left</td><td>2</td>" in page
     assert "<script" not in page
-    assert set(re.findall(r'(?:href|src)="(.*?)"', page)) == {"#fault-1", "#anomaly-1"}
-    assert set(re.findall(r' id="(.*?)"', page)) == {"fault-1", "anomaly-1"}
+    links = set(re.findall(r'(?:href|src)="#?(.*?)"', page))
+    assert links == {"fault-1", "anomaly-1", "longest"}
+    assert set(re.findall(r' id="(.*?)"', page)) == links | set(re.findall(r"url\(#?(.*?)\)", page))
 
 
 def test_an_invalid_history_is_a_usage_error_and_not_a_failed_test(tmp_path: Path) -> None:

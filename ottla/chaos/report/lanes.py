@@ -1,0 +1,109 @@
+"""Works out the bars of the time line: the states and roles of each node, and the members of each ISR."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from ottla.chaos.history import ControllerObserved, FaultInjected, History, PartitionObserved
+
+DOWN = ("kill", "restart", "power-cut", "lose-data", "flip-bit", "zero-bytes", "truncate-file", "delete-file")
+PARTITIONED = (
+    "isolate",
+    "isolate-outgoing",
+    "isolate-incoming",
+    "mute",
+    "deafen",
+    "cut",
+    "cut-one-way",
+    "bridge",
+    "minority",
+)
+STATES = dict.fromkeys(DOWN, "down") | dict.fromkeys(PARTITIONED, "partitioned") | {"pause": "paused"}
+
+
+class LaneBar(NamedTuple):
+    """A period in one state. texts: the first that fits is written on the bar. title: its tooltip."""
+
+    start: float
+    end: float
+    css: str
+    texts: tuple[str, ...]
+    title: str
+
+
+def state_bars(history: History, node: int) -> Iterator[LaneBar]:
+    """Return a bar for the whole test, and one to draw over it for each fault of the node."""
+    yield LaneBar(0, history.end, "up", (), "up")
+    for fault in history.faults:
+        if node in fault.nodes:
+            yield LaneBar(fault.start, fault.time, STATES.get(fault.kind, "hurt"), (fault.kind,), str(fault))
+
+
+def controller_bars(history: History, node: int) -> Iterator[LaneBar]:
+    """Return the terms of a node. A term ends when the node goes down, and is interrupted while it is paused."""
+    terms, stops = history.of_type(ControllerObserved), _stops(history, node)
+    for each, until in zip(terms, _ends(history, terms), strict=True):
+        if each.node == node:
+            deaths = [fault.start for fault in stops if fault.kind in DOWN and fault.start >= each.time]
+            texts, title = (f"term {each.term}", str(each.term)), f"controller in term {each.term}"
+            yield from _while_running(LaneBar(each.time, min([until, *deaths]), "leads", texts, title), stops)
+
+
+def leader_bars(history: History, node: int) -> Iterator[LaneBar]:
+    """Return the periods in which a node ran and led partitions, with their numbers."""
+    observed, led, bars = history.of_type(PartitionObserved), set[int](), list[LaneBar]()
+    for each, end in zip(observed, _ends(history, observed), strict=True):
+        led = led | {each.partition} if each.leader == node else led - {each.partition}
+        if led:
+            numbers = ", ".join(map(str, sorted(led)))
+            bars.append(LaneBar(each.time, end, "leads", (numbers,), f"leader of partitions {numbers}"))
+    stops = _stops(history, node)
+    for bar in _merged(bars):
+        yield from _while_running(bar, stops)
+
+
+def replica_bars(history: History, partition: int) -> dict[int, list[LaneBar]]:
+    """Return for each node when the metadata showed it as the leader of a partition, in its ISR, or out of it."""
+    states = [each for each in history.of_type(PartitionObserved) if each.partition == partition]
+    bars: dict[int, list[LaneBar]] = {}
+    for state, end in zip(states, _ends(history, states), strict=True):
+        for node in state.replicas:
+            if state.leader < 0:
+                css, texts = "down", ("no leader", "none")
+            elif node == state.leader:
+                css, texts = "leads", ("leader", "L")
+            else:
+                css, texts = ("up", ("in ISR", "in")) if node in state.isr else ("hurt", ("out of ISR", "out"))
+            bars.setdefault(node, []).append(LaneBar(state.time, end, css, texts, f"node {node}: {texts[0]}"))
+    return {node: _merged(each) for node, each in sorted(bars.items())}
+
+
+def _ends(history: History, events: Sequence[ControllerObserved | PartitionObserved]) -> list[float]:
+    """Return the time at which each event was replaced by the next."""
+    return [*(each.time for each in events), history.end][1:]
+
+
+def _stops(history: History, node: int) -> list[FaultInjected]:
+    return [each for each in history.faults if node in each.nodes and STATES.get(each.kind) in ("down", "paused")]
+
+
+def _while_running(bar: LaneBar, stops: Sequence[FaultInjected]) -> Iterator[LaneBar]:
+    """Return the parts of a bar outside the faults that stop its node."""
+    start = bar.start
+    for fault in stops:
+        if fault.start < bar.end and fault.time > start:
+            if fault.start > start:
+                yield bar._replace(start=start, end=fault.start)
+            start = fault.time
+    if start < bar.end:
+        yield bar._replace(start=start)
+
+
+def _merged(bars: Iterable[LaneBar]) -> list[LaneBar]:
+    """Join adjacent bars that show the same."""
+    merged: list[LaneBar] = []
+    for bar in bars:
+        if merged and merged[-1].end == bar.start and merged[-1].title == bar.title:
+            merged[-1] = merged[-1]._replace(end=bar.end)
+        elif bar.start < bar.end:
+            merged.append(bar)
+    return merged
