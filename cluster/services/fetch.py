@@ -224,7 +224,7 @@ class _PartialFetch:
         """Return the partition of a request. Raises the errors of FetchService.partition."""
         return self._handler.partition(self._caller, request.topic, request.partition)
 
-    def read(self, index: int) -> None:
+    def read_partition(self, index: int) -> None:
         """Read one partition, for the first time or again."""
         others = self._found_bytes - len(self.results[index].batches)
         # Return at least one batch in all: a batch above the limit must not block its reader forever.
@@ -241,7 +241,7 @@ class _PartialFetch:
     async def read_all(self, indexes: Iterable[int]) -> None:
         """Read partitions in rounds: each takes a tenth of a millisecond, and a client may request thousands."""
         for number, index in enumerate(indexes, 1):
-            self.read(index)
+            self.read_partition(index)
             if number % A_ROUND == 0:
                 await asyncio.sleep(0)
 

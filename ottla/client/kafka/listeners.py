@@ -8,6 +8,7 @@ from ottla.wire.messages.describe_configs import (
     DescribeConfigsResource,
     DescribeConfigsResponse,
 )
+from ottla.wire.messages.find_coordinator import FindCoordinatorResponse
 from ottla.wire.messages.metadata import MetadataResponseBroker
 
 GRPC, KAFKA = "ottla.grpc.advertised.listeners", "advertised.listeners"
@@ -15,7 +16,7 @@ CONFIGS_VERSION = 1
 BROKER = 4
 
 
-def address_of(broker: MetadataResponseBroker) -> str:
+def address_of(broker: MetadataResponseBroker | FindCoordinatorResponse) -> str:
     """Return host:port, with an IPv6 address in brackets."""
     return f"[{broker.host}]:{broker.port}" if ":" in broker.host else f"{broker.host}:{broker.port}"
 
