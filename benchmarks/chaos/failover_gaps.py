@@ -18,7 +18,7 @@ from ottla.chaos.checkers.downtime import GAP_MIN_S
 from ottla.chaos.history import ControllerObserved, FaultInjected, History, PartitionObserved, decode_history
 from ottla.chaos.report.markup import add_element
 
-CHART = Path(__file__).parents[1] / "docs" / "reports" / "failover-gaps.svg"
+CHART = Path(__file__).parents[2] / "docs" / "reports" / "failover-gaps.svg"
 SCENARIO = """
 fault_every = 1
 faults = [{{ kinds = ["{kind}"], roles = ["leader", "leader", "controller"], seconds = {seconds} }}]

@@ -38,18 +38,19 @@ class SimulatedFigure(NamedTuple):
     times: int = 1
 
     def measure_figure(self, out: Path) -> str:
-        """Return a summary. Raises SystemExit unless all seeds pass."""
+        """Return a summary. Raises SystemExit if a seed fails, or if more than one in a hundred is inconclusive."""
         results = self._run_seeds(out, self.seeds, hash_seed=1)
         again = self._run_seeds(out, self.replayed, hash_seed=2) if self.replayed else []
         if changed := [each.seed for each in again if each.trace != results[each.seed].trace]:
             raise SystemExit(f"the seeds {changed} of {self.name} have another trace with another PYTHONHASHSEED")
+        results = [each for each in results if each.result == "pass"]
         virtual_s, cpu_s = sum(each.virtual_seconds for each in results), sum(each.cpu_seconds for each in results)
         rules = load_scenario(self.name).faults
         faults = Counter({f"{kind} {role}": 0 for rule in rules for kind in rule.kinds for role in rule.roles})
         for each in results:
             faults.update(each.faults)
         summary = (
-            f"{len(results):,} seeds, {virtual_s / 3600:.1f} h at {virtual_s / cpu_s:.0f} times real time, "
+            f"{len(results):,} of {self.seeds:,} seeds passed, {virtual_s / 3600:.1f} h at {virtual_s / cpu_s:.0f} times real time, "
             f"{faults.total():,} faults, {len(faults)} pairs of kind and role at least {min(faults.values())} times, "
             f"{len(again)} equal traces"
         )
@@ -63,8 +64,10 @@ class SimulatedFigure(NamedTuple):
         environment = os.environ | {"PYTHONHASHSEED": str(hash_seed)}
         output = subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=False).stdout
         results = msgspec.convert(json.loads(output)["seeds"], list[SeedResult])
-        if bad := [f"{self.name} seed {each.seed}: {each.explanation}" for each in results if each.result != "pass"]:
-            raise SystemExit("\n".join(bad))
+        bad = [each for each in results if each.result != "pass"]
+        # A cut link has no effect if the nodes happen to send nothing over it.
+        if len(bad) > count // 100 or any(each.result == "fail" for each in bad):
+            raise SystemExit("\n".join(f"{self.name} seed {each.seed}: {each.explanation}" for each in bad))
         return results
 
 

@@ -29,12 +29,14 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     """
     heartbeat_interval_ms: int = 150
     """How often the leader sends heartbeats when there are no entries to send."""
-    death_hint_jitter_min_ms: int = 5
+    death_hint_jitter_min_ms: int = 1
     """When the leader's process is reported gone, a voter waits a random time before it starts an election. This is the
     minimum.
     """
-    death_hint_jitter_max_ms: int = 50
-    """The maximum of that random time."""
+    death_hint_jitter_max_ms: int = 10
+    """The maximum of that random time. It can be short, because only one of two pre-candidates continues."""
+    death_hint_vote_timeout_ms: int = 50
+    """After that report, a candidate waits one to three times this long for votes, which the voters must sync first."""
     max_append_bytes: int = 512 * 1024
     """The maximum size of the entries in one AppendEntries; a single larger entry is sent alone."""
     max_inflight_appends: int = 32

@@ -133,13 +133,22 @@ def _lease_forbids(core: Core, candidate: int, now_ms: int) -> bool:
 
 
 def on_pre_vote(core: Core, message: PreVote, now_ms: int) -> None:
-    """Answer whether we would grant the vote. This changes neither term nor vote nor timer (bug R8)."""
+    """Answer whether we would grant the vote. This changes neither term nor vote (bug R8).
+
+    Two pre-candidates that grant each other's requests would both vote for themselves, and neither would win. So the
+    one with the higher id gives up its current pre-vote, and a follower that knows its leader to be dead waits a moment
+    for the other's election. No other timer changes.
+    """
     granted = (
         may_vote(core)
         and message.term > core.term
         and not _lease_forbids(core, message.source, now_ms)
         and core.log.is_not_ahead_of(message.last_index, message.last_term)
     )
+    if granted and core.role is Role.PRE_CANDIDATE and message.source < core.node_id:
+        core.votes[core.node_id] = False
+    elif granted and core.leader_reported_dead:
+        core.election_deadline_ms = max(core.election_deadline_ms, now_ms + core.config.death_hint_jitter_max_ms)
     term = message.term if granted else core.term
     core.late.append(
         PreVoteResponse(core.node_id, message.source, term, granted, directory_ids=core.directory_ids_back(message))
@@ -148,7 +157,7 @@ def on_pre_vote(core: Core, message: PreVote, now_ms: int) -> None:
 
 def on_pre_vote_response(core: Core, message: PreVoteResponse, now_ms: int) -> None:
     """Start an election when a majority would vote for us."""
-    if core.role is not Role.PRE_CANDIDATE:
+    if core.role is not Role.PRE_CANDIDATE or not core.votes[core.node_id]:
         return
     if message.granted and message.term != core.term + 1:
         return

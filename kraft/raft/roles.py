@@ -59,7 +59,7 @@ def retry_timeout(core: Core, now_ms: int, *, pre_vote: bool) -> int:
     to disturb.
     """
     if now_ms < core.hurry_until_ms:
-        longest = core.config.death_hint_jitter_max_ms
+        longest = core.config.death_hint_jitter_max_ms if pre_vote else core.config.death_hint_vote_timeout_ms
         return core.rng.randrange(longest, 3 * longest + 1) + 1
     if pre_vote:
         half = max(core.config.election_timeout_ms // 2, 1)
