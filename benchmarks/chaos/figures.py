@@ -50,7 +50,8 @@ class SimulatedFigure(NamedTuple):
         for each in results:
             faults.update(each.faults)
         summary = (
-            f"{len(results):,} of {self.seeds:,} seeds passed, {virtual_s / 3600:.1f} h at {virtual_s / cpu_s:.0f} times real time, "
+            f"{len(results):,} of {self.seeds:,} seeds passed, "
+            f"{virtual_s / 3600:.1f} h at {virtual_s / cpu_s:.0f} times real time, "
             f"{faults.total():,} faults, {len(faults)} pairs of kind and role at least {min(faults.values())} times, "
             f"{len(again)} equal traces"
         )

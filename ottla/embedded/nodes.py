@@ -23,6 +23,7 @@ from ottla.local.ports import free_base_port
 
 START_TIMEOUT_S = 60.0
 QUICK = {
+    "auto.leader.rebalance.enable": "false",
     "controller.quorum.election.timeout.ms": "150",
     "controller.quorum.heartbeat.interval.ms": "50",
     "group.initial.rebalance.delay.ms": "0",
@@ -31,7 +32,8 @@ QUICK = {
     "replica.lag.time.max.ms": "3000",
 }
 """Defaults for tests: short timeouts, because the nodes are in one process, groups are small, and a test should not
-wait half a minute for a disconnected replica.
+wait half a minute for a disconnected replica. Leaders and coordinators do not return to a restarted node by themselves:
+that would happen seconds later, in the middle of another test.
 """
 
 

@@ -1,5 +1,6 @@
 """Each fault takes effect before its block begins, and is healed when it has ended."""
 
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -185,3 +186,14 @@ def test_a_disk_that_is_real_does_not_fail_on_demand(ottla_cluster_factory, tmp_
         cluster.full_disk(1),
     ):
         pass
+
+
+@pytest.mark.extended
+@pytest.mark.ottla(settings={"leader.imbalance.check.interval.seconds": "1"})
+def test_a_fault_does_not_move_leaders_in_a_later_test(ottla_cluster: Cluster) -> None:
+    topic = ottla_cluster.topic(partitions=1)
+    with ottla_cluster.kill_leader(topic):
+        successor = ottla_cluster.leader_of(topic)
+    # A test of inactivity: the preferred leader would return within two intervals.
+    time.sleep(3)
+    assert ottla_cluster.leader_of(topic) == successor
