@@ -24,7 +24,7 @@ import confluent_kafka
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks.processor_time import cpu_s
+from benchmarks.process_usage import cpu_s
 from ottla.local.ports import free_base_port
 
 ROOT = Path(__file__).parents[1]

@@ -6,7 +6,7 @@ node of Apache Kafka is measured, too, and the ratio is printed.
 
 import argparse
 import json
-import resource
+import os
 import statistics
 import subprocess
 import time
@@ -16,6 +16,8 @@ from pathlib import Path
 import confluent_kafka
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
+
+from benchmarks.process_usage import resident_mb
 
 TOOL = Path(__file__).parents[2] / "shared" / "tools" / "real-kafka"
 QUIET: dict[str, str | int | float | bool] = {"log_level": 0, "reconnect.backoff.ms": 5, "reconnect.backoff.max.ms": 20}
@@ -34,12 +36,6 @@ def timed(work: Callable[[], object]) -> float:
     began_s = time.perf_counter()
     work()
     return time.perf_counter() - began_s
-
-
-def memory_mb() -> float:
-    """Return the present memory of this process in MB."""
-    pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[1])
-    return pages * resource.getpagesize() / 2**20
 
 
 def first_record() -> None:
@@ -81,12 +77,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--repeats", type=int, default=20)
     repeats = parser.parse_args().repeats
-    before_mb, before_s = memory_mb(), time.process_time()
+    before_mb, before_s = resident_mb(os.getpid()), time.process_time()
     import ottla.embedded.cluster  # noqa: F401 - its time is measured
 
     facts = {"import, CPU s": time.process_time() - before_s}
     facts["first cluster to first record, s"] = timed(first_record)
-    facts["memory above the process, MB"] = memory_mb() - before_mb
+    facts["memory above the process, MB"] = resident_mb(os.getpid()) - before_mb
     facts["fresh cluster to first record, s (median)"] = statistics.median(timed(first_record) for _ in range(repeats))
     facts["killed leader to next record, s (median)"] = statistics.median(failovers(repeats))
     if TOOL.exists():

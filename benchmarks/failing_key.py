@@ -7,12 +7,14 @@ records are handled in order afterwards.
 
 import argparse
 import asyncio
+import os
 import random
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
+from benchmarks.process_usage import resident_mb
 from ottla import Admin, App, Exponential, Message, Producer, Retry
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -37,12 +39,6 @@ async def produce(bootstrap: str, seconds: float) -> None:
                 await producer.send(TOPIC, VALUE, key=key)
                 sent += 1
             await asyncio.sleep(SLICE_S)
-
-
-def memory_mb() -> float:
-    """Return the present memory of this process in MB."""
-    status = Path("/proc/self/status").read_text(encoding="ascii")
-    return int(next(each for each in status.splitlines() if "VmRSS" in each).split()[1]) / 1024
 
 
 class Worker:
@@ -81,10 +77,10 @@ async def measure(bootstrap: str, asked: argparse.Namespace, expected: int) -> N
     async with worker.app:
         await worker.rate(WARM_S)
         before = await worker.rate(asked.before)
-        before_mb = memory_mb()
+        before_mb = resident_mb(os.getpid())
         worker.broken = True
         meanwhile = await worker.rate(asked.seconds)
-        more_mb = memory_mb() - before_mb
+        more_mb = resident_mb(os.getpid()) - before_mb
         worker.broken = False
         print(f"other keys: {before:.0f} records/s before, {meanwhile:.0f} during the failures")
         print(f"{meanwhile / before:.1%} of before; {more_mb:.1f} MB more", flush=True)

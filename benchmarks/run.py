@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks.processor_time import cpu_s
+from benchmarks.process_usage import cpu_s, resident_mb
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -66,12 +66,7 @@ class Bench:
 
     def memory_mb(self) -> float:
         """Return the memory of the largest node in MB."""
-        sizes = []
-        for node in self._cluster.nodes:
-            status = Path(f"/proc/{processes.pid(node)}/status").read_text(encoding="ascii")
-            line = next(each for each in status.splitlines() if each.startswith("VmRSS"))
-            sizes.append(int(line.split()[1]) / 1024)
-        return max(sizes)
+        return max(resident_mb(processes.pid(node)) for node in self._cluster.nodes)
 
     def cpu_s(self) -> float:
         """Return the processor time of all nodes so far, in seconds."""

@@ -21,7 +21,7 @@ import confluent_kafka
 import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
-from benchmarks.processor_time import cpu_s
+from benchmarks.process_usage import cpu_s
 from ottla import Admin
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster

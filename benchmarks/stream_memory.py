@@ -7,7 +7,6 @@ second figure is a leak; the difference between the two is fragmentation. Needs 
 import argparse
 import asyncio
 import ctypes
-import os
 import random
 import re
 import signal
@@ -18,6 +17,7 @@ from pathlib import Path
 import grpc.aio
 from rich.progress import track
 
+from benchmarks.process_usage import resident_mb
 from ottla import Admin
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
@@ -56,9 +56,7 @@ async def print_memory(node: LocalNode, when: str) -> None:
         while not (found := STATISTICS.search(node.log.read_text("utf-8"), skipped)):  # noqa: ASYNC110 - a file
             await asyncio.sleep(0.1)
     objects, arenas, malloc = (int(each.replace(",", "")) / MB for each in found.groups())
-    pages = int(Path(f"/proc/{pid}/statm").read_text("ascii").split()[1])  # noqa: ASYNC240 - not a disk
-    resident = pages * os.sysconf("SC_PAGE_SIZE") / MB
-    print(f"{when}: resident {resident:.0f} MB, allocated {objects + malloc:.1f} MB, ", end="")
+    print(f"{when}: resident {resident_mb(pid):.0f} MB, allocated {objects + malloc:.1f} MB, ", end="")
     print(f"free in Python's arenas {arenas - objects:.1f} MB", flush=True)
 
 

@@ -1,4 +1,4 @@
-"""The processor time of other processes."""
+"""The processor time and the memory of processes."""
 
 import os
 from collections.abc import Iterable
@@ -18,3 +18,9 @@ def cpu_s(pids: Iterable[int | None]) -> float:
         user, system = fields.rpartition(")")[2].split()[11:13]
         ticks += int(user) + int(system)
     return ticks / TICKS
+
+
+def resident_mb(pid: int | None) -> float:
+    """Return the resident memory of a process in MB. Raises FileNotFoundError as `cpu_s` does."""
+    pages = int(Path(f"/proc/{pid}/statm").read_text(encoding="ascii").split()[1])
+    return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
