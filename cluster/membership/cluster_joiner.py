@@ -159,9 +159,13 @@ class ClusterJoiner:
         Otherwise a follower would receive its leader's messages but fail to answer them, and repeatedly consider it
         dead.
         """
-        for node_id in sorted(self._dialled_from.keys() & self._links.broken):
-            address = self._dialled_from[node_id]
+        for node_id, address in sorted(self._dialled_from.items()):
+            if node_id not in self._links.broken:
+                continue
             found = await request_introduction(self._network, Peer(node_id, address))
+            if self._dialled_from.get(node_id) != address:
+                # The node has connected again meanwhile, with another address.
+                continue
             if found is None:
                 # Retried after a pause: a call may be lost, or the address may be valid only on that node's own host.
                 continue

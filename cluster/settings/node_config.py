@@ -51,8 +51,8 @@ class NodeConfig(Struct, frozen=True, kw_only=True, rename=lambda name: name.rep
         str,
         Meta(
             description="Addresses to listen on, as `NAME://host:port,...`. A name with the prefix GRPC or KAFKA is "
-            "a client listener of that protocol; HTTP serves health and metrics; PEER is for the other nodes, "
-            "which also use a free port that each node chooses when it starts. Port 0 takes any free port."
+            "a client listener of that protocol; HTTP serves health and metrics; PEER is for the other nodes. "
+            "Each node also opens a second port for its peers, which it chooses at startup. Port 0 takes any free port."
         ),
     ] = "GRPC://127.0.0.1:9090,HTTP://127.0.0.1:8080,KAFKA://127.0.0.1:9092,PEER://127.0.0.1:9190"
     advertised_listeners: Annotated[
@@ -76,7 +76,7 @@ class NodeConfig(Struct, frozen=True, kw_only=True, rename=lambda name: name.rep
         Meta(
             ge=50,
             description="A broker that sends no heartbeat for this long is fenced and loses its leaderships. If its "
-            "process has died, the broken connection shows it much sooner.",
+            "process has died, its connection breaks and it is fenced much sooner.",
         ),
     ] = 1300
     controller_quorum_election_timeout_ms: Annotated[
@@ -138,8 +138,9 @@ class NodeConfig(Struct, frozen=True, kw_only=True, rename=lambda name: name.rep
         int,
         Meta(
             ge=1 << 20,
-            description="Bytes per second sent over one connection of a librdkafka consumer: it pauses for a second "
-            "when it receives more than its program consumes. Raise it together with its queued.max.messages.kbytes.",
+            description="Maximum bytes per second sent over one connection of a librdkafka consumer. librdkafka "
+            "pauses for a second when records arrive faster than the program consumes them. Raise this limit together "
+            "with the consumer's queued.max.messages.kbytes.",
         ),
     ] = 120_000_000
     http_allowed_hosts: Annotated[

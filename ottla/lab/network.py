@@ -209,6 +209,7 @@ class SimPeerNetwork:
 
     def spawn(self, work: "asyncio.Future[None] | object") -> asyncio.Task[None]:
         """Start work that this node does for a peer. It runs in this node's context, so that it pauses with it."""
+        assert not self.dead, "nothing would ever end this work"
         loop = asyncio.get_running_loop()
         task: asyncio.Task[None] = loop.create_task(work, context=self._context.copy())  # type: ignore[arg-type]
         self._keep(task)

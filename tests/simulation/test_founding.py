@@ -234,7 +234,7 @@ def test_moved_nodes_find_each_other_in_any_start_order(seed: int) -> None:
         for node in restarted:
             node.start()
             await asyncio.sleep(rng.choice((0, 0.05, 0.3, 1.0, 3.0)) * rng.random())
-        await until(lambda: len(cluster.brokers()) == 3, 10, "open data directorys")
+        await until(lambda: len(cluster.brokers()) == 3, 10, "open data directories")
         roles: list[LeadershipFact] = []
         for broker in cluster.brokers():
             broker.driver.on_leadership.add(roles.append)
@@ -245,6 +245,23 @@ def test_moved_nodes_find_each_other_in_any_start_order(seed: int) -> None:
         assert known == {node.node_id: node.address for node in cluster.nodes}
 
     _run(work, seed)
+
+
+def test_a_node_may_connect_again_while_its_new_address_is_checked() -> None:
+    """Reduced from seed 1983 of `soak`, in which the node that checked the address crashed."""
+
+    async def work(cluster: SimCluster) -> None:
+        await cluster.found()
+        joiner, moved = _broker(cluster.node(1)).joiner, cluster.node(3)
+        await moved.kill()
+        for delay_ms in range(1, 20):
+            await asyncio.sleep(2)
+            joiner.dialled_from(3, cluster.node(2).address)
+            await asyncio.sleep(delay_ms / 10_000)
+            joiner.dialled_from(3, moved.address)
+        assert cluster.node(1).alive
+
+    _run(work)
 
 
 def test_the_error_for_a_duplicate_node_id_names_its_owner() -> None:

@@ -15,7 +15,8 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import until
+from ottla.lab.sim_cluster import SimCluster, until
+from ottla.lab.sim_services import SimCall
 from ottla.v1.groups_pb2 import FetchOffsetsRequest
 from ottla.v1.groups_pb2_grpc import GroupServiceStub
 
@@ -37,6 +38,23 @@ def test_a_leader_with_damaged_records_is_replaced(seed: int) -> None:
 def test_a_founder_whose_metadata_log_was_cut_does_not_elect_itself(seed: int) -> None:
     verdict = simulate_scenario(load_scenario("corruption", seed=seed)).verdict
     assert verdict.result == "pass", verdict.explanation
+
+
+def test_a_node_that_stops_accepts_no_calls() -> None:
+    """Reduced from seed 20 of `soak`. A bug of the simulator: a stream outlived its node and blocked a producer."""
+
+    async def run() -> None:
+        cluster = SimCluster(20, 3)
+        await cluster.found()
+        node = cluster.node(1)
+        leaving, streams = asyncio.ensure_future(node.leave()), []
+        while not leaving.done():
+            streams.append(node.serve(SimCall("/ottla.v1.LogService/StreamProduce", None)))
+            await asyncio.wait([leaving], timeout=0.001)
+        assert all(each is None or each.done() for each in streams)
+        await cluster.stop()
+
+    simulate(run())
 
 
 def test_a_replaced_coordinator_does_not_return_old_offsets() -> None:
