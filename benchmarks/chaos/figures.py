@@ -38,7 +38,7 @@ class SimulatedFigure(NamedTuple):
     times: int = 1
 
     def measure_figure(self, out: Path) -> str:
-        """Return a summary. Raises SystemExit if a seed fails, or if more than one in a hundred is inconclusive."""
+        """Return a summary. Raises SystemExit if a seed fails, or if over 1 % have a fault without an effect."""
         results = self._run_seeds(out, self.seeds, hash_seed=1)
         again = self._run_seeds(out, self.replayed, hash_seed=2) if self.replayed else []
         if changed := [each.seed for each in again if each.trace != results[each.seed].trace]:
@@ -67,7 +67,7 @@ class SimulatedFigure(NamedTuple):
         results = msgspec.convert(json.loads(output)["seeds"], list[SeedResult])
         bad = [each for each in results if each.result != "pass"]
         # A cut link has no effect if the nodes happen to send nothing over it.
-        if len(bad) > count // 100 or any(each.result == "fail" for each in bad):
+        if len(bad) > count // 100 or not all(each.explanation.endswith("no observable effect.") for each in bad):
             raise SystemExit("\n".join(f"{self.name} seed {each.seed}: {each.explanation}" for each in bad))
         return results
 
