@@ -1,5 +1,6 @@
 """Generates the parts of the documents that come from the code (`make docs`)."""
 
+import re
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -117,14 +118,14 @@ def _node_rows() -> Iterator[Sequence[str]]:
 
 
 def _patterns() -> dict[str, str]:
-    """Return the allowed values of settings with a pattern. All patterns in NodeConfig have the form ^(a|b)$."""
+    """Return the allowed values of settings whose pattern lists words: ^(a|b)$."""
     info = msgspec.inspect.type_info(NodeConfig)
     assert isinstance(info, msgspec.inspect.StructType)
     found = {}
     for field in info.fields:
         kind = field.type.type if isinstance(field.type, msgspec.inspect.Metadata) else field.type
-        if isinstance(kind, msgspec.inspect.StrType) and kind.pattern:
-            words = kind.pattern[2:-2].split("|")
+        if isinstance(kind, msgspec.inspect.StrType) and re.fullmatch(r"\^\([\w|,]+\)\$", kind.pattern or ""):
+            words = str(kind.pattern)[2:-2].split("|")
             found[field.encode_name] = "one of " + ", ".join(map(_code, words))
     return found
 

@@ -207,9 +207,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=0,
             le=INT64_MAX,
-            description="The limit in bytes per second for all replicas of a node listed in "
-            "`follower.replication.throttled.replicas` together, while they catch up. Uncommitted "
-            "records are never throttled.",
+            description="The total bytes per second that a node receives for replicas that are catching up and are "
+            "listed in `follower.replication.throttled.replicas`. Uncommitted records are never throttled.",
         ),
     ] = INT64_MAX
     group_consumer_assignors: Annotated[
@@ -292,8 +291,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=0,
             le=INT64_MAX,
-            description="The limit in bytes per second for what a node sends to catching-up replicas of its "
-            "partitions listed in `leader.replication.throttled.replicas`, all together.",
+            description="The total bytes per second that a node sends to replicas that are catching up, for the "
+            "partitions listed in `leader.replication.throttled.replicas`.",
         ),
     ] = INT64_MAX
     log_cleaner_threads: Annotated[
@@ -302,8 +301,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
             ge=1,
             le=64,
             description="How many logs are compacted at a time. They share one thread, which works slowly so that it "
-            "does not disturb requests: a higher number does not speed up compaction, but a large log "
-            "does not delay the others.",
+            "does not disturb requests. A higher number does not speed up compaction; it only keeps a large log "
+            "from delaying the others.",
         ),
     ] = 1
     num_partitions: Annotated[
@@ -335,8 +334,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=32767,
-            description="The replication factor of `__consumer_offsets` and `__delayed_records`; with fewer brokers, "
-            "their number.",
+            description="The replication factor of `__consumer_offsets` and `__delayed_records`. A cluster with "
+            "fewer brokers uses the number of its brokers.",
         ),
     ] = 3
     offsets_topic_segment_bytes: Annotated[

@@ -82,7 +82,7 @@ class PublishRequest(_message.Message):
     request id.
     """
     delay_ms: _builtins.int
-    """The same as a delay that starts when the request is accepted. Set only one of the two."""
+    """Like deliver_at, but as a delay that starts when the request is accepted. Set only one of the two."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[_log_pb2.Record]:
         """offset is ignored."""
@@ -229,8 +229,9 @@ class Subscription(_message.Message):
     """Kafka's group.instance.id: a member that rejoins with it before its session expires keeps its partitions."""
     max_deliveries: _builtins.int
     """After so many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. Records in flight when the
-    stream ends count as delivered. Such a record is alone in its last delivery; only that one can make it a
-    dead letter. Deliveries during an outage of the client's database count, too: nack with a delay, or use 0.
+    stream ends count as delivered. The node sends each of them alone for its last delivery, and only that delivery
+    can make it a dead letter. Deliveries during an outage of the client's database count, too: nack with a delay, or
+    use 0.
     """
     text: _builtins.bool
     """Use key_text and value_text instead of bytes."""
