@@ -85,6 +85,11 @@ class RaftNode:
         return self._core.log.last_index
 
     @property
+    def persisted_index(self) -> int:
+        """The index of the last entry reported as durable."""
+        return self._core.durability.persisted_index
+
+    @property
     def first_index(self) -> int:
         """The index of the first entry that the log must keep; earlier entries may be deleted."""
         return self._core.log.base_index + 1

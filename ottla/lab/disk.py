@@ -110,6 +110,8 @@ class SimDisk:
         self.life = 0
         self.syncs = 0
         self.locked: set[str] = set()
+        self.failed_syncs: set[str] = set()
+        """The files whose sync an impairment has made fail for the running process."""
         self._root = fresh_root()
 
     # Faults.
@@ -122,12 +124,14 @@ class SimDisk:
         """Simulate a power loss, as the module describes. Invalidates handles, frees locks, fails running syncs."""
         self.life += 1
         self.locked.clear()
+        self.failed_syncs.clear()
         self._root.crash(self._rng)
 
     def kill(self) -> None:
         """Simulate the death of the process but not of the machine: handles become invalid, written data is kept."""
         self.life += 1
         self.locked.clear()
+        self.failed_syncs.clear()
 
     def flip_bit(self, path: str, position: int, bit: int = 0) -> None:
         """Flip one bit of a file permanently."""

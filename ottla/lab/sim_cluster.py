@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable, Sequence
 from typing import Any, cast
 
+from ottla.callbacks import Callbacks
 from ottla.clock import wall_ms
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.counters import NodeCounters
@@ -32,6 +33,10 @@ FOUNDING_S = 30.0
 SYNC_SECONDS = ((0.0002, 0.004), (0.001, 0.03), (0.01, 0.12))
 # From removing followers from the ISR at every short delay to tolerating long ones.
 LAG_MAX_MS = ("200", "1000", "10000")
+
+
+class StillRunningError(AssertionError):
+    """A task of a killed node has ignored its cancellation (docs/bugs.md, A1)."""
 
 
 class SimNode:
@@ -94,6 +99,7 @@ class SimNode:
         disk, clock = world.hardware(self, life)
         environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters())
         self.broker = await Broker.open(config, environment, advertised)
+        world.on_opened.run(self.broker)
         self.life = Lifecycle(self.broker)
         if world.has_kafka:
             self._listener = SimKafkaListener(self.broker, advertised)
@@ -152,9 +158,10 @@ class SimNode:
         if self._task is not None:
             self._task.cancel()
             _, lingering = await asyncio.wait([self._task], timeout=DEATH_S)
-            assert not lingering, f"node {self.node_id} is still running after it was killed"
             self.outcome()
             self._task = None
+            if lingering:
+                raise StillRunningError(f"node {self.node_id} is still running after it was killed")
 
     def check_outcome(self) -> None:
         """Fail when the node ended by itself for another reason than a bad disk."""
@@ -191,6 +198,8 @@ class SimCluster:
         self.sync_seconds = self.rng.choice(SYNC_SECONDS)
         drawn = int(self.rng.choice(LAG_MAX_MS))
         self.static = {"replica.lag.time.max.ms": str(lag_time_max_ms or drawn)}
+        self.on_opened: Callbacks[Broker] = Callbacks()
+        """Runs when a node has opened its data directory, before it talks to others."""
         self.nodes = [SimNode(self, node_id) for node_id in range(1, nodes + 1)]
 
     def stream(self, name: str) -> random.Random:

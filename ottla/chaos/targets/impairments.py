@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from math import inf
 from typing import Any, Literal, NamedTuple
 
+from ottla.callbacks import Callbacks
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.lab.links import MAX_WAIT_S, Links
@@ -132,6 +133,8 @@ class ImpairedDisk:
     """A node's disk, which can be slow, failing or full. Methods of Disk that are not defined here are passed on."""
 
     def __init__(self, disk: Disk, node: int, impairments: Impairments) -> None:
+        self.on_failed_sync: Callbacks[str] = Callbacks()
+        """Runs with the path of each file whose sync this disk makes fail."""
         self._disk = disk
         self._node = node
         self._impairments = impairments
@@ -150,7 +153,12 @@ class ImpairedDisk:
     async def sync(self, files: Sequence["_ImpairedFile"]) -> None:
         # Call the disk first: it must get the files before their owner can close them.
         await self._disk.sync([each.file for each in files])
-        await self._impair_sync()
+        try:
+            await self._impair_sync()
+        except OSError:
+            for each in files:
+                self.on_failed_sync.run(each.file.path)
+            raise
 
     async def write_out(self, file: "_ImpairedFile") -> None:
         await self._disk.write_out(file.file)

@@ -24,7 +24,7 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import TopicImage
 from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import SimCluster, SimNode
+from ottla.lab.sim_cluster import SimCluster, SimNode, StillRunningError
 from ottla.local.layout import safe_defaults
 from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
@@ -54,6 +54,7 @@ class _ImpairedCluster(SimCluster):
 
     def hardware(self, node: SimNode, disk: Disk) -> tuple[Disk, SystemClock]:
         impaired = ImpairedDisk(disk, node.node_id, self.impairments)
+        impaired.on_failed_sync.add(node.disk.failed_syncs.add)
         return cast("Disk", impaired), ImpairedClock(node, node.node_id, self.impairments)
 
 
@@ -87,6 +88,12 @@ class SimulatedTarget:
 
     async def perform(self, action: str, node: int) -> None:
         self._collect_crashes()
+        try:
+            await self._perform(action, node)
+        except StillRunningError as error:
+            self._crashes.append(str(error))
+
+    async def _perform(self, action: str, node: int) -> None:
         machine = self.cluster.node(node)
         match action:
             case "kill":
@@ -146,12 +153,14 @@ class SimulatedTarget:
 
     async def replace_data_file(self, node: int, path: str, content: bytes | None) -> None:
         disk = self.cluster.node(node).disk
+        self.invariants.recovery.note_damage(node, disk, path, content)
         if content is None:
             await disk.remove(path)
         else:
             disk.overwrite(path, content)
 
     async def erase_data(self, node: int) -> None:
+        self.invariants.recovery.forget_files(node)
         await self.cluster.node(node).lose_folder()
 
 

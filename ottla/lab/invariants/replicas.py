@@ -11,10 +11,11 @@ from collections.abc import Collection
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.lab.invariants.storage import check_storage
 from ottla.lab.sim_cluster import SimCluster
-from ottla.records.batch import iter_headers
+from ottla.records.batch import iter_headers, iter_validated
 from ottla.storage.errors import LogDamagedError
 
 ROLES_EVERY_S = 0.004
@@ -91,6 +92,10 @@ class ReplicaInvariants:
         self._ever_damaged.update(self._damaged)
         return [each for each in self._cluster.brokers() if each.node_id not in self._damaged]
 
+    def never_damaged_brokers(self) -> list[Broker]:
+        """Return the running brokers whose data no fault has destroyed at any time."""
+        return [each for each in self.intact_brokers() if each.node_id not in self._ever_damaged]
+
     def _note_committed(self, partition: Partition) -> None:
         offset = partition.high_watermark
         if offset > self._committed.get(partition.identity, (0, 0))[0]:
@@ -148,6 +153,8 @@ class ReplicaInvariants:
                 break
             if not len(batches):
                 break
+            if broker.node_id in self._ever_damaged:
+                _check_checksums(where, batches)
             for _, header in iter_headers(batches):
                 found = (header.partition_leader_epoch, header.crc)
                 key = (partition.identity, header.base_offset)
@@ -185,6 +192,13 @@ class ReplicaInvariants:
             assert state.high_watermark <= safe, (
                 f"{partition.name}: {state.high_watermark} is committed, {state.effective_min_isr} disks hold {safe}"
             )
+
+
+def _check_checksums(where: str, batches: memoryview) -> None:
+    try:
+        list(iter_validated(batches))
+    except OttlaError as error:
+        raise AssertionError(f"{where}: its log returns damaged bytes (S3): {error}") from error
 
 
 def _is_online(replica: Partition) -> bool:

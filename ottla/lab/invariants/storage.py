@@ -2,6 +2,7 @@
 
 from itertools import pairwise
 
+from ottla.cluster.node.broker import Broker
 from ottla.lab.disk import SimDisk
 from ottla.storage.partition_log import PartitionLog
 
@@ -19,4 +20,12 @@ def check_storage(node: int, log: PartitionLog, disk: SimDisk) -> None:
         durable = disk.durable_size(segment.path)
         assert durable >= segment.size or durable >= segment.locate(max(log.synced_offset, segment.base_offset))[1], (
             f"{where}: offset {log.synced_offset} counts as synced, but only {durable} bytes of {segment.path} are"
+        )
+
+
+def check_failed_syncs(broker: Broker, disk: SimDisk) -> None:
+    """Check that a log is offline after a sync of one of its segments has failed (S1). Raises AssertionError."""
+    for log in broker.directory.logs.values() if disk.failed_syncs else ():
+        assert log.offline is not None or disk.failed_syncs.isdisjoint(each.path for each in log.segments), (
+            f"{log.folder} on node {broker.node_id} is still used after a failed sync (S1)"
         )

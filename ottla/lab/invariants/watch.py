@@ -13,7 +13,10 @@ from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.invariants.groups import ClassicGroupInvariant, OffsetInvariant, check_groups
 from ottla.lab.invariants.metadata import check_image
 from ottla.lab.invariants.raft import RaftInvariants
+from ottla.lab.invariants.raft_leader import RaftLeaderInvariants
+from ottla.lab.invariants.recovery import RecoveryInvariants
 from ottla.lab.invariants.replicas import ReplicaInvariants
+from ottla.lab.invariants.storage import check_failed_syncs
 from ottla.lab.sim_cluster import SimCluster
 
 SWEEP_S = 0.5
@@ -35,6 +38,10 @@ class InvariantWatch:
         self._moved: dict[Partition, Broker] = {}
         self._subscribed: set[Partition] = set()
         self._needs_sweep = False
+        self._raft_leaders = RaftLeaderInvariants()
+        self.recovery = RecoveryInvariants()
+        self._violation: AssertionError | None = None
+        cluster.on_opened.add(self._check_opened)
 
     async def run(self) -> None:
         """Check until cancelled. Raises AssertionError for the first violation."""
@@ -52,6 +59,13 @@ class InvariantWatch:
     def _note_commit(self, broker: Broker, partition: Partition) -> None:
         self._moved[partition] = broker
         self._changed.set()
+
+    def _check_opened(self, broker: Broker) -> None:
+        """Check at once, before the node replicates. The error is raised later, because it would end the node."""
+        try:
+            self.recovery.check_opened(broker, self._cluster.node(broker.node_id).disk)
+        except AssertionError as error:
+            self._violation = error
 
     async def _check_changes(self) -> None:
         """Check in a task, because a callback runs in the middle of its node's step."""
@@ -75,10 +89,14 @@ class InvariantWatch:
                 invariant.check_offsets(shard.machine.offsets, brokers)
 
     def _sweep(self) -> None:
+        if self._violation is not None:
+            raise self._violation
+        self._raft_leaders.check_leaders(self._cluster.brokers(), self._replicas.never_damaged_brokers())
         self._replicas.check_roles()
         self._replicas.check_logs()
         for broker in self._cluster.brokers():
             self._raft.check_node(broker)
+            check_failed_syncs(broker, self._cluster.node(broker.node_id).disk)
             self._check_coordinators(broker)
             if broker.image.offset > self._checked_image:
                 self._checked_image = broker.image.offset
@@ -86,6 +104,7 @@ class InvariantWatch:
                 takes_steps = sum(1 for _ in broker.image.partitions()) > AT_ONCE
                 check_image(broker.image, unsettled=broker.image.brokers if takes_steps else ())
             broker.driver.on_leadership.add(self._request_sweep)
+            broker.driver.on_membership.add(self._request_sweep)
             broker.metadata.on_change.add(self._request_sweep)
             for partition in broker.replicas.partitions.values():
                 if partition not in self._subscribed:
