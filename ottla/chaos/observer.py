@@ -89,6 +89,9 @@ class ClusterObserver:
                     candidates = (await self._target.admin.coordinator(self._source(), self._group),)
                 except ClientError:
                     return ()
+            case "non-leader":
+                leaders = {self._controller, *(each.leader for each in self.layouts.values())}
+                candidates = tuple(each for each in candidates if each not in leaders)
             case "leader" | "follower":
                 layout = self.layouts[int(number)]
                 candidates = tuple(each for each in layout.replicas if (each == layout.leader) == (name == "leader"))

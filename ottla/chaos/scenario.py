@@ -15,7 +15,9 @@ Seconds = Annotated[float, Meta(gt=0, le=86_400)]
 ProducerKind = Literal["grpc", "grpc-plain", "grpc-acks-1", "kafka", "kafka-plain", "kafka-acks-1", "publish"]
 ConsumerKind = Literal["grpc", "kafka", "kafka-follower"]
 MemberKind = Literal["grpc", "kafka", "kafka-848", "consume", "pull"]
-NodeRole = Annotated[str, Meta(pattern=r"^(any|all|controller|coordinator|(leader|follower)(:\d{1,3})?|node:\d{1,9})$")]
+NodeRole = Annotated[
+    str, Meta(pattern=r"^(any|all|controller|coordinator|non-leader|(leader|follower)(:\d{1,3})?|node:\d{1,9})$")
+]
 
 
 class _Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

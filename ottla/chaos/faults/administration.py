@@ -49,6 +49,21 @@ class TopicChurn(FaultKind):
         return f"{topic} was created and deleted"
 
 
+class RecreateTopic(FaultKind):
+    """Creates another topic, replaces it at once by a new one with the same name, and deletes that."""
+
+    async def apply_fault(self, injection: Injection) -> str:
+        admin, topic = injection.target.admin, f"{injection.observer.topic}-recreated-{injection.number}"
+        replicas = min(2, len(injection.target.ids))
+        for _ in range(2):
+            await _retry_request(
+                injection, lambda: admin.create_topic(topic, 3, replicas, {}), ErrorCode.TOPIC_ALREADY_EXISTS
+            )
+            await injection.hold(injection.seconds / 2)
+            await _retry_request(injection, lambda: admin.delete_topic(topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        return f"{topic} was created and deleted twice"
+
+
 class RemoveVoter(FaultKind):
     """Removes a node from the voters of the metadata quorum, restarts it so that it rejoins, and adds it again."""
 

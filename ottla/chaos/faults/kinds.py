@@ -1,6 +1,6 @@
 """All kinds of faults, by their names in scenario files. docs/chaos.md describes them."""
 
-from ottla.chaos.faults.administration import Reassign, RemoveVoter, TopicChurn
+from ottla.chaos.faults.administration import Reassign, RecreateTopic, RemoveVoter, TopicChurn
 from ottla.chaos.faults.data import FileDamage, LoseData
 from ottla.chaos.faults.hardware import FdLimit, HardwareFault, HardwareFaultWithRestart, LinkFault, MemoryPressure
 from ottla.chaos.faults.injection import FaultKind
@@ -45,4 +45,5 @@ KINDS: dict[str, FaultKind] = {
     "reassign": Reassign(),
     "remove-voter": RemoveVoter(),
     "topic-churn": TopicChurn(),
+    "recreate-topic": RecreateTopic(),
 }

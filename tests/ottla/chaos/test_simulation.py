@@ -48,6 +48,15 @@ def test_all_guarantees_hold_under_frequent_faults_of_leaders(seed: int) -> None
     assert verdict.result == "pass", verdict.explanation
 
 
+@pytest.mark.parametrize("seed", range(histories(3)))
+@pytest.mark.parametrize(
+    "name", ["bit-rot", "clocks", "downtime", "elections", "groups", "quorum", "replicas", "topics"]
+)
+def test_all_guarantees_hold_in_the_scenarios_that_catch_mutants(name: str, seed: int) -> None:
+    verdict = simulate_scenario(load_scenario(name, seed=seed)).verdict
+    assert verdict.result == "pass", verdict.explanation
+
+
 @pytest.mark.parametrize("seed", range(histories(16)))
 def test_a_damaged_file_is_repaired_or_named_in_an_error(seed: int) -> None:
     verdict, _, _, log = simulate_scenario(load_scenario("corruption", seed=seed))
