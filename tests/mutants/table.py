@@ -8,6 +8,8 @@ import msgspec
 
 ROOT = Path(__file__).parents[2]
 TABLES = Path(__file__).parent
+BUGS = TABLES / "bugs.toml"
+"""Says which bugs of docs/bugs.md the simulator catches. It has no mutants."""
 
 
 class Mutant(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -40,7 +42,7 @@ class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def load() -> list[Mutant]:
     """Return all mutants, ordered by file and position."""
     found: list[Mutant] = []
-    for path in sorted(TABLES.glob("*.toml")):
+    for path in sorted(set(TABLES.glob("*.toml")) - {BUGS}):
         table = tomllib.loads(path.read_text(encoding="utf-8"))
         found += msgspec.convert(table, _Table).mutant
     return found

@@ -56,3 +56,17 @@ def test_cancelling_the_caller_cancels_all_tasks() -> None:
         assert ended == [1, 2]
 
     simulate(run())
+
+
+def test_a_cancellation_that_arrives_together_with_a_result_is_raised() -> None:
+    """A1, cpython #86296."""
+
+    async def run() -> None:
+        async def returns() -> None:
+            task.cancel()
+
+        task = asyncio.get_running_loop().create_task(run_until_first_ends(returns()))
+        await asyncio.wait([task])
+        assert task.cancelled()
+
+    simulate(run())

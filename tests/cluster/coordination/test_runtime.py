@@ -136,6 +136,22 @@ def test_responses_and_reads_wait_for_the_commit() -> None:
     on_node(work)
 
 
+def test_the_change_of_a_cancelled_caller_is_applied() -> None:
+    """A3: the record is in the log, so the next coordinator would apply it."""
+
+    async def work(node: Node) -> None:
+        node.flushes = False
+        asking = asyncio.create_task(node.runtime.shard("a").ask(Add("a")))
+        await asyncio.sleep(LOAD_S)
+        asking.cancel()
+        await asyncio.wait([asking])
+        flush(node.partition)
+        await asyncio.sleep(LOAD_S)
+        assert node.known("a") == 1
+
+    on_node(work)
+
+
 def test_the_next_coordinator_resumes_from_the_same_state() -> None:
     async def work(node: Node) -> None:
         await node.runtime.shard("a").ask(Add("a"))

@@ -40,6 +40,16 @@ def test_loading_gives_the_same_offsets_as_replaying_each_record(
     assert loaded._groups == one_by_one._groups
 
 
+def test_the_last_commit_of_an_offset_counts() -> None:
+    """G2, KAFKA-5600."""
+    loader, loaded = OffsetLoader(), CommittedOffsets()
+    for offset in (5, 9, 7):
+        value = OffsetCommitValue(offset=offset, leader_epoch=0, metadata="", commit_timestamp=0)
+        loader.load_record(encode_key(OffsetCommitKey(group="g", topic="t", partition=0)), encode_value(value))
+    list(loader.replay(loaded))
+    assert [each.offset for each in loaded.of("g").values()] == [7]
+
+
 def test_a_group_key_is_not_an_offset_key() -> None:
     assert is_position(encode_key(OffsetCommitKey(group="g")))
     assert not is_position(encode_key(GroupMetadataKey(group="g")))
