@@ -239,9 +239,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     group_consumer_migration_policy: Annotated[
         MigrationPolicy,
         Meta(
-            description="The directions in which a group with members may change between the classic protocol and "
-            "that of KIP-848: `upgrade` when the first member with the new one joins, `downgrade` when "
-            "the last one leaves."
+            description="The protocol changes allowed for a group with members. `upgrade`: from classic to KIP-848, "
+            "when the first KIP-848 member joins. `downgrade`: back to classic, when the last one leaves."
         ),
     ] = "bidirectional"
     group_consumer_min_heartbeat_interval_ms: Annotated[

@@ -229,9 +229,8 @@ class Subscription(_message.Message):
     """Kafka's group.instance.id: a member that rejoins with it before its session expires keeps its partitions."""
     max_deliveries: _builtins.int
     """After so many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. Records in flight when the
-    stream ends count as delivered. The node sends each of them alone for its last delivery, and only that delivery
-    can make it a dead letter. Deliveries during an outage of the client's database count, too: nack with a delay, or
-    use 0.
+    stream ends count as delivered. On their last attempt the node sends them one at a time; only then can they
+    become dead letters. Deliveries during an outage of the client's database count, too: nack with a delay, or use 0.
     """
     text: _builtins.bool
     """Use key_text and value_text instead of bytes."""
