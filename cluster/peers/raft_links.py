@@ -27,7 +27,8 @@ DOUBT_S = 0.3
 PING = "Ping"
 # If a peer has to reconnect to this node, the link to the peer is reopened when it is older than this.
 YOUNG_S = 2.0
-PAUSE_MIN_S = 0.02
+# A process that is being killed accepts connections for a few milliseconds, so the first probes follow quickly.
+PAUSE_MIN_S = 0.004
 PAUSE_MAX_S = 0.3
 
 

@@ -42,8 +42,10 @@ log = get_logger("replication")
 # Pauses before retries, in seconds; jittered by half.
 RECONNECT_MIN_S = 0.02
 RECONNECT_MAX_S = 0.5
-RESUBSCRIBE_S = 0.03
+RESUBSCRIBE_S = 0.003
 RESUBSCRIBE_MAX_S = 1.0
+# A follower may learn of a failover before the new leader, which needs longer the more partitions it takes over.
+RESUBSCRIBE_PER_PARTITION_S = 0.00002
 DISK_FULL_PAUSE_S = 1.0
 # An idle follower sends keepalives: a broken connection is detected only by sending.
 KEEPALIVE_S = 1.0
@@ -293,7 +295,8 @@ class ReplicaFetcher:
                 partition.restart_at(data.log_start_offset, known)
                 self._subscribe_soon(partition.identity)
             elif data.error:
-                self._subscribe_later(following, _next_pause_s(following))
+                takeover_s = RESUBSCRIBE_PER_PARTITION_S * len(self._following)
+                self._subscribe_later(following, _next_pause_s(following) + takeover_s)
             else:
                 self._append(partition, data)
                 if len(data.batches):

@@ -136,8 +136,8 @@ def on_pre_vote(core: Core, message: PreVote, now_ms: int) -> None:
     """Answer whether we would grant the vote. This changes neither term nor vote (bug R8).
 
     Two pre-candidates that grant each other's requests would both vote for themselves, and neither would win. So the
-    one with the higher id gives up its current pre-vote, and a follower that knows its leader to be dead waits a moment
-    for the other's election. No other timer changes.
+    one with the higher id gives up its current pre-vote. It waits a moment for the other's election, and so does a
+    follower that knows its leader to be dead. No other timer changes.
     """
     granted = (
         may_vote(core)
@@ -145,9 +145,10 @@ def on_pre_vote(core: Core, message: PreVote, now_ms: int) -> None:
         and not _lease_forbids(core, message.source, now_ms)
         and core.log.is_not_ahead_of(message.last_index, message.last_term)
     )
-    if granted and core.role is Role.PRE_CANDIDATE and message.source < core.node_id:
+    gives_up = granted and core.role is Role.PRE_CANDIDATE and message.source < core.node_id
+    if gives_up:
         core.votes[core.node_id] = False
-    elif granted and core.leader_reported_dead:
+    if gives_up or (granted and core.leader_reported_dead):
         core.election_deadline_ms = max(core.election_deadline_ms, now_ms + core.config.death_hint_jitter_max_ms)
     term = message.term if granted else core.term
     core.late.append(

@@ -24,7 +24,7 @@ from ottla.v1 import log_pb2 as pb
 
 # After this time without a response, check whether the partition has a new leader.
 STALL_S = 0.5
-REFRESH_PAUSE_S = 0.025
+REFRESH_PAUSE_S = 0.005
 REFRESH_PAUSE_MAX_S = 0.25
 RETRY_PAUSE_S = 0.02
 RETRY_PAUSE_MAX_S = 0.5
@@ -317,9 +317,7 @@ class Sender:
                 self._stale.set()
             if any(self._looks_for_leader(queue) for queue in self._busy):
                 self._stale.set()
-                pause_s = min(pause_s * 1.2, REFRESH_PAUSE_MAX_S)
-            else:
-                pause_s = REFRESH_PAUSE_S
+            pause_s = min(pause_s * 1.4, REFRESH_PAUSE_MAX_S) if self._stale.is_set() else REFRESH_PAUSE_S
             self._wake.set()
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
 

@@ -27,6 +27,7 @@ SETTINGS: dict[str, Any] = {
     # A producer's next metadata request would otherwise create the topic again after the test has deleted it.
     "allow.auto.create.topics": False,
     # With the defaults, a test would mostly measure how long the library waits before it looks for a new leader.
+    "reconnect.backoff.ms": 20,
     "reconnect.backoff.max.ms": 500,
     "retry.backoff.ms": 20,
     "retry.backoff.max.ms": 200,

@@ -83,6 +83,18 @@ def test_a_voter_that_got_the_hint_votes_before_the_election_timeout() -> None:
     assert bench.ask_for_vote(3, term=2)
 
 
+def test_a_pre_candidate_that_has_given_up_waits_for_the_other() -> None:
+    """Otherwise its next request can overtake its answer, and both nodes start an election."""
+    bench = Bench(node_id=3, term=1)
+    bench.follow(2)
+    bench.node.peer_unreachable(2, bench.now_ms)
+    bench.time_out()
+    assert bench.node.role is Role.PRE_CANDIDATE
+    bench.sleep(bench.node.next_deadline() - bench.now_ms - 1)
+    assert bench.ask_for_pre_vote(1, term=2).granted
+    assert bench.sleep(5) == []
+
+
 def test_a_heartbeat_cancels_a_hint() -> None:
     bench = Bench(term=1)
     bench.follow(2)
