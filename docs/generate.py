@@ -82,7 +82,7 @@ GROUP = """
 ## Groups
 
 Set these for a consumer group with `ottla kafka-configs` or Kafka's `kafka-configs`: `--entity-type groups`. The
-third column lists the broker settings with the default and the limits.
+third column lists the broker keys for the default, minimum and maximum.
 
 """
 

@@ -106,7 +106,9 @@ def figures(*, short: bool) -> Iterator[SimulatedFigure | RealFigure]:
     else:
         yield SimulatedFigure("soak", 2000, replayed=500, hours=100, times=100)
         yield SimulatedFigure("corruption", 300, faults=1000)
-    yield RealFigure("real-power-loss", _repeated(60, "power-cut", role="all", fault_s=0.1), times=5 if short else 50)
+    # The clients need time to send again, or the next power loss would find no records in flight.
+    power_loss = replace(_repeated(80, "power-cut", role="all", fault_s=0.1), fault_every=8)
+    yield RealFigure("real-power-loss", power_loss, times=5 if short else 50)
     yield RealFigure("real-full-disk", _repeated(60, "full-disk", fault_s=3), times=1 if short else 20)
     if not short:
         damage = _repeated(120, "flip-bit", "zero-bytes", "truncate-file", "delete-file", fault_s=0.1)

@@ -218,19 +218,19 @@ class Subscription(_message.Message):
     start: Global___StartPosition.ValueType
     order: Global___DeliveryOrder.ValueType
     max_outstanding_records: _builtins.int
-    """These limit the unacknowledged records of this stream and are the only flow control. 0: 1,000 records, 4 MiB."""
+    """This field and the next limit unacknowledged records and are the only flow control. 0: 1,000 records, 4 MiB."""
     max_outstanding_bytes: _builtins.int
     max_response_bytes: _builtins.int
     """Maximum size of a response. 0: 4,000,000, which every client accepts by default. A larger record counts as
-    delivered and rejected, and delivery continues. Without max_deliveries, the call ends with RESOURCE_EXHAUSTED and
+    a failed delivery, and other records continue. Without max_deliveries, the call ends with RESOURCE_EXHAUSTED and
     the record's position when no other records are in flight.
     """
     instance_id: _builtins.str
     """Kafka's group.instance.id: a member that rejoins with it before its session expires keeps its partitions."""
     max_deliveries: _builtins.int
-    """After so many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. Records in flight when the
-    stream ends count as delivered. On their last attempt the node sends them one at a time; only then can they
-    become dead letters. Deliveries during an outage of the client's database count, too: nack with a delay, or use 0.
+    """After so many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. When a stream ends, each
+    record in flight uses up one attempt. On their last attempt the node sends them one at a time; only then can they
+    become dead letters. An outage of your database also uses up attempts: nack with a delay, or set this to 0.
     """
     text: _builtins.bool
     """Use key_text and value_text instead of bytes."""
@@ -272,7 +272,7 @@ class ConsumeRequest(_message.Message):
     NACK_FIELD_NUMBER: _builtins.int
     DRAIN_FIELD_NUMBER: _builtins.int
     drain: _builtins.bool
-    """Deliver no more records. The call ends successfully when all records in flight are settled and committed."""
+    """Deliver no more records. The call ends successfully when all records in flight are acked or nacked, and committed."""
     @_builtins.property
     def subscribe(self) -> Global___Subscription:
         """Required in the first message, and only there."""
@@ -422,7 +422,7 @@ class PullRequest(_message.Message):
     MAX_RESPONSE_BYTES_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     max_records: _builtins.int
-    """0: 100."""
+    """0 means 100."""
     max_wait_ms: _builtins.int
     """How long to wait for the first record. 0: 20,000; at most 50,000. The call's deadline shortens it."""
     ack_deadline_ms: _builtins.int
@@ -431,7 +431,7 @@ class PullRequest(_message.Message):
     """Use key_text and value_text instead of bytes."""
     max_response_bytes: _builtins.int
     """Maximum size of a response. 0: 4,000,000, which every client accepts by default; at most 18,874,368. A larger
-    record waits for a call that accepts it, and only its key waits with it. When no other records are left, the call
+    record waits for a call that accepts it, and blocks only its own key. When no other records are left, the call
     ends with RESOURCE_EXHAUSTED and the record's position.
     """
     @_builtins.property
