@@ -218,7 +218,7 @@ class Subscription(_message.Message):
     start: Global___StartPosition.ValueType
     order: Global___DeliveryOrder.ValueType
     max_outstanding_records: _builtins.int
-    """This field and the next limit unacknowledged records and are the only flow control. 0: 1,000 records, 4 MiB."""
+    """Limits unacknowledged records, as does max_outstanding_bytes; no other flow control. 0: 1,000 records, 4 MiB."""
     max_outstanding_bytes: _builtins.int
     max_response_bytes: _builtins.int
     """Maximum size of a response. 0: 4,000,000, which every client accepts by default. A larger record counts as
@@ -229,8 +229,8 @@ class Subscription(_message.Message):
     """Kafka's group.instance.id: a member that rejoins with it before its session expires keeps its partitions."""
     max_deliveries: _builtins.int
     """After so many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. When a stream ends, each
-    record in flight uses up one attempt. On their last attempt the node sends them one at a time; only then can they
-    become dead letters. An outage of your database also uses up attempts: nack with a delay, or set this to 0.
+    record in flight uses up one attempt. The node sends each such record alone for its last attempt; only then can it
+    become a dead letter. An outage of your database also uses up attempts: nack with a delay, or set this to 0.
     """
     text: _builtins.bool
     """Use key_text and value_text instead of bytes."""
