@@ -75,10 +75,7 @@ class SnapshotFile:
         """Read all data and verify the checksum. Raises UnreadableFileError, OSError."""
         data = self.read(0, self.meta.size_bytes)
         if len(data) != self.meta.size_bytes or crc32(data) != self.meta.checksum:
-            raise UnreadableFileError(
-                f"{self.path} is damaged: its checksum does not match. Remove this node from the quorum, "
-                f"empty its metadata directory and add it again; the other nodes have the same state"
-            )
+            raise UnreadableFileError(f"{self.path} is damaged: its checksum does not match")
         return data
 
     def close_snapshot(self) -> None:

@@ -21,15 +21,11 @@ from ottla.records.batch import iter_headers
 from ottla.records.record import BatchBuilder, decode_batch
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, DiskFile, shortage
-from ottla.storage.errors import LogDamagedError, UnreadableFileError
+from ottla.storage.errors import REPLACE_DIRECTORY, LogDamagedError, UnreadableFileError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 
 FOLDER = "__cluster_metadata-0"
-REPLACE_DIRECTORY = (
-    "If other nodes have the metadata and all partitions of this node, move its data directory aside and start it with "
-    "an empty one"
-)
 HARD_STATE_FILE = "quorum-state"
 HARD_STATE_VERSION = 1
 ID_FILE = "directory.id"

@@ -2,6 +2,11 @@
 
 from ottla.errors import ErrorCode, OttlaError
 
+REPLACE_DIRECTORY = (
+    "If other nodes have the metadata and all partitions of this node, move its data directory aside and start it with "
+    "an empty one"
+)
+
 
 class OffsetOutOfRangeError(OttlaError):
     """The offset is before the log's start or after its end."""

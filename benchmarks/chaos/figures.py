@@ -15,6 +15,8 @@ import msgspec
 from msgspec.structs import replace
 
 from benchmarks.chaos.rounds import passed_rounds
+from ottla.chaos.checkers.verdict import Verdict
+from ottla.chaos.faults.data import NOT_REPAIRED
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.scenario import ChaosScenario, FaultRule, Guarantees, Workload
 from ottla.chaos.scenario_files import load_scenario, scenario_text
@@ -87,10 +89,19 @@ class RealFigure(NamedTuple):
         faults = Counter({kind: 0 for rule in self.scenario.faults for kind in rule.kinds})
         rounds, minutes, records = passed_rounds(file), 0.0, 0
         while minutes < self.minutes or min(faults.values()) < self.times:
-            verdict, _ = next(rounds)
+            verdict, folder = next(rounds)
+            _check_named_files(verdict, folder)
             faults.update(each.kind for each in verdict.faults)
             minutes, records = minutes + self.scenario.seconds / 60, records + verdict.acknowledged
         return f"{minutes:.0f} min, {records:,} records, {faults.total()} faults of {len(faults)} kinds"
+
+
+def _check_named_files(verdict: Verdict, folder: Path) -> None:
+    """Raise SystemExit if a node could not repair a damaged file, and its log does not name that file."""
+    for fault in verdict.faults:
+        path, log = fault.evidence.split()[0], folder / f"node{fault.nodes[0]}.log"
+        if fault.evidence.endswith(NOT_REPAIRED) and path not in log.read_text(encoding="utf-8"):
+            raise SystemExit(f"{log} does not name {path}, which was damaged by {fault}")
 
 
 def _repeated(seconds: float, *kinds: str, role: str = "leader", fault_s: float = 1) -> ChaosScenario:

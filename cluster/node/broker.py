@@ -76,6 +76,7 @@ from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.store import RaftStore
 from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
+from ottla.storage.errors import REPLACE_DIRECTORY
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory
 
@@ -138,7 +139,7 @@ class Broker:
         wall_ms = environment.wall_clock.shown_ms()
         await directory.load(lambda _: LogConfig(), now_ms=wall_ms)
         for folder, error in directory.failed.items():
-            log.error("log cannot be opened", folder=folder, error=str(error))
+            log.error("log cannot be opened", folder=folder, error=f"{error}. {REPLACE_DIRECTORY}")
         if await recovery.set_aside_if_left_behind(disk):
             log.warning(
                 "joining again: the cluster was recovered without this node's metadata log", kept=recovery.KEPT_FOLDER

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from ottla.errors import OttlaError
 from ottla.node_log import get_logger
+from ottla.storage.errors import REPLACE_DIRECTORY, LogDamagedError, UnreadableFileError
 
 if TYPE_CHECKING:
     from ottla.cluster.node.platform import SupervisedPlatform
@@ -89,6 +90,8 @@ def report(error: BaseException, log_format: str) -> None:
         error = error.exceptions[0]
     expected = isinstance(error, OttlaError | OSError)
     reason = str(error) or type(error).__name__
+    if isinstance(error, LogDamagedError | UnreadableFileError) and REPLACE_DIRECTORY not in reason:
+        reason = f"{reason}. {REPLACE_DIRECTORY}"
     if log_format == "json":
         log.error("node exits", reason=reason, exc_info=None if expected else error)
     elif expected:

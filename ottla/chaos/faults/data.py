@@ -11,6 +11,7 @@ from ottla.chaos.faults.injection import FaultKind, Injection
 
 REPAIR_S = 15.0
 """How long a node may try to repair its files before it gets an empty data directory."""
+NOT_REPAIRED = "the node needed an empty directory"
 SECTOR_BYTES = 512
 
 Damage = Literal["flip", "zero", "truncate", "delete"]
@@ -64,7 +65,7 @@ class FileDamage(LoseData):
         outcome = "the node rejoined"
         if await injection.observer.wait_until_healthy(REPAIR_S):
             await super()._destroy(injection, node)
-            outcome = "the node needed an empty directory"
+            outcome = NOT_REPAIRED
         elif injection.overlap and self._damage in ("flip", "zero") and path.endswith(".log"):
             # The node may find the damage during any later fault, when an empty directory would not be safe.
             await super()._destroy(injection, node)
