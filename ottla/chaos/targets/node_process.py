@@ -68,13 +68,20 @@ class ImpairedPlatform(HostPlatform):
         os._exit(1)
 
     async def _report_progress(self, serving: asyncio.Event) -> None:
-        hits, has_joined = self._impairments.hits, False
-        while True:
-            if hits or has_joined != serving.is_set():
-                has_joined = serving.is_set()
-                print(msgspec.json.encode(NodeProgress(has_joined, dict(hits))).decode(), flush=True)
-                hits.clear()
-            await asyncio.sleep(REPORT_EVERY_S)
+        has_joined = False
+        try:
+            while True:
+                if self._impairments.hits or has_joined != serving.is_set():
+                    has_joined = serving.is_set()
+                    self._print_progress(has_joined=has_joined)
+                await asyncio.sleep(REPORT_EVERY_S)
+        finally:
+            # A fault may end the node with its first hit.
+            self._print_progress(has_joined=has_joined)
+
+    def _print_progress(self, *, has_joined: bool) -> None:
+        print(msgspec.json.encode(NodeProgress(has_joined, dict(self._impairments.hits))).decode(), flush=True)
+        self._impairments.hits.clear()
 
 
 if __name__ == "__main__":
