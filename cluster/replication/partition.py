@@ -114,6 +114,11 @@ class Partition:
         """Return whether this node's disk has space for partitions to grow."""
         return not self._guard.full
 
+    @property
+    def has_waiters(self) -> bool:
+        """Return whether an append waits for the high watermark."""
+        return any(not each.done.done() for each in self._waiters)
+
     def leader(self) -> LeaderState:
         """Return the leader's state. Raises NotLeaderOrFollowerError with the leader known here."""
         role = self.role

@@ -72,8 +72,8 @@ class SimNode:
         return self.alive and self.broker is not None and self.broker.lease.unfenced.is_set()
 
     @property
-    def _listens(self) -> bool:
-        """A node that stops closes its sockets before its process ends."""
+    def listens(self) -> bool:
+        """Return whether its sockets are open. A node that stops closes them before its process ends."""
         return self.alive and self.broker is not None and self._network is not None and not self._network.dead
 
     def start(self) -> None:
@@ -113,14 +113,14 @@ class SimNode:
 
     def accept_kafka(self, socket: SimSocket, received: asyncio.StreamReader) -> None:
         """Serve a Kafka connection until it ends or the process dies. Raises ConnectionRefusedError."""
-        if not (self._listens and self._network and self._listener and self._listener.opened.is_set()):
+        if not (self.listens and self._network and self._listener and self._listener.opened.is_set()):
             raise ConnectionRefusedError("connection refused")
         serving = self._network.spawn(self._listener.serve_socket(socket, received))
         serving.add_done_callback(lambda _: socket.close())
 
     def serve(self, call: SimCall) -> asyncio.Task[None] | None:
         """Answer a client's call until it ends or the process dies. Returns None when the node is not listening."""
-        if self.broker is None or self._network is None or self._life is None or not self._listens:
+        if self.broker is None or self._network is None or self._life is None or not self.listens:
             return None
         if self._services is None:
             self._services = SimServices(self.broker, self._life)

@@ -58,6 +58,7 @@ class SimKafkaListener(KafkaServer):
     async def open_when_unfenced(self) -> None:
         """Serve until cancelled."""
         await self._broker.lease.unfenced.wait()
+        self._broker.readiness.opened()
         await self.run_listener(dispatcher(self._services, self.unsent))
 
     async def serve_socket(self, socket: SimSocket, received: asyncio.StreamReader) -> None:

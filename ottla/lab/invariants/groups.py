@@ -1,12 +1,17 @@
 """Invariants of consumer groups."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Protocol
 
+from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.groups.classic.group import ClassicGroupState
+from ottla.cluster.groups.coordinator import Coordinator
+from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.node.broker import Broker
+from ottla.errors import OttlaError
+from ottla.records.stream import decode_batches, end_offset
 
 
 class OffsetInvariant(Protocol):
@@ -43,3 +48,38 @@ class ClassicGroupInvariant:
                     assert found == before, (
                         f"generation {group.generation} of group {name} has two assignments on node {broker.node_id}"
                     )
+
+
+class OffsetReplayInvariant:
+    """Compares the offsets of each coordinator with a replay of the committed records of its log."""
+
+    def __init__(self) -> None:
+        # The offsets that result from the records before a position.
+        self._replayed: dict[CoordinatorShard[Coordinator], tuple[CommittedOffsets, int]] = {}
+
+    def replay_problems(self, broker: Broker) -> Iterator[str]:
+        """Yield the groups whose offsets differ."""
+        for shard in broker.coordinators.all_shards():
+            try:
+                found, expected = shard.require_loaded().offsets, self._replay(shard)
+            except OttlaError:
+                # The coordinator is loading, or its log cannot be read.
+                continue
+            for group in sorted({*found.groups(), *expected.groups()}):
+                if found.of(group) != expected.of(group):
+                    yield (
+                        f"group {group} on node {broker.node_id} has the offsets {found.of(group)}, but its log has "
+                        f"{expected.of(group)} (A3)"
+                    )
+
+    def _replay(self, shard: CoordinatorShard[Coordinator]) -> CommittedOffsets:
+        log, committed, loader = shard.partition.log, shard.partition.high_watermark, OffsetLoader()
+        offsets, position = self._replayed.get(shard) or (CommittedOffsets(), log.log_start_offset)
+        while position < committed and len(batches := log.read(position, 1 << 20, end_offset=committed)):
+            for record in decode_batches(batches):
+                if record.key is not None and is_position(record.key):
+                    loader.load_record(record.key, record.value)
+            position = end_offset(batches)
+        list(loader.replay(offsets))
+        self._replayed[shard] = offsets, position
+        return offsets

@@ -1,8 +1,10 @@
 """Compares what a log claims with what its simulated disk would keep after a power loss."""
 
+from collections.abc import Iterator
 from itertools import pairwise
 
 from ottla.cluster.node.broker import Broker
+from ottla.kraft.store import FOLDER
 from ottla.lab.disk import SimDisk
 from ottla.storage.partition_log import PartitionLog
 
@@ -29,3 +31,10 @@ def check_failed_syncs(broker: Broker, disk: SimDisk) -> None:
         assert log.offline is not None or disk.failed_syncs.isdisjoint(each.path for each in log.segments), (
             f"{log.folder} on node {broker.node_id} is still used after a failed sync (S1)"
         )
+
+
+def metadata_log_problems(node: int, disk: SimDisk) -> Iterator[str]:
+    """Yield the failed syncs of a running node's metadata log. Each must end the node."""
+    for path in sorted(disk.failed_syncs):
+        if path.startswith(f"{FOLDER}/"):
+            yield f"node {node} continues after a failed sync of {path} (S1, A2)"

@@ -1,7 +1,7 @@
 """Checks the invariants of a simulated cluster after the events that can break them."""
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from functools import partial
 from itertools import product
 
@@ -10,17 +10,20 @@ from ottla.cluster.replication.partition import Partition
 from ottla.concurrency import run_until_first_ends
 from ottla.kraft.metadata.brokers import AT_ONCE
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.invariants.groups import ClassicGroupInvariant, OffsetInvariant, check_groups
+from ottla.lab.invariants.groups import ClassicGroupInvariant, OffsetInvariant, OffsetReplayInvariant, check_groups
+from ottla.lab.invariants.leases import lease_problems
 from ottla.lab.invariants.metadata import check_image
 from ottla.lab.invariants.raft import RaftInvariants
 from ottla.lab.invariants.raft_leader import RaftLeaderInvariants
 from ottla.lab.invariants.recovery import RecoveryInvariants
 from ottla.lab.invariants.replicas import ReplicaInvariants
-from ottla.lab.invariants.storage import check_failed_syncs
+from ottla.lab.invariants.storage import check_failed_syncs, metadata_log_problems
 from ottla.lab.sim_cluster import SimCluster
 
 SWEEP_S = 0.5
 """Everything is also checked at this interval, which finds brokers that have started."""
+REACTION_S = 0.01
+"""Enough for a running node to handle an event, because computing takes no virtual time."""
 
 
 class InvariantWatch:
@@ -32,8 +35,10 @@ class InvariantWatch:
         self._replicas = ReplicaInvariants(cluster, damaged)
         self._raft = RaftInvariants()
         self._classic_groups = ClassicGroupInvariant()
+        self._offset_replay = OffsetReplayInvariant()
         self.of_clients: list[OffsetInvariant] = []
         self._checked_image = -1
+        self._cluster_id = ""
         self._changed = asyncio.Event()
         self._moved: dict[Partition, Broker] = {}
         self._subscribed: set[Partition] = set()
@@ -50,7 +55,26 @@ class InvariantWatch:
     async def _sweep_periodically(self) -> None:
         while True:
             self._request_sweep()
+            if before := set(self._problems()):
+                await asyncio.sleep(REACTION_S)
+                for problem in self._problems():
+                    assert problem not in before, problem
             await asyncio.sleep(SWEEP_S)
+
+    def _problems(self) -> Iterator[str]:
+        """Yield the states that a node must leave within REACTION_S."""
+        undamaged = self._replicas.never_damaged_brokers()
+        for broker in self._cluster.brokers():
+            node = self._cluster.node(broker.node_id)
+            if node.listens and not node.is_paused:
+                yield from lease_problems(broker)
+                yield from metadata_log_problems(broker.node_id, node.disk)
+                if broker in undamaged:
+                    yield from self._offset_replay.replay_problems(broker)
+
+    def forget_quorum(self) -> None:
+        """Call this after `ottla quorum recover`, which may lose committed entries of the metadata log."""
+        self._raft, self._raft_leaders = RaftInvariants(), RaftLeaderInvariants()
 
     def _request_sweep(self, *_details: object) -> None:
         self._needs_sweep = True
@@ -88,9 +112,16 @@ class InvariantWatch:
             for invariant, shard in product(self.of_clients, broker.coordinators.all_shards()):
                 invariant.check_offsets(shard.machine.offsets, brokers)
 
+    def _check_cluster_id(self, broker: Broker) -> None:
+        if found := broker.incarnation.cluster_id:
+            self._cluster_id = self._cluster_id or found
+            assert found == self._cluster_id, f"node {broker.node_id} belongs to a second cluster (rows 40 and 46)"
+
     def _sweep(self) -> None:
         if self._violation is not None:
             raise self._violation
+        for broker in self._cluster.brokers():
+            self._check_cluster_id(broker)
         self._raft_leaders.check_leaders(self._cluster.brokers(), self._replicas.never_damaged_brokers())
         self._replicas.check_roles()
         self._replicas.check_logs()

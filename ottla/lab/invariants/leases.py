@@ -1,0 +1,18 @@
+"""Invariants of a node without a lease. Other nodes may lead its partitions, so clients must go there."""
+
+from collections.abc import Iterator
+
+from ottla.cluster.node.broker import Broker
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC
+
+
+def lease_problems(broker: Broker) -> Iterator[str]:
+    """Yield what still keeps clients at a node without a lease."""
+    if broker.lease.holds:
+        return
+    if not broker.readiness.reason:
+        yield f"node {broker.node_id} has no lease, and reports that it is ready (row 41)"
+    for partition in broker.replicas.partitions.values():
+        # A coordinator also writes without a request, for example when a session expires.
+        if partition.has_waiters and partition.topic not in (OFFSETS_TOPIC, DELAYS_TOPIC):
+            yield f"node {broker.node_id} has no lease, and requests still wait for {partition.name} (row 16)"
