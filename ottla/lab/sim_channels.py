@@ -41,7 +41,9 @@ class SimChannels:
         self._tasks: dict[asyncio.Task[None], None] = {}
 
     def open(self, address: str) -> grpc.aio.Channel:
-        node = next(each for each in self._cluster.nodes if each.address == address)
+        # Only the host counts: a real node keeps its port for clients when that for its peers changes.
+        host = address.partition(":")[0]
+        node = next(each for each in self._cluster.nodes if each.address.startswith(f"{host}:"))
         return cast("grpc.aio.Channel", SimChannel(self, node))
 
     async def connect_kafka(self, address: str) -> BrokerConnection:

@@ -55,13 +55,14 @@ class FaultKind:
 
     actions: what the target must be able to perform. is_exclusive: the fault needs a healthy cluster and does not
     overlap with others, because no cluster is expected to survive that. overlaps_itself: two faults of this kind
-    may be active at once.
+    may be active at once. affects_all: its role is always "all".
     """
 
     actions: tuple[str, ...] = ()
     needs_own_cluster = False
     is_exclusive = False
     overlaps_itself = True
+    affects_all = False
 
     async def apply_fault(self, injection: Injection) -> str:
         """Inject the fault, hold it and end it. Returns its observed effect, "" for none. Raises ChaosError."""

@@ -4,6 +4,7 @@ from ottla.chaos.faults.administration import Reassign, RecreateTopic, RemoveVot
 from ottla.chaos.faults.data import FileDamage, LoseData
 from ottla.chaos.faults.hardware import FdLimit, HardwareFault, HardwareFaultWithRestart, LinkFault, MemoryPressure
 from ottla.chaos.faults.injection import FaultKind
+from ottla.chaos.faults.membership import LoseMajority, NewAddress
 from ottla.chaos.faults.processes import CpuPressure, ProcessFault, RollingRestart
 
 HELD = "messages held back"
@@ -38,6 +39,8 @@ KINDS: dict[str, FaultKind] = {
     "clock-jump": HardwareFault("jump", "clock readings off by {:.0f} s", -30 * DAY_S, -10, 10, 30 * DAY_S),
     "clock-drift": HardwareFault("drift", "clock readings with a drift of {:+.0%}", -0.5, 0.1, 10),
     "lose-data": LoseData(),
+    "lose-majority": LoseMajority(),
+    "new-address": NewAddress(),
     "flip-bit": FileDamage("flip"),
     "zero-bytes": FileDamage("zero"),
     "truncate-file": FileDamage("truncate"),

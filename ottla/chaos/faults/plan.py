@@ -7,6 +7,7 @@ from typing import NamedTuple
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.data import LoseData
 from ottla.chaos.faults.kinds import KINDS
+from ottla.chaos.faults.membership import LoseMajority, NewAddress
 from ottla.chaos.scenario import ChaosScenario, FaultRule
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 
@@ -43,7 +44,7 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         if scenario.overlap and rule.at is None:
             seconds = max(0.001, round(seconds * rng.choice((0.1, 1, 2)) * rng.uniform(0.2, 1), 3))
         own_seed = rng.randrange(10**6) if rule.seed is None else rule.seed
-        role = "all" if kind.startswith("rolling-") else role
+        role = "all" if KINDS[kind].affects_all else role
         return PlannedFault(round(at, 3), kind, role, seconds, own_seed, rule.amount, rule.files)
 
     plan = [planned(rule.at, rule, kind, role) for rule, kind, role in choices if rule.at is not None]
@@ -61,6 +62,8 @@ def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
         raise ChaosError(f"there is no fault {kind!r}: use one of {', '.join(KINDS)}")
     if role == "all" and isinstance(KINDS[kind], LoseData):
         raise ChaosError(f"no cluster survives {kind} on all nodes: choose another role")
+    if isinstance(KINDS[kind], LoseMajority) and scenario.nodes != 3:
+        raise ChaosError(f"{kind} would destroy all replicas of a partition on {scenario.nodes} nodes: use 3 nodes")
     name, _, number = role.partition(":")
     if name != "node" and number and int(number) >= scenario.workload.partitions:
         raise ChaosError(f"the role {role} does not exist: use a partition below {scenario.workload.partitions}")
@@ -81,4 +84,6 @@ def check_supported(plan: Sequence[PlannedFault], target: ChaosTarget) -> None:
                 advice = "run the test as root on Linux with e2fsprogs and loop devices, or use `ottla simulate`"
             elif name == "memory-pressure":
                 advice = "use real processes on Linux, or cpu-pressure, which causes similar stalls"
+            elif isinstance(KINDS[name], LoseMajority | NewAddress):
+                advice = "use `ottla simulate`"
             raise ChaosError(f"the fault {name} is not available on {target.description}: {advice}")

@@ -36,7 +36,7 @@ class ProcessFault(FaultKind):
 class RollingRestart(ProcessFault):
     """Restarts the nodes one after the other, each when the one before is in sync again."""
 
-    is_exclusive = True
+    is_exclusive = affects_all = True
 
     async def apply_fault(self, injection: Injection) -> str:
         for node in injection.nodes:
@@ -53,7 +53,7 @@ class CpuPressure(FaultKind):
     needs_own_cluster = True
 
     async def apply_fault(self, injection: Injection) -> str:
-        loop, stall_s, delayed = asyncio.get_running_loop(), injection.rng.choice(STALLS_S), 0
+        loop, stall_s, delayed = asyncio.get_running_loop(), injection.amount or injection.rng.choice(STALLS_S), 0
         ends_s = loop.time() + injection.seconds
         while loop.time() < ends_s and not injection.interrupted.is_set():
             await injection.perform("pause")

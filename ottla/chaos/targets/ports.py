@@ -68,7 +68,10 @@ class ChaosTarget(Protocol):
         ...
 
     async def perform(self, action: str, node: int) -> None:
-        """Do one of kill, stop, power-cut, start, upgrade, pause, resume. Raises ChaosError."""
+        """Do one of kill, stop, power-cut, start, upgrade, pause, resume. Raises ChaosError.
+
+        For a stopped node, move changes its address, and recover does what `ottla quorum recover` does.
+        """
         ...
 
     def has_joined(self, node: int) -> bool:

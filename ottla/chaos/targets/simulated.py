@@ -22,6 +22,8 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import TopicImage
+from ottla.kraft.recovery import continue_as_only_voter
+from ottla.kraft.store import RaftStore
 from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, SimNode, StillRunningError
@@ -61,7 +63,7 @@ class _ImpairedCluster(SimCluster):
 class SimulatedTarget:
     """Implements ChaosTarget and OwnedTarget. SDK clients that its task creates afterwards connect to it."""
 
-    actions = frozenset({"kill", "stop", "power-cut", "start", "pause", "resume"})
+    actions = frozenset({"kill", "stop", "power-cut", "start", "pause", "resume", "move", "recover"})
     watches: tuple[str, ...] = ("crash", "invariant")
 
     def __init__(self, scenario: ChaosScenario, seed: int) -> None:
@@ -108,6 +110,16 @@ class SimulatedTarget:
                 self.cluster.resume(node)
             case "start" if not machine.alive:
                 machine.start()
+            case "move":
+                host, port = machine.address.split(":")
+                machine.address = f"{host}:{int(port) + 1}"
+            case "recover":
+                store = await RaftStore.open(machine.disk)
+                await continue_as_only_voter(
+                    store, node, machine.address, self.cluster.stream(f"recovery {node} {machine.lives}")
+                )
+                await store.close_store()
+                self.invariants.forget_quorum()
 
     def has_joined(self, node: int) -> bool:
         machine = self.cluster.node(node)

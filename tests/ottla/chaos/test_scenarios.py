@@ -1,6 +1,7 @@
 """Scenario files, the plans that they lead to, and their documentation."""
 
 import re
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -10,10 +11,11 @@ from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.hardware import links_of
 from ottla.chaos.faults.kinds import KINDS
-from ottla.chaos.faults.plan import plan_faults
+from ottla.chaos.faults.plan import check_supported, plan_faults
 from ottla.chaos.history import decode_history
 from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, Workload
 from ottla.chaos.scenario_files import BUILT_IN, load_scenario, parse_scenario, scenario_text
+from ottla.chaos.targets.processes import ProcessTarget
 from tests.tracked import ROOT
 
 
@@ -35,12 +37,20 @@ def test_a_plan_can_be_written_as_a_scenario_with_the_same_plan(name: str) -> No
         ("[[faults]]\nkinds = ['kil']", "use one of kill,"),
         ("[[faults]]\nkinds = ['kill']\nroles = ['leader:3']", "partition below 3"),
         ("[[faults]]\nkinds = ['lose-data']\nroles = ['all']", "another role"),
+        ("nodes = 5\n[[faults]]\nkinds = ['lose-majority']", "use 3 nodes"),
         ("[[faults]]\nkinds = ['slow']\namount = -1", "only clock faults"),
     ],
 )
 def test_an_invalid_scenario_is_refused_with_the_reason(text: str, message: str) -> None:
     with pytest.raises(ChaosError, match=message):
         plan_faults(parse_scenario(text), 0)
+
+
+@pytest.mark.parametrize("kind", ["new-address", "lose-majority"])
+def test_a_fault_of_the_simulator_is_refused_for_real_processes(kind: str, tmp_path: Path) -> None:
+    scenario = ChaosScenario(faults=(FaultRule((kind,)),))
+    with pytest.raises(ChaosError, match=f"{kind} is not available on 3 Ottla processes: use `ottla simulate`"):
+        check_supported(plan_faults(scenario, 0), ProcessTarget(scenario, tmp_path))
 
 
 def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
