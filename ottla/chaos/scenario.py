@@ -31,12 +31,13 @@ class Workload(_Section, frozen=True):
     each. rejoin_every: seconds after which the last member of each group is replaced, which causes a rebalance.
     offset_clients, kafka_offset_clients: commit and fetch the same offset concurrently, for the linearizability
     checker. metadata_clients: change and describe settings of the topic, for the same checker. swarm: each seed runs
-    only some of the clients.
+    only some of the clients. timestamp_age: the timestamps of the records are so many seconds old, except those of
+    `publish`.
     producer_config: settings of librdkafka's producers; the simulator ignores them.
     """
 
     partitions: Annotated[int, Meta(ge=1, le=100)] = 3
-    rate: Annotated[float, Meta(ge=1, le=5000)] = 120
+    rate: Annotated[float, Meta(ge=0.05, le=5000)] = 120
     producers: Annotated[tuple[ProducerKind, ...], Meta(min_length=1, max_length=20)] = ("grpc", "kafka")
     consumers: Annotated[tuple[ConsumerKind, ...], Meta(max_length=20)] = ("grpc", "kafka")
     groups: Annotated[
@@ -49,6 +50,7 @@ class Workload(_Section, frozen=True):
     topic_config: dict[str, str] = {}
     producer_config: dict[str, str] = {}
     swarm: bool = False
+    timestamp_age: Annotated[float, Meta(gt=0, le=10**9)] | None = None
 
     def for_seed(self, seed: int) -> "Workload":
         """Return the clients of a seed. With `swarm`, these are one producer and one other choice from the lists.
@@ -118,12 +120,14 @@ class Guarantees(_Section, frozen=True):
     """Limits of time. The checkers for lost, duplicated and reordered records always apply.
 
     recovery_seconds: for the cluster and every client, after a fault has ended. downtime_seconds: the longest time in
-    which a producer gets no acknowledgement from a partition. availability: the share of time without downtime.
+    which a producer gets no acknowledgement from a partition. read_downtime_seconds: the same for a consumer or a
+    group that waits for a record. availability: the share of time without downtime.
     acks_per_second: of all producers together, outside failovers. stable_leaders: no leader may change.
     """
 
     recovery_seconds: Seconds = 60.0
     downtime_seconds: Seconds | None = None
+    read_downtime_seconds: Seconds | None = None
     availability: Annotated[float, Meta(ge=0, le=1)] = 0.0
     acks_per_second: Annotated[int, Meta(ge=0)] = 0
     stable_leaders: bool = False

@@ -113,6 +113,8 @@ def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Ite
                 exceeded.append(("slow-recovery", "recovery_seconds", recovery_s, limits.recovery_seconds))
             if each.produces and limits.downtime_seconds is not None:
                 exceeded.append(("downtime", "downtime_seconds", gap.seconds, limits.downtime_seconds))
+            if not each.produces and limits.read_downtime_seconds is not None:
+                exceeded.append(("downtime", "read_downtime_seconds", gap.seconds, limits.read_downtime_seconds))
             for name, key, seconds, limit in exceeded:
                 if seconds > limit:
                     text = f"a downtime of {gap}, exceeds {key} = {limit:g}"

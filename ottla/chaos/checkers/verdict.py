@@ -160,7 +160,7 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         "crash": "crash" in run.watches,
         "invariant": "invariant" in run.watches,
         "no-recovery": "no-recovery" in run.watches and is_complete,
-        "downtime": run.scenario.guarantees.downtime_seconds is not None,
+        "downtime": bool(run.scenario.guarantees.downtime_seconds or run.scenario.guarantees.read_downtime_seconds),
         "availability": run.scenario.guarantees.availability > 0,
         "throughput": run.scenario.guarantees.acks_per_second > 0 and bool(rates),
         "election": run.scenario.guarantees.stable_leaders,

@@ -44,6 +44,7 @@ class KafkaWorkloadProducer:
 
     def __init__(self, setup: ClientSetup) -> None:
         self._topic = setup.topic
+        self._timestamp_ms = setup.timestamp_ms
         own = {
             "bootstrap.servers": setup.bootstrap,
             "acks": 1 if setup.kind.endswith("acks-1") else "all",
@@ -82,7 +83,11 @@ class KafkaWorkloadProducer:
         result.set_running_or_notify_cancel()
         try:
             self._producer.produce(
-                self._topic, value.encode(), partition=partition, on_delivery=lambda *args: result.set_result(args)
+                self._topic,
+                value.encode(),
+                partition=partition,
+                timestamp=self._timestamp_ms(),
+                on_delivery=lambda *args: result.set_result(args),
             )
         except (KafkaException, BufferError) as refusal:
             raise NotSentError(str(refusal)) from refusal

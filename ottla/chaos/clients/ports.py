@@ -7,6 +7,7 @@ from ottla.chaos.history import AssignOp, Polled
 from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
+from ottla.clock import wall_ms
 
 DELIVERY_TIMEOUT_S = 60
 POLL_S = 0.5
@@ -16,6 +17,10 @@ FOLLOWER_RACK = "rack-2"
 
 class NotSentError(ClientError):
     """A record certainly was not appended. After any other error, it may have been."""
+
+
+class FatalClientError(Exception):
+    """A broker's response would end a client library permanently."""
 
 
 class ClientSetup(NamedTuple):
@@ -32,6 +37,11 @@ class ClientSetup(NamedTuple):
     seed: str
     sockets: KafkaSockets | None
     producer_config: Mapping[str, str]
+    timestamp_age_s: float
+
+    def timestamp_ms(self) -> int:
+        """Return the timestamp for a record that is sent now."""
+        return wall_ms() - round(1000 * self.timestamp_age_s)
 
 
 class MemberPositions:

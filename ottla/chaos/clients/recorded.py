@@ -9,13 +9,14 @@ from contextlib import asynccontextmanager
 from ottla.chaos.clients.libraries import new_consumer, new_producer
 from ottla.chaos.clients.ports import (
     ClientSetup,
+    FatalClientError,
     FinalReader,
     MemberPositions,
     NotSentError,
     OffsetConsumer,
     WorkloadConsumer,
 )
-from ottla.chaos.history import ERROR_MAX, ClientStarted, CommitOp, OpStatus, Polled, PollOp, SendOp
+from ottla.chaos.history import ERROR_MAX, ClientStarted, CommitOp, OpStatus, Polled, PollOp, SendOp, ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
 
@@ -110,6 +111,9 @@ class RecordedConsumer:
                             commit_at = now() + COMMIT_EVERY_S
             except ClientError as error:
                 await self._record_error(error)
+            except FatalClientError as error:
+                self._recorder.record(ViolationObserved(now(), "crash", f"{self._name} ended: {error}"))
+                return
 
     async def read_to_end(self, timeout_s: float) -> None:
         """Read the whole topic. Raises TimeoutError if nothing arrives for `timeout_s`, and ClientError."""

@@ -19,6 +19,7 @@ class SdkWorkloadProducer:
 
     def __init__(self, setup: ClientSetup) -> None:
         self._topic = setup.topic
+        self._timestamp_ms = setup.timestamp_ms
         self._producer = Producer(
             setup.bootstrap,
             acks="leader" if setup.kind.endswith("acks-1") else "all",
@@ -42,7 +43,9 @@ class SdkWorkloadProducer:
     async def send_value(self, partition: int, value: str) -> int:
         try:
             async with self._sending:
-                sent = await self._producer.send(self._topic, value.encode(), partition=partition)
+                sent = await self._producer.send(
+                    self._topic, value.encode(), partition=partition, timestamp_ms=self._timestamp_ms()
+                )
         except ClientError as error:
             raise NotSentError(str(error)) from error
         return (await sent).offset

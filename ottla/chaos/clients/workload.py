@@ -52,7 +52,8 @@ class WorkloadClients:
             self.groups.add(group)
         seed = f"{self._seed} {name}"
         partitions, config = self._workload.partitions, self._workload.producer_config
-        setup = ClientSetup(kind, bootstrap, self._topic, partitions, group, seed, self._target.sockets, config)
+        age_s = self._workload.timestamp_age or 0
+        setup = ClientSetup(kind, bootstrap, self._topic, partitions, group, seed, self._target.sockets, config, age_s)
         return f"{name}-{kind}", setup
 
     async def start_clients(self, tasks: asyncio.TaskGroup, timeout_s: float) -> None:

@@ -155,6 +155,13 @@ def test_the_host_excuses_only_the_time_that_it_has_cost(limit: Any, host: HostO
     assert judge_history(History([*slow_ack(**limit), host])).result == result
 
 
+@pytest.mark.parametrize(("limit", "anomalies"), [(5, 1), (10, 0)])
+def test_a_consumer_has_its_own_limit_of_downtime(limit: float, anomalies: int) -> None:
+    run = RunStarted(0, ChaosScenario(guarantees=Guarantees(downtime_seconds=1, read_downtime_seconds=limit)), "", ())
+    events = [run, ClientStarted(0, "c", reads=True), *GOOD, poll(9, "0a 1b 2c")]
+    assert judge_history(History(events)).checks["downtime"] == anomalies
+
+
 def test_throughput_counts_during_a_fault_once_the_failover_is_over() -> None:
     run = RunStarted(0, ChaosScenario(guarantees=Guarantees(acks_per_second=1)), "", ())
     events = [run, send(0.5, "0a"), send(4.5, "1b"), send(5.5, "2c"), *final("0a 1b 2c"), kill(1, 4)]

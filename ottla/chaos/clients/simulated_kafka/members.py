@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Protocol
 
-from ottla.chaos.clients.ports import ClientSetup
+from ottla.chaos.clients.ports import ClientSetup, FatalClientError
 from ottla.chaos.clients.simulated_kafka.router import TIMEOUT_S, KafkaRouter
 from ottla.client.errors import ClientError
 from ottla.errors import ErrorCode
@@ -29,6 +29,15 @@ MUST_REJOIN = (
     ErrorCode.FENCED_MEMBER_EPOCH,
     ErrorCode.GROUP_ID_NOT_FOUND,
 )
+EXPECTED_IN_GENERATION = (
+    ErrorCode.NONE,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_COORDINATOR,
+    ErrorCode.REBALANCE_IN_PROGRESS,
+    ErrorCode.ILLEGAL_GENERATION,
+    ErrorCode.UNKNOWN_MEMBER_ID,
+)
+"""The results of Heartbeat and SyncGroup that Kafka's clients recover from (docs/bugs.md, row 71)."""
 
 
 class AssignmentOwner(Protocol):
@@ -115,7 +124,7 @@ class SimClassicMember(SimGroupMember):
             await self._sync_group(await self._join_group())
             return
         request = HeartbeatRequest(group_id=self._setup.group, generation_id=self._epoch, member_id=self._member_id)
-        check((await self._router.ask_coordinator(request, HeartbeatResponse, 4)).error_code, None, "Heartbeat")
+        _check_expected((await self._router.ask_coordinator(request, HeartbeatResponse, 4)).error_code, "Heartbeat")
 
     async def _join_group(self) -> JoinGroupResponse:
         topics = protocol.write(protocol.ConsumerProtocolSubscription(topics=(self._setup.topic,)), protocol.VERSION)
@@ -151,7 +160,7 @@ class SimClassicMember(SimGroupMember):
             assignments=tuple(assignments),
         )
         found = await self._router.ask_coordinator(request, SyncGroupResponse, 4)
-        check(found.error_code, None, "SyncGroup")
+        _check_expected(found.error_code, "SyncGroup")
         shares = protocol.read(protocol.ConsumerProtocolAssignment, found.assignment).assigned_partitions
         self._epoch = joined.generation_id
         self._owner.own_partitions([each for share in shares for each in share.partitions])
@@ -195,3 +204,9 @@ class SimConsumerMember(SimGroupMember):
             topic_partitions=self._owned,
         )
         return await self._router.ask_coordinator(request, kip848.ConsumerGroupHeartbeatResponse, 1)
+
+
+def _check_expected(code: int, request: str) -> None:
+    if code not in EXPECTED_IN_GENERATION:
+        raise FatalClientError(f"Kafka's clients do not expect the error {code} in a response to {request}")
+    check(code, None, request)

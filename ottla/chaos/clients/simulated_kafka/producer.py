@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, ClientSetup
 from ottla.chaos.clients.simulated_kafka.router import TIMEOUT_S, KafkaRouter
 from ottla.client.errors import ClientError, NoBrokerError
-from ottla.clock import wall_ms
 from ottla.cluster.event_loop.backoff import Backoff
 from ottla.errors import ErrorCode
 from ottla.lab.outside.brokers import PASSING, check
@@ -79,7 +78,7 @@ class _BatchSender:
     async def _build_batch(self, values: Sequence[str]) -> bytes:
         builder = BatchBuilder()
         for each in values:
-            builder.append(wall_ms(), None, each.encode(), ())
+            builder.append(self._setup.timestamp_ms(), None, each.encode(), ())
         if self._setup.kind != "kafka":
             return builder.build()
         if self._producer_id < 0:
