@@ -20,6 +20,7 @@ from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_sc
 from ottla.chaos.targets.simulated import _SimulatedAdmin
 from ottla.cli.main import app
 from ottla.cluster.replication.partition import Partition
+from tests.mutants.seeds import known_seeds
 from tests.soak import histories
 
 pytestmark = pytest.mark.extended
@@ -49,9 +50,7 @@ def test_all_guarantees_hold_under_frequent_faults_of_leaders(seed: int) -> None
 
 
 @pytest.mark.parametrize("seed", range(histories(3)))
-@pytest.mark.parametrize(
-    "name", ["bit-rot", "clocks", "downtime", "elections", "groups", "quorum", "replicas", "topics"]
-)
+@pytest.mark.parametrize("name", sorted({each.scenario for each in known_seeds().values()} - {"replication"}))
 def test_all_guarantees_hold_in_the_scenarios_that_catch_mutants(name: str, seed: int) -> None:
     verdict = simulate_scenario(load_scenario(name, seed=seed)).verdict
     assert verdict.result == "pass", verdict.explanation
