@@ -124,8 +124,9 @@ def figures(*, short: bool) -> Iterator[SimulatedFigure | RealFigure]:
     if not short:
         damage = _repeated(120, "flip-bit", "zero-bytes", "truncate-file", "delete-file", fault_s=0.1)
         yield RealFigure("real-corruption", damage, times=13)
-        # An upgrade needs hooks and two releases.
-        yield RealFigure("real-every-fault", _repeated(300, *sorted(KINDS.keys() - {"rolling-upgrade"})), times=3)
+        # An upgrade needs hooks and two releases. The other two kinds exist only in the simulator.
+        kinds = KINDS.keys() - {"rolling-upgrade", "new-address", "lose-majority"}
+        yield RealFigure("real-every-fault", _repeated(300, *sorted(kinds)), times=3)
     for nodes in (3, 5):
         failover = load_scenario("failover", nodes=nodes, seconds=300)
         busy = replace(failover, guarantees=Guarantees(acks_per_second=200))
