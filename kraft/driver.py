@@ -128,6 +128,12 @@ class RaftDriver:
         """The consensus core, for reading: role, term, leader, indexes, membership."""
         return self._node
 
+    @property
+    def write_in_progress(self) -> int | None:
+        """The number of the oldest write that is not durable yet. None if there is none, or if it waits for space."""
+        done = self._writer.persisted_sequence
+        return done + 1 if done < self._handed_sequence and not self._writer.shortages else None
+
     def status(self) -> RaftStatus:
         """Return the state for operators; contact times are those of `loop.time()` in milliseconds."""
         return self._node.status()
@@ -190,6 +196,16 @@ class RaftDriver:
         now_ms = self._now_ms()
         self._node.transfer_leadership(self._furthest_voter() if target is None else target, now_ms)
         self._wake.set()
+
+    def give_up_leadership(self) -> None:
+        """Transfer the leadership, if this node has it. A leader that cannot write must do this, because its heartbeats
+        keep any other node from being elected.
+        """
+        if self._node.role is Role.LEADER:
+            with suppress(ProposalRefusedError):
+                # A transfer is under way already.
+                self._node.transfer_leadership(self._furthest_voter(), self._now_ms())
+            self._wake.set()
 
     def _furthest_voter(self) -> int:
         status = self._node.status()
@@ -271,23 +287,18 @@ class RaftDriver:
         if now_ms >= node.next_deadline():
             node.tick(now_ms)
         if self._writer.shortages != self._shortages:
-            self._shortages_changed(now_ms)
+            self._shortages_changed()
         self._give_up_in_time(now_ms)
         ready = node.ready()
         self._perform(ready)
         return ready.more
 
-    def _shortages_changed(self, now_ms: int) -> None:
-        """Transfer leadership away from a node that cannot write: its heartbeats would keep any other node from being
-        elected.
-        """
+    def _shortages_changed(self) -> None:
         before, self._shortages = self._shortages, self._writer.shortages
         if bool(before) is not bool(self._shortages):
             self.on_shortage.run(bool(self._shortages))
-        if self._shortages and self._node.role is Role.LEADER:
-            with suppress(ProposalRefusedError):
-                # A transfer is under way already.
-                self._node.transfer_leadership(self._furthest_voter(), now_ms)
+        if self._shortages:
+            self.give_up_leadership()
 
     def _perform(self, ready: Ready) -> None:
         """Perform the output in the order of `kraft.raft.ready`: early messages, writes, messages that wait for them,

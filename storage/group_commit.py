@@ -29,6 +29,8 @@ class GroupCommit:
         self._waiters: dict[PartitionLog, list[tuple[int, asyncio.Future[None]]]] = {}
         self.syncs = 0
         """The number of syncs so far."""
+        self.syncing_logs = 0
+        """The number of logs in the sync that is in progress."""
 
     def request(self, log: PartitionLog) -> None:
         """Request a sync of a log. Does nothing if the log has flush="os" or is offline."""
@@ -63,7 +65,10 @@ class GroupCommit:
         while True:
             await self._work.wait()
             self._work.clear()
-            await self._commit(self._take())
+            tickets = self._take()
+            self.syncing_logs = len(tickets)
+            await self._commit(tickets)
+            self.syncing_logs = 0
 
     def _take(self) -> dict[PartitionLog, FlushTicket]:
         logs, self._dirty = self._dirty, {}

@@ -69,6 +69,7 @@ class BrokerLease:
         self._gave_up = False
         self._full = False
         self._behind = False
+        self.is_disk_stalled = False
         self._soon = asyncio.Event()
         self._held = False
         self.in_service = False
@@ -129,6 +130,11 @@ class BrokerLease:
         self._behind = behind
         self._wish_changed()
 
+    def disk_stalled(self, stalled: bool) -> None:
+        """Ask to be fenced while the disk does not complete a sync."""
+        self.is_disk_stalled = stalled
+        self._wish_changed()
+
     async def released(self, timeout_s: float) -> bool:
         """Wait until the controller allows the shutdown.
 
@@ -176,7 +182,7 @@ class BrokerLease:
 
     @property
     def _wants_fence(self) -> bool:
-        return self._gave_up or self._behind
+        return self._gave_up or self._behind or self.is_disk_stalled
 
     def _reckon_end(self) -> None:
         if self._confirmed_ms is not None:

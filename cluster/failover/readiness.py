@@ -72,4 +72,6 @@ class Readiness:
         lost = [each.name for each in self._replicas.partitions.values() if each.offline]
         if lost:
             return f"fenced, other nodes lead: {len(lost)} logs are lost here, including {lost[0]}"
+        if self._lease.is_disk_stalled:
+            return "fenced, other nodes lead: the disk does not complete a sync"
         return "fenced: the controller lets this node serve once it has caught up with the metadata"

@@ -15,6 +15,7 @@ from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.failover.controller_locator import ControllerLocator
+from ottla.cluster.failover.disk_stalls import DiskStallDetector
 from ottla.cluster.failover.isr_channel import IsrChannel
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.log_settings import TopicSettings
@@ -253,6 +254,7 @@ class Broker:
         )
         self.partitions = ServedPartitions(self.node_id, self.metadata, self.lease, self.replicas, self.authorizer)
         self.readiness = Readiness(self.lease, self.driver, self.replicas, self.controller_location)
+        self.disk_stalls = DiskStallDetector(self.driver, self.replicas.group_commit, self.lease)
         self.follower = MetadataFollower(self.node_id, self.replicas, self.config.static, self.clock)
         self.housekeeping = Housekeeping(
             self.replicas,

@@ -37,6 +37,7 @@ class Lifecycle:
                         broker.controller.run_controller(),
                         broker.directory.run_removals(),
                         broker.replicas.run_replication(),
+                        broker.disk_stalls.watch_syncs(),
                         broker.follower.follow_metadata(),
                         broker.coordinators.run_coordinators(),
                         broker.delays.run_delay_service(),

@@ -70,7 +70,7 @@ class ReplicaManager:
         self.applied = applied_metadata.read(directory.disk)
         """The stored position up to which the metadata is applied."""
         self._network = network
-        self._commit = GroupCommit(directory.disk, on_flushed=self.log_flushed, on_error=self.log_failed)
+        self.group_commit = GroupCommit(directory.disk, on_flushed=self.log_flushed, on_error=self.log_failed)
         self._clock = clock
         self._rng = rng
         self._incarnation = incarnation
@@ -99,7 +99,7 @@ class ReplicaManager:
             for fetcher in self._fetchers.values():
                 tasks.create_task(fetcher.fetch_from_leader())
             tasks.create_task(self._guard.run_disk_checks())
-            tasks.create_task(self._commit.run_syncs())
+            tasks.create_task(self.group_commit.run_syncs())
             tasks.create_task(self._proposals.send_proposals())
             tasks.create_task(self._watch_lag())
             tasks.create_task(self._keep_high_watermarks())
@@ -355,7 +355,7 @@ class ReplicaManager:
     def request_flush(self, partition: Partition) -> None:
         """Flush appended records with the next group commit; with flush.policy=os they count as durable at once."""
         if partition.log.needs_flush:
-            self._commit.request(partition.log)
+            self.group_commit.request(partition.log)
         else:
             self.log_flushed(partition.log)
 

@@ -40,6 +40,42 @@ def test_a_founder_whose_metadata_log_was_cut_does_not_elect_itself(seed: int) -
     assert verdict.result == "pass", verdict.explanation
 
 
+HANGING_DISK = """
+seconds = 32
+node_config = {{ "replica.lag.time.max.ms" = "{lag_ms}" }}
+workload = {{ partitions = 3, rate = 2, producers = ["grpc"], consumers = [], groups = [] }}
+guarantees = {{ downtime_seconds = 14 }}
+faults = [{{ kinds = ["hanging-disk"], roles = ["{role}"], seconds = 30, at = 1 }}]
+"""
+
+
+@pytest.mark.parametrize("lag_ms", [3000, 60_000])
+@pytest.mark.parametrize("role", ["controller", "leader:1"])
+def test_a_leader_whose_disk_hangs_is_replaced(role: str, lag_ms: int) -> None:
+    """Seen in seed 10 of `checkpoints`. With the longer lag, no metadata is written while the disk hangs."""
+    verdict = simulate_scenario(HANGING_DISK.format(role=role, lag_ms=lag_ms)).verdict
+    assert verdict.result == "pass", verdict.explanation
+
+
+def test_a_controller_whose_disk_hangs_is_replaced_although_it_has_no_records_to_sync() -> None:
+    async def run() -> None:
+        target = SimulatedTarget(ChaosScenario(), 10)
+        cluster = target.cluster
+        await cluster.found()
+        (old,) = (each for each in cluster.brokers() if each.driver.node.leader_id == each.node_id)
+        target.impair(0, [Impairment("slow-sync", old.node_id, 0, 3600)])
+        # A restart of another node writes metadata.
+        other = next(each for each in cluster.nodes if each.node_id != old.node_id)
+        await other.kill()
+        other.start()
+        await until(lambda: old.driver.node.leader_id not in (None, old.node_id), 15, "a new controller")
+        target.impair(0, [])
+        await until(cluster.is_whole, 10, "the old controller to rejoin")
+        await target.close()
+
+    simulate(run())
+
+
 def test_a_node_that_stops_accepts_no_calls() -> None:
     """Reduced from seed 20 of `soak`. A bug of the simulator: a stream outlived its node and blocked a producer."""
 

@@ -1,0 +1,60 @@
+"""Takes a node out of service while a sync of its disk does not return.
+
+Such a node still sends heartbeats, so the controller would keep it as a leader, although it commits nothing.
+"""
+
+import asyncio
+
+from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.kraft.driver import RaftDriver
+from ottla.node_log import get_logger
+from ottla.storage.group_commit import GroupCommit
+
+log = get_logger("lease")
+
+CHECK_S = 1.0
+STALL_S = 10.0
+STALL_PER_LOG_S = 0.01
+"""A working disk needs longer for a sync that covers many logs."""
+
+
+class _SyncTimer:
+    """Measures for how long one sync has been in progress. A pause of the whole process does not count."""
+
+    def __init__(self) -> None:
+        self._number: int | None = None
+        self._seconds = 0.0
+
+    def elapsed_s(self, number: int | None) -> float:
+        """Call this every CHECK_S with the number of the sync in progress, or None."""
+        self._seconds = self._seconds + CHECK_S if number is not None and number == self._number else 0.0
+        self._number = number
+        return self._seconds
+
+
+class DiskStallDetector:
+    """Watches the syncs of the metadata log and of the partition logs."""
+
+    def __init__(self, driver: RaftDriver, commit: GroupCommit, lease: BrokerLease) -> None:
+        self._driver = driver
+        self._commit = commit
+        self._lease = lease
+
+    async def watch_syncs(self) -> None:
+        """Run until cancelled."""
+        metadata, partitions, was_stalled = _SyncTimer(), _SyncTimer(), False
+        while True:
+            await asyncio.sleep(CHECK_S)
+            logs = self._commit.syncing_logs
+            partitions_s = partitions.elapsed_s(self._commit.syncs if logs else None) - logs * STALL_PER_LOG_S
+            is_stalled = max(partitions_s, metadata.elapsed_s(self._driver.write_in_progress)) >= STALL_S
+            if is_stalled:
+                self._driver.give_up_leadership()
+            if is_stalled == was_stalled:
+                continue
+            was_stalled = is_stalled
+            if is_stalled:
+                log.error("asking to be fenced: the disk does not complete a sync; check it", after_s=STALL_S)
+            else:
+                log.info("the disk completes syncs again")
+            self._lease.disk_stalled(is_stalled)
