@@ -100,6 +100,9 @@ def _check_named_files(verdict: Verdict, folder: Path) -> None:
     """Raise SystemExit if a node could not repair a damaged file, and its log does not name that file."""
     for fault in verdict.faults:
         path, log = fault.evidence.split()[0], folder / f"node{fault.nodes[0]}.log"
+        if fault.kind == "delete-file":
+            # A node cannot know the name of a missing segment.
+            path = path.partition("/")[0]
         if fault.evidence.endswith(NOT_REPAIRED) and path not in log.read_text(encoding="utf-8"):
             raise SystemExit(f"{log} does not name {path}, which was damaged by {fault}")
 
