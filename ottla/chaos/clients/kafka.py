@@ -50,7 +50,8 @@ class KafkaWorkloadProducer:
             "bootstrap.servers": setup.bootstrap,
             "acks": 1 if setup.kind.endswith("acks-1") else "all",
             "enable.idempotence": setup.kind == "kafka",
-            "linger.ms": 2,
+            # With 2 ms, librdkafka's threads took a third of a core more at 120 records per second.
+            "linger.ms": 0,
             "delivery.timeout.ms": DELIVERY_TIMEOUT_S * 1000,
         }
         try:
