@@ -3,6 +3,7 @@
 import asyncio
 import fcntl
 import os
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -27,6 +28,11 @@ class Compose:
         self._words += ["-f", str(file or ROOT / "docker-compose.yml")]
         self.project = project
         self.host = host
+
+    @property
+    def command(self) -> str:
+        """The shell command for this project, without a subcommand."""
+        return shlex.join(self._words)
 
     def __call__(self, *words: str, stdin: bytes = b"") -> bytes:
         """Run one command that succeeds; its standard output."""

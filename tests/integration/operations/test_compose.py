@@ -5,6 +5,8 @@ import os
 import re
 import socket
 import struct
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -86,6 +88,26 @@ def test_clients_on_both_sides_and_a_node_killed(compose: Compose) -> None:
             await full_isr(admin, "c")
 
     asyncio.run(run())
+
+
+CHAOS = """
+seconds = 8
+workload = { rate = 10, groups = [] }
+faults = [{ kinds = ["KIND"], roles = ["leader"], at = 1, seconds = 3 }]
+"""
+
+
+@pytest.mark.parametrize("kind", ["kill", "pause"])
+def test_a_chaos_test_injects_faults_into_containers(compose: Compose, kind: str, tmp_path: Path) -> None:
+    asyncio.run(compose.until("healthy", (1, 2, 3)))
+    scenario = tmp_path / "scenario.toml"
+    scenario.write_text(CHAOS.replace("KIND", kind), encoding="utf-8")
+    options = "--compose", compose.command, "--yes", "--out", tmp_path / "report"
+    done = subprocess.run(
+        [sys.executable, "-m", "ottla", "chaos", "run", scenario, *options], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "and 1 fault" in done.stdout
 
 
 def test_the_last_of_three_is_called_unhealthy_and_says_why(compose: Compose) -> None:
