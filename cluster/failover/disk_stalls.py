@@ -42,7 +42,7 @@ class DiskStallDetector:
 
     async def watch_syncs(self) -> None:
         """Run until cancelled."""
-        metadata, partitions, was_stalled = _SyncTimer(), _SyncTimer(), False
+        metadata, partitions = _SyncTimer(), _SyncTimer()
         while True:
             await asyncio.sleep(CHECK_S)
             logs = self._commit.syncing_logs
@@ -50,9 +50,8 @@ class DiskStallDetector:
             is_stalled = max(partitions_s, metadata.elapsed_s(self._driver.write_in_progress)) >= STALL_S
             if is_stalled:
                 self._driver.give_up_leadership()
-            if is_stalled == was_stalled:
+            if is_stalled == self._lease.is_disk_stalled:
                 continue
-            was_stalled = is_stalled
             if is_stalled:
                 log.error("asking to be fenced: the disk does not complete a sync; check it", after_s=STALL_S)
             else:
