@@ -12,7 +12,7 @@ from ottla.kraft.raft.membership import Membership
 from ottla.kraft.raft.messages import SnapshotMeta
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, DiskFile
-from ottla.storage.errors import UnreadableFileError
+from ottla.storage.errors import REPLACE_DIRECTORY, UnreadableFileError
 
 SUFFIX = ".checkpoint"
 PART_SUFFIX = ".checkpoint.part"
@@ -75,7 +75,7 @@ class SnapshotFile:
         """Read all data and verify the checksum. Raises UnreadableFileError, OSError."""
         data = self.read(0, self.meta.size_bytes)
         if len(data) != self.meta.size_bytes or crc32(data) != self.meta.checksum:
-            raise UnreadableFileError(f"{self.path} is damaged: its checksum does not match")
+            raise UnreadableFileError(f"{self.path} is damaged: its checksum does not match. {REPLACE_DIRECTORY}")
         return data
 
     def close_snapshot(self) -> None:
