@@ -19,8 +19,9 @@ from ottla.chaos.history import ControllerObserved, FaultInjected, History, Part
 from ottla.chaos.report.markup import add_element
 
 CHART = Path(__file__).parents[2] / "docs" / "reports" / "failover-gaps.svg"
+# A killed node is back after 1.4 s. The clients then need up to half a second to end their reconnect backoff.
 SCENARIO = """
-fault_every = 1
+fault_every = 2.2
 faults = [{{ kinds = ["{kind}"], roles = ["leader", "leader", "controller"], seconds = {seconds} }}]
 
 [workload]
