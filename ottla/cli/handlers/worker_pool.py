@@ -4,6 +4,7 @@ import asyncio
 import signal
 import socket
 import sys
+from contextlib import ExitStack
 from typing import Protocol
 
 import msgspec
@@ -65,13 +66,15 @@ class WorkerProcess:
     async def start(cls, target: str) -> "WorkerProcess":
         """Start a process that loads the app."""
         ours, theirs = socket.socketpair()
-        with theirs:
+        with theirs, ExitStack() as on_failure:
+            on_failure.enter_context(ours)
             process = await asyncio.create_subprocess_exec(
                 *(sys.executable, "-m", "ottla.cli.handlers.worker", target),
                 stdin=theirs.fileno(),
                 # This process handles Ctrl-C and then signals the others.
                 process_group=0,
             )
+            on_failure.pop_all()
         return cls(process, *await asyncio.open_connection(sock=ours, limit=REPORT_MAX_BYTES))
 
     async def loaded(self) -> bool:
