@@ -98,9 +98,10 @@ def main() -> None:
     series = measure_gaps("kill", options.kills, options.out) | measure_gaps("pause", options.pauses, options.out)
     CHART.write_text(draw_chart(series), encoding="utf-8")
     missed = False
-    for name, gaps in series.items():
-        is_met = all(map(operator.le, percentiles(gaps), TARGETS_MS[name.split()[0]]))
-        print(f"{name}: {summary(gaps)}{'' if is_met else ' (missed)'}")
+    for (kind, targets), client in itertools.product(TARGETS_MS.items(), CLIENTS.values()):
+        gaps = [gap for name in series if name.startswith(kind) and name.endswith(client) for gap in series[name]]
+        is_met = all(map(operator.le, percentiles(gaps), targets))
+        print(f"{kind}, {client}: {summary(gaps)}{'' if is_met else ' (missed)'}")
         missed |= not is_met
     sys.exit(missed)
 

@@ -11,7 +11,7 @@ import msgspec
 from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.consumers import first_deliveries
 from ottla.chaos.checkers.host import host_delay_s
-from ottla.chaos.history import FaultInjected, FinalRead, History, HistoryEvent, SendOp
+from ottla.chaos.history import AssignOp, FaultInjected, FinalRead, History, HistoryEvent, SendOp
 
 GAP_MIN_S = 0.02
 """Shorter waits are not kept."""
@@ -74,12 +74,28 @@ def measure_downtime(history: History) -> list[ClientDowntime]:
     found = []
     for (reads, client, partition), own in sorted(waits.items()):
         own.sort()
-        gaps = tuple(Gap(client, partition, *each, _cause(faults, *each)) for each in _gaps(own))
+        all_gaps = (Gap(client, partition, *each, _cause(faults, *each)) for each in _gaps(own))
+        gaps = tuple(each for each in all_gaps if not _is_first_rebalance(each, history))
         down_s = sum(each.seconds for each in gaps if each.seconds >= DOWNTIME_MIN_S)
         availability = 1 - down_s / (own[-1].end - min(each.start for each in own)) if down_s else 1.0
         records = sum(each.succeeded for each in own)
         found.append(ClientDowntime(client, partition, not reads, records, max(0.0, availability), gaps))
     return found
+
+
+def _is_first_rebalance(gap: Gap, history: History) -> bool:
+    """Return whether a group's gap belongs to the warm-up: it began before the first fault, and the partition was on
+    its way to a member that had none before. With KIP-848, a member learns of it only with its next heartbeat.
+    """
+    if gap.fault is not None or gap.start > min((each.start for each in history.faults), default=history.end):
+        return False
+    firsts = {each.client: each for each in reversed(history.of_type(AssignOp)) if each.partitions}
+    return any(
+        history.client(each.client).group == gap.client
+        and gap.partition in each.partitions
+        and gap.start <= each.time <= gap.end
+        for each in firsts.values()
+    )
 
 
 def _gaps(waits: Sequence[_Wait]) -> Iterator[tuple[float, float]]:

@@ -131,7 +131,7 @@ class ReportPage:
         columns = "fault", "downtime", "", "for", "lasted", "observed effect"
         self._add_table("Faults and their longest downtime", note, columns, rows[:FIRST_FAULTS])
         if others := rows[FIRST_FAULTS:]:
-            _add_rows(_add_details(self._body, f"The other faults: {len(others):,}"), columns, others)
+            _add_rows(_add_details(self._body, f"More faults ({len(others):,})"), columns, others)
 
     def _add_clients(self) -> None:
         rows = []

@@ -162,6 +162,13 @@ def test_a_consumer_has_its_own_limit_of_downtime(limit: float, anomalies: int) 
     assert judge_history(History(events)).checks["downtime"] == anomalies
 
 
+@pytest.mark.parametrize(("earlier", "fault_s", "gaps"), [((), 20, 0), ((1,), 20, 1), ((), 0.5, 1)])
+def test_the_first_rebalance_of_a_group_is_no_downtime(earlier: tuple[int, ...], fault_s: float, gaps: int) -> None:
+    member = [ClientStarted(0, "c", reads=True, group="g"), AssignOp(0, "c", earlier), AssignOp(8, "c", (0,))]
+    verdict = judge_history(History([*member, *SENDS, poll(9, "0a 1b 2c"), kill(fault_s, fault_s + 1)]))
+    assert sum(len(each.gaps) for each in verdict.downtime if each.client == "g") == gaps
+
+
 def test_throughput_counts_during_a_fault_once_the_failover_is_over() -> None:
     run = RunStarted(0, ChaosScenario(guarantees=Guarantees(acks_per_second=1)), "", ())
     events = [run, send(0.5, "0a"), send(4.5, "1b"), send(5.5, "2c"), *final("0a 1b 2c"), kill(1, 4)]
