@@ -132,7 +132,9 @@ def figures(*, short: bool) -> Iterator[SimulatedFigure | RealFigure]:
         yield RealFigure("real-every-fault", _repeated(300, *sorted(kinds)), times=3)
     for nodes in (3, 5):
         failover = load_scenario("failover", nodes=nodes, seconds=300)
-        busy = replace(failover, guarantees=Guarantees(acks_per_second=200))
+        # Only the group reads. With two more consumers, five nodes and their clients use up two cores.
+        workload = replace(failover.workload, consumers=())
+        busy = replace(failover, workload=workload, guarantees=Guarantees(acks_per_second=200))
         yield RealFigure(f"real-{nodes}-nodes", busy, minutes=5 if short else 60)
     yield RealFigure("real-overload", load_scenario("overload"), minutes=10 if short else 60)
 
