@@ -5,11 +5,11 @@ import os
 import platform
 from importlib.metadata import version
 
+from ottla.chaos.checkers.host import SAMPLE_S
 from ottla.chaos.history import HostObserved
 from ottla.chaos.recorder import HistoryRecorder
 
 TICK_S = 0.05
-TICKS_A_SAMPLE = 20
 
 
 def describe_host(*packages: str) -> dict[str, str]:
@@ -23,8 +23,8 @@ def describe_host(*packages: str) -> dict[str, str]:
 async def observe_host(recorder: HistoryRecorder) -> None:
     """Record the load, and the longest delay of a timer, once a second until cancelled."""
     while True:
-        stall = 0.0
-        for _ in range(TICKS_A_SAMPLE):
+        stall, began = 0.0, recorder.now()
+        while recorder.now() - began < SAMPLE_S:
             due = recorder.now() + TICK_S
             await asyncio.sleep(TICK_S)
             stall = max(stall, recorder.now() - due)

@@ -1,0 +1,29 @@
+"""The test measures its host."""
+
+import asyncio
+from itertools import pairwise
+
+from ottla.chaos.host import observe_host
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.lab.loop import simulate
+
+
+class LateRecorder(HistoryRecorder):
+    """Each timer takes four times as long as it should."""
+
+    def now(self) -> float:
+        return 4 * super().now()
+
+
+def test_an_overloaded_host_is_still_sampled_once_a_second() -> None:
+    """A second without a sample made the checkers blame the cluster for the host's delays."""
+
+    async def observe() -> list[float]:
+        recorder = LateRecorder()
+        async with asyncio.TaskGroup() as tasks:
+            observing = tasks.create_task(observe_host(recorder))
+            await asyncio.sleep(3)
+            observing.cancel()
+        return [each.time for each in recorder.events]
+
+    assert max(later - earlier for earlier, later in pairwise(simulate(observe()))) < 1.3
