@@ -23,6 +23,13 @@ from ottla.chaos.scenario_files import load_scenario, scenario_text
 from ottla.cli.chaos.seeds import SeedResult
 
 FEW_CLIENTS = Workload(partitions=2, rate=10, consumers=(), topic_config={"segment.ms": "5000"})
+BATCHING_CLIENTS = Workload(
+    rate=100,
+    producers=("grpc", "kafka", "kafka", "kafka"),
+    producer_config={"socket.timeout.ms": "1000", "linger.ms": "100"},
+    consumers=(),
+)
+"""400 records per second. If each record is its own batch, five nodes and their clients use up two cores at 240."""
 
 
 class SimulatedFigure(NamedTuple):
@@ -132,9 +139,7 @@ def figures(*, short: bool) -> Iterator[SimulatedFigure | RealFigure]:
         yield RealFigure("real-every-fault", _repeated(300, *sorted(kinds)), times=3)
     for nodes in (3, 5):
         failover = load_scenario("failover", nodes=nodes, seconds=300)
-        # Only the group reads. With two more consumers, five nodes and their clients use up two cores.
-        workload = replace(failover.workload, consumers=())
-        busy = replace(failover, workload=workload, guarantees=Guarantees(acks_per_second=200))
+        busy = replace(failover, workload=BATCHING_CLIENTS, guarantees=Guarantees(acks_per_second=200))
         yield RealFigure(f"real-{nodes}-nodes", busy, minutes=5 if short else 60)
     yield RealFigure("real-overload", load_scenario("overload"), minutes=10 if short else 60)
 
