@@ -7,13 +7,16 @@ from datetime import date
 
 import confluent_kafka
 import pytest
-from freezegun import freeze_time
+from freezegun import configure, freeze_time
 
 from ottla import App, AppError, Exponential, Message, Retry
 from ottla.clock import RealTimeLoop
 from ottla.lab.cluster import Cluster
 from ottla.testing import TestApp
 from tests.timeouts import LIMIT_S
+
+# freezegun reads all attributes of all modules. One of testcontainers asks Docker, and leaks a socket without it.
+configure(extend_ignore_list=["testcontainers"])
 
 FIXTURES = """
 import ottla, pytest, pytest_asyncio
