@@ -74,20 +74,20 @@ def test_any_node_knows_how_far_a_group_is_behind() -> None:
 def test_nothing_is_reported_for_an_unresponsive_node() -> None:
     """Not even that its partitions are empty, or that a group has read them."""
 
-    async def run() -> None:
-        cluster, leader = await _with_a_lagging_group(12)
+    async def lags(seed: int) -> list[int]:
+        cluster, leader = await _with_a_lagging_group(seed)
         asked = next(each for each in cluster.brokers() if each is not leader)
         for other in {1, 2, 3} - {leader.node_id}:
             cluster.cut(leader.node_id, other)
             cluster.cut(other, leader.node_id)
         facts = await asked.survey.facts()
         assert (TOPIC, 0) not in facts.offsets
-        for group in facts.groups:
-            assert [each.lag for each in group.lags if each.partition == 0] == [-1]
         cluster.heal_all()
         await cluster.stop()
+        return [each.lag for group in facts.groups for each in group.lags if each.partition == 0]
 
-    simulate(run())
+    # If the leader also coordinates the group, the group is not reported at all.
+    assert next(filter(None, (simulate(lags(seed)) for seed in range(12, 32)))) == [-1]
 
 
 def test_concurrent_requests_share_one_response() -> None:
