@@ -10,7 +10,7 @@ from tests.simulation.sdk_producers import run_producers
 from tests.soak import histories
 
 CHUNK = 2
-LATE_ATTEMPTS = (300, 331)
+LATE_ATTEMPTS = (14,)
 """Records that had timed out arrived after later ones: those had a new producer id, which did not fence the old one."""
 
 
