@@ -8,6 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from time import perf_counter_ns
+from contextlib import suppress
 from typing import NamedTuple, Protocol
 from uuid import UUID
 
@@ -64,6 +65,9 @@ OVERLOADED_MS = 500
 # metadata have changed in the meantime. After the last try they are decided on the event loop.
 MAY_BE_LONG = (AlterConfigs, AlterPartitionReassignments, CreatePartitions, CreateTopics, DeleteTopics, ElectLeaders)
 TRIES_BESIDE_THE_LOOP = 3
+
+PROPOSALS_WAIT_S = 0.5
+"""How often a controller that waits for its earlier proposals checks that it still leads."""
 
 ENTRIES_AHEAD = 2
 """The maximum number of uncommitted log entries with partition changes of fenced or unfenced brokers: the next one is
@@ -144,6 +148,7 @@ class QuorumController:
         self._disk = disk
         self._commits = commits
         self._pending: MetadataImage | None = None
+        self._proposed_offset = -1
         self._leader: int | None = None
         self._previous_leader: int | None = None
         self._suspects: set[int] = set()
@@ -223,6 +228,14 @@ class QuorumController:
 
     async def _take_over(self) -> None:
         await self._driver.read()
+        # After a refused proposal, this node takes over again in the same term. Its earlier proposals are still in the
+        # log and will be committed, so the next ones must be based on them.
+        while self._has_unapplied_proposals():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(PROPOSALS_WAIT_S):
+                    await self._metadata.applied(self._proposed_offset)
+            # This fails if the leadership was lost, and covers other leaders' entries if it was won again.
+            await self._driver.read()
         if not self._elected.is_set():
             raise NotControllerError("leadership was lost before the take-over")
         self._pending = self._metadata.image
@@ -234,6 +247,11 @@ class QuorumController:
             await self._handle(Bootstrap())
             log.info("cluster formed", cluster_id=self._metadata.image.cluster_id)
         log.info("controller is active", node=self._node_id, offset=self._metadata.image.offset)
+
+    def _has_unapplied_proposals(self) -> bool:
+        node = self._driver.node
+        # Another leader may have truncated them.
+        return node.applied_index < min(self._proposed_offset, node.last_index)
 
     async def _watch(self) -> None:
         loop = asyncio.get_running_loop()
@@ -407,7 +425,7 @@ class QuorumController:
         delta = MetadataDelta(base)
         delta.replay_all(batch)
         proposed = _Proposed(self._driver.propose([records.encode(batch)]), perf_counter_ns())
-        self._pending = delta.apply(offset, base.term)
+        self._pending, self._proposed_offset = delta.apply(offset, base.term), offset
         return proposed
 
     async def _applied(self, proposed: _Proposed) -> None:

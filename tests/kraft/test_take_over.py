@@ -35,7 +35,8 @@ def test_the_previous_controller_is_suspected() -> None:
 
     async def run() -> None:
         leases = Leases()
-        driver: Any = SimpleNamespace(node_id=1, on_leadership=Callbacks(), read=lambda: asyncio.sleep(0))
+        node = SimpleNamespace(applied_index=0, last_index=0)
+        driver: Any = SimpleNamespace(node_id=1, node=node, on_leadership=Callbacks(), read=lambda: asyncio.sleep(0))
         nobody: Any = SimpleNamespace(dead=())
         disk: Any = None
         controller = QuorumController(

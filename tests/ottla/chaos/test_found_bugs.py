@@ -14,6 +14,7 @@ from ottla.client.admin import Admin
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
+from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.lab.sim_services import SimCall
@@ -122,6 +123,31 @@ def test_a_voter_that_is_added_twice_gets_kafkas_error() -> None:
         await until(lambda: target.has_joined(2), 10, "node 2 to be a voter")
         with pytest.raises(BrokerError, match="DUPLICATE_VOTER"):
             await Admin(target.grpc).add_voter(2)
+        await target.close()
+
+    simulate(run())
+
+
+def test_a_controller_that_steps_down_in_its_term_waits_for_its_own_proposals() -> None:
+    """Reduced from seed 1981 of `soak`. It decided again without an uncommitted entry, and all nodes crashed."""
+
+    async def run() -> None:
+        target = SimulatedTarget(ChaosScenario(), 1981)
+        cluster = target.cluster
+        await cluster.found()
+        await asyncio.sleep(5)
+        (broker,) = (each for each in cluster.brokers() if each.controller.active)
+        controller, request = broker.controller, CreateTopics(topics=(NewTopic(name="t"),))
+        others = [each.node_id for each in cluster.brokers() if each is not broker]
+        target.impair(0, [Impairment("slow-sync", each, amount=0.3) for each in others])
+        first = asyncio.ensure_future(controller.submit(request))
+        await until(lambda: broker.driver.node.last_index > broker.image.offset, 1, "a proposal")
+        # This is what a refused proposal does, for example during a transfer of the leadership.
+        controller._pending = None
+        controller._wake.set()
+        await until(lambda: controller.active, 10, "the take-over")
+        assert "t" in broker.image.topics_by_name
+        await first
         await target.close()
 
     simulate(run())
