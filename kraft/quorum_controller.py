@@ -7,8 +7,8 @@ reply is held back until its records are committed.
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from time import perf_counter_ns
 from contextlib import suppress
+from time import perf_counter_ns
 from typing import NamedTuple, Protocol
 from uuid import UUID
 
