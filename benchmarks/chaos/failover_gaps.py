@@ -22,6 +22,7 @@ CHART = Path(__file__).parents[2] / "docs" / "reports" / "failover-gaps.svg"
 # A killed node is back after 1.4 s. The clients then need up to half a second to end their reconnect backoff.
 SCENARIO = """
 fault_every = 2.2
+node_config = {{ {settings} }}
 faults = [{{ kinds = ["{kind}"], roles = ["leader", "leader", "controller"], seconds = {seconds} }}]
 
 [workload]
@@ -38,10 +39,11 @@ CLIENTS = {"producer-1-grpc": "SDK", "producer-2-kafka": "librdkafka"}
 LEFT, DECADE, ROW = 290, 160, 50
 
 
-def measure_gaps(kind: str, count: int, out: Path) -> dict[str, list[float]]:
+def measure_gaps(kind: str, count: int, out: Path, settings: list[str]) -> dict[str, list[float]]:
     """Return the longest gap during each fault in ms, by the node's role and the client. GAP_MIN_S is the least."""
     scenario, found = out / f"{kind}.toml", defaultdict[str, list[float]](list)
-    scenario.write_text(SCENARIO.format(kind=kind, seconds=FAULT_S[kind]), encoding="utf-8")
+    table = ", ".join('"{}" = "{}"'.format(*each.split("=", 1)) for each in settings)
+    scenario.write_text(SCENARIO.format(kind=kind, seconds=FAULT_S[kind], settings=table), encoding="utf-8")
     rounds = passed_rounds(scenario)
     while sum(map(len, found.values())) < count * len(CLIENTS):
         verdict, folder = next(rounds)
@@ -93,13 +95,20 @@ def main() -> None:
     parser.add_argument("--kills", type=int, default=200)
     parser.add_argument("--pauses", type=int, default=30)
     parser.add_argument("--out", type=Path, default=Path("chaos-report/failover-gaps"))
+    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a node setting; no chart")
     options = parser.parse_args()
     options.out.mkdir(parents=True, exist_ok=True)
-    series = measure_gaps("kill", options.kills, options.out) | measure_gaps("pause", options.pauses, options.out)
-    CHART.write_text(draw_chart(series), encoding="utf-8")
+    series = measure_gaps("kill", options.kills, options.out, options.set)
+    series |= measure_gaps("pause", options.pauses, options.out, options.set)
+    for name, gaps in series.items():
+        print(f"{name}: {summary(gaps)}")
+    if not options.set:
+        CHART.write_text(draw_chart(series), encoding="utf-8")
     missed = False
     for (kind, targets), client in itertools.product(TARGETS_MS.items(), CLIENTS.values()):
         gaps = [gap for name in series if name.startswith(kind) and name.endswith(client) for gap in series[name]]
+        if not gaps:
+            continue
         is_met = all(map(operator.le, percentiles(gaps), targets))
         print(f"{kind}, {client}: {summary(gaps)}{'' if is_met else ' (missed)'}")
         missed |= not is_met

@@ -39,13 +39,18 @@ class RunStarted(HistoryEvent, frozen=True, tag="run"):
 
 
 class ClientStarted(HistoryEvent, frozen=True, tag="client"):
-    """Declares what a client is promised. Clients without a declaration are idempotent, ordered and in no group."""
+    """Declares what a client is promised. Clients without a declaration are idempotent, ordered and in no group.
+
+    bumps_epoch: after a delivery timeout, the producer sends all other unacknowledged records again with a new producer
+    epoch. No broker can detect these duplicates (librdkafka's issue 4953).
+    """
 
     client: str
     reads: bool = False
     group: str = ""
     idempotent: bool = True
     ordered: bool = True
+    bumps_epoch: bool = False
 
 
 class ClientsReady(HistoryEvent, frozen=True, tag="ready"):

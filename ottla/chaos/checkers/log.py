@@ -1,6 +1,6 @@
 """Checks that each partition behaves as one append-only log (Jepsen's analysis of Redpanda 21.10.1, section 2)."""
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
 
@@ -25,6 +25,20 @@ def check_log(history: History) -> Iterator[Anomaly]:
     yield from _wrong_values(history, seen)
     yield from _send_order(history)
     yield from _poll_order(history, seen)
+
+
+def sends_during_epoch_bumps(history: History) -> set[SendOp]:
+    """Return the sends that idempotence does not protect: another send of their producer timed out while they waited."""
+    sends = [each for each in history.of_type(SendOp) if history.client(each.client).bumps_epoch]
+    timeouts: dict[str, list[float]] = defaultdict(list)
+    for send in sorted(sends, key=lambda each: each.time):
+        if send.status == "info":
+            timeouts[send.client].append(send.time)
+    return {
+        each
+        for each in sends
+        if bisect_left(timeouts[each.client], each.start) < bisect_right(timeouts[each.client], each.time)
+    }
 
 
 def _proof(record: Polled, operation: SendOp | PollOp) -> SendOp | PollOp:
@@ -67,6 +81,7 @@ def _wrong_values(history: History, seen: Observations) -> Iterator[Anomaly]:
     # A history that was cut off lacks the sends that had not ended.
     has_all_sends = bool(history.of_type(FinalRead))
     firsts: dict[tuple[int, str], Polled] = {}
+    unprotected = sends_during_epoch_bumps(history)
     for record, operation in seen.items():
         partition, offset, value = record
         send, first = sends.get((partition, value)), firsts.setdefault((partition, value), record)
@@ -77,7 +92,7 @@ def _wrong_values(history: History, seen: Observations) -> Iterator[Anomaly]:
         elif send.status == "fail":
             text = f"{operation.client} read {value}, although its send had failed"
             yield Anomaly("G1a", operation.time, text, (send, _proof(record, operation)))
-        elif first != record and history.client(send.client).idempotent:
+        elif first != record and history.client(send.client).idempotent and send not in unprotected:
             text = f"{value} is at the offsets {first[1]} and {offset} of partition {partition}"
             yield Anomaly("duplicate", operation.time, text, (_proof(first, seen[first]), _proof(record, operation)))
 

@@ -12,7 +12,7 @@ from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, m
 from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.host import host_warnings
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
-from ottla.chaos.checkers.log import check_log
+from ottla.chaos.checkers.log import check_log, sends_during_epoch_bumps
 from ottla.chaos.checkers.stability import check_leaders, check_throughput, undisturbed_rates
 from ottla.chaos.history import (
     AppFinished,
@@ -94,6 +94,8 @@ def judge_history(history: History) -> Verdict:
         result, explanation = "pass", f"Every guarantee held for {acknowledged:,} acknowledged records and {through}."
     if skipped:
         warnings.append(f"These kinds of faults did not occur before the test ended: {', '.join(skipped)}.")
+    if unprotected := sends_during_epoch_bumps(history):
+        warnings.append(f"{len(unprotected):,} records were not checked for duplicates: librdkafka had timed out.")
     warnings += [each.text for each in history.of_type(WarningRaised)]
     checks = {name: counts.get(name, None if name in unused else 0) for name in CHECKS}
     longest = max((gap for each in downtime for gap in each.gaps), key=lambda gap: gap.seconds, default=None)

@@ -15,6 +15,7 @@ from ottla.chaos.clients.ports import (
     ClientSetup,
     MemberPositions,
     NotSentError,
+    StalledConsumerError,
     as_text,
 )
 from ottla.chaos.errors import ChaosError
@@ -36,6 +37,8 @@ SETTINGS: dict[str, Any] = {
 }
 LOOKUP_TIMEOUT_S = 10
 POLL_RECORDS_MAX = 1000
+OFFSET_FETCH_FAILED = "Failed to fetch committed offsets"
+"""After this error, librdkafka never starts to read the assigned partitions (its issue 5586)."""
 
 T = TypeVar("T")
 
@@ -154,7 +157,8 @@ class KafkaWorkloadConsumer:
             if message is None:
                 return
             if message.error():
-                raise ClientError(message.error().str())
+                reason = message.error().str()
+                raise StalledConsumerError(reason) if reason.startswith(OFFSET_FETCH_FAILED) else ClientError(reason)
             self._polled.append((message.partition(), message.offset(), as_text(message.value())))
 
     async def commit_offsets(self, offsets: Mapping[int, int]) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import grpc.aio
 
-from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, ClientSetup, as_text
+from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, ClientSetup, NotSentError, as_text
 from ottla.chaos.history import Polled
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import ClientError, plain_reason
@@ -59,9 +59,21 @@ class PublishWorkloadProducer(_MessagingClient):
     async def send_value(self, partition: int, value: str) -> int:
         record = log_pb2.Record(value=value.encode())
         request = pb.PublishRequest(topic=self._setup.topic, partition=partition, records=[record], request_id=value)
-        last_error = "too many calls are in progress"
+        # The wait has its own timeout. With a common one, a long queue would leave no call enough time to succeed.
         try:
-            async with asyncio.timeout(DELIVERY_TIMEOUT_S), self._calls:
+            async with asyncio.timeout(DELIVERY_TIMEOUT_S / 2):
+                await self._calls.acquire()
+        except TimeoutError:
+            raise NotSentError("too many calls are in progress") from None
+        try:
+            return await self._publish(request)
+        finally:
+            self._calls.release()
+
+    async def _publish(self, request: pb.PublishRequest) -> int:
+        last_error = "no node has responded"
+        try:
+            async with asyncio.timeout(DELIVERY_TIMEOUT_S / 2):
                 while True:
                     try:
                         async with self._node() as stub:

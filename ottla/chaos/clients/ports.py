@@ -19,6 +19,10 @@ class NotSentError(ClientError):
     """A record certainly was not appended. After any other error, it may have been."""
 
 
+class StalledConsumerError(ClientError):
+    """The consumer will not read its partitions any more. An application must replace it with a new one."""
+
+
 class FatalClientError(Exception):
     """A broker's response would end a client library permanently."""
 

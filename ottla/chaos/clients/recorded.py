@@ -14,6 +14,7 @@ from ottla.chaos.clients.ports import (
     MemberPositions,
     NotSentError,
     OffsetConsumer,
+    StalledConsumerError,
     WorkloadConsumer,
 )
 from ottla.chaos.history import ERROR_MAX, ClientStarted, CommitOp, OpStatus, Polled, PollOp, SendOp, ViolationObserved
@@ -44,7 +45,10 @@ class RecordedProducer:
         self.progress = ClientProgress()
         ordered = setup.kind in ("grpc", "kafka")
         idempotent = ordered or setup.kind == "publish"
-        recorder.record(ClientStarted(recorder.now(), name, idempotent=idempotent, ordered=ordered))
+        is_librdkafka = setup.kind == "kafka" and setup.sockets is None
+        recorder.record(
+            ClientStarted(recorder.now(), name, idempotent=idempotent, ordered=ordered, bumps_epoch=is_librdkafka)
+        )
 
     async def produce(self, rate: float, stop: asyncio.Event) -> None:
         """Send `rate` records a second until `stop` is set, and wait for their results. Raises ClientError."""
@@ -133,6 +137,8 @@ class RecordedConsumer:
     async def _poll(self, consumer: WorkloadConsumer) -> list[Polled]:
         try:
             records = await consumer.poll_values()
+        except StalledConsumerError:
+            raise
         except ClientError as error:
             await self._record_error(error)
             return []

@@ -48,6 +48,9 @@ def slow_ack(**limits: Any) -> list[HistoryEvent]:
 
 MEMBERS = [ClientStarted(0, each, reads=True, group="g") for each in "xy"]
 HANDOVER = [*GOOD, *MEMBERS, AssignOp(0, "x", (0,)), poll(4, "0a 1b", "x"), AssignOp(10, "y", (0,))]
+LIBRDKAFKA = ClientStarted(0, "p", bumps_epoch=True)
+TIMED_OUT = send(0.5, "0z", "info", took=3)
+SLOW_SENDS = [*SENDS[:2], send(3, "2c", took=2)]
 LATE_PAUSE = FaultRule(("pause",), at=99)
 WRITES = [RegisterOp(2, 1, "x", "r", "write", 1, "ok"), RegisterOp(5, 3, "x", "r", "write", 2, "ok")]
 APP = [*GOOD, AppRecordSent(1, 0, "k"), AppRecordSent(1, 1, "k"), HandlerOp(3, 2, 0, "fail"), HandlerOp(7, 6, 1, "ok")]
@@ -57,6 +60,10 @@ BAD: list[tuple[str, list[HistoryEvent]]] = [
     ("lost-write", [*GOOD, send(4, "3d", "info"), poll(5, "3d")]),
     ("lost-write", [*SENDS, poll(4, "1b 2c")]),
     ("duplicate", [*SENDS, *final("0a 1b 2c 3c")]),
+    ("duplicate", [TIMED_OUT, *SLOW_SENDS, *final("0a 1b 2c 3c")]),
+    ("duplicate", [LIBRDKAFKA, *SLOW_SENDS, *final("0a 1b 2c 3c")]),
+    ("duplicate", [LIBRDKAFKA, TIMED_OUT, *SLOW_SENDS, *final("0a 1b 2c 3b")]),
+    ("duplicate", [LIBRDKAFKA, TIMED_OUT, *SENDS, send(4, "3d"), *final("0a 1b 2c 3d 4d")]),
     ("inconsistent-offsets", [*SENDS, send(4, "3d", "info"), poll(5, "0a 1b 2c"), poll(5, "2d", "other")]),
     ("G1a", [*SENDS, send(4, "3d", "fail"), *final("0a 1b 2c 3d")]),
     ("unexpected-read", [*SENDS, *final("0a 1b 2c 3?")]),
@@ -87,6 +94,7 @@ LEGAL: dict[str, list[HistoryEvent]] = {
     "an uncertain send is missing": [*GOOD, send(4, "3d", "info")],
     "an uncertain send is read": [*SENDS, send(4, "3d", "info"), *final("0a 1b 2c 3d")],
     "a duplicate without idempotence": [ClientStarted(0, "p", idempotent=False), *SENDS, *final("0a 1b 2c 3c")],
+    "a duplicate after librdkafka's epoch bump": [LIBRDKAFKA, TIMED_OUT, *SLOW_SENDS, *final("0a 1b 2c 3c")],
     "a gap in the offsets": [send(1, "0a"), send(2, "5b"), *final("0a 5b")],
     "reading again after a rebalance": [*HANDOVER, AssignOp(12, "x", (0,)), poll(13, "0a 1b 2c", "x")],
     "a late commit": [*HANDOVER, commit(5, "x", 1, "info"), commit(6, "x", 2), poll(11, "1b 2c", "y")],

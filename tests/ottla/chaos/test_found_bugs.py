@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from ottla.chaos.history import SendOp
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.scenario_files import load_scenario
 from ottla.chaos.simulation import simulate_scenario
@@ -92,6 +93,19 @@ def test_a_node_that_stops_accepts_no_calls() -> None:
         await cluster.stop()
 
     simulate(run())
+
+
+SLOW_PUBLISH = """
+seconds = 90
+workload = { partitions = 1, rate = 20, producers = ["publish"], consumers = [], groups = [] }
+faults = [{ kinds = ["slow-disk"], roles = ["all"], amount = 2, seconds = 88, at = 1 }]
+"""
+
+
+def test_a_publish_client_with_a_long_queue_still_gets_acknowledgements() -> None:
+    """Seen in seed 181743 of `make chaos`. A bug of the test's client: each call began just before its timeout."""
+    sends = simulate_scenario(SLOW_PUBLISH).history.of_type(SendOp)
+    assert {each.status for each in sends if 70 < each.time < 85} == {"ok", "fail"}
 
 
 def test_a_replaced_coordinator_does_not_return_old_offsets() -> None:
