@@ -28,7 +28,7 @@ def check_log(history: History) -> Iterator[Anomaly]:
 
 
 def sends_during_epoch_bumps(history: History) -> set[SendOp]:
-    """Return the sends that idempotence does not protect: another send of their producer timed out while they waited."""
+    """Return the sends that were in progress when another send of their producer timed out. They may be duplicated."""
     sends = [each for each in history.of_type(SendOp) if history.client(each.client).bumps_epoch]
     timeouts: dict[str, list[float]] = defaultdict(list)
     for send in sorted(sends, key=lambda each: each.time):
