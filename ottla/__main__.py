@@ -6,7 +6,7 @@ import os
 def main() -> None:
     """Run the command. Ctrl-C while the modules load ends the process without a traceback."""
     try:
-        from ottla.cli.main import main as run
+        from ottla.cli.main.program import main as run
     except KeyboardInterrupt:
         os._exit(130)
     run()

@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 
 from docs import messages
 from docs.generate import KAFKA, TARGET, document, kafka_page, messaging_page
-from ottla.cli.main import app
+from ottla.cli.main.program import app
 from tests.compat.clients.programs import QUIX
 
 ROOT = Path(__file__).parents[2]

@@ -9,7 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ottla.chaos.history import FaultInjected, HistoryEvent, PartitionObserved, encode_events
-from ottla.cli.main import app
+from ottla.cli.main.program import app
 from tests.ottla.chaos.histories import GOOD, SENDS, final, send
 
 

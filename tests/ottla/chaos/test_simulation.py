@@ -18,7 +18,7 @@ from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Workload
 from ottla.chaos.scenario_files import load_scenario, parse_scenario, scenario_text
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
 from ottla.chaos.targets.simulated import _SimulatedAdmin
-from ottla.cli.main import app
+from ottla.cli.main.program import app
 from ottla.cluster.replication.partition import Partition
 from tests.mutants.seeds import known_seeds
 from tests.soak import histories

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import pytest
 from typer.testing import CliRunner
 
-from ottla.cli.main import app
+from ottla.cli.main.program import app
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 

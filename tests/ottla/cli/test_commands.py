@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from ottla.cli.main import app
+from ottla.cli.main.program import app
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
 

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from ottla import Consumer
 from ottla.cli import trim
-from ottla.cli.main import app
+from ottla.cli.main.program import app
 from ottla.client.offsets import OffsetAndTime, OffsetSpec
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla

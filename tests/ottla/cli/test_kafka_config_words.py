@@ -6,7 +6,7 @@ from typer.testing import CliRunner
 from ottla.cli.kafka.entities import Entities, add_options, entities
 from ottla.cli.kafka.options import one_of, parser
 from ottla.cli.kafka.quotas import java_double, line_of
-from ottla.cli.main import app
+from ottla.cli.main.program import app
 from ottla.v1 import admin_pb2 as pb
 
 

@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ottla.cli.kafka.group_json import key_and_value
-from ottla.cli.main import app
+from ottla.cli.main.program import app
 from ottla.cluster.groups.classic.records import GroupMetadataKey, GroupMetadataValue, MemberMetadata
 from ottla.cluster.groups.records import OffsetCommitKey, OffsetCommitValue, encode_key, encode_value
 from ottla.kraft.metadata.records import Topic, encode

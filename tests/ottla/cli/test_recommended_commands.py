@@ -10,7 +10,7 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from ottla.cli.main import app
+from ottla.cli.main.program import app
 
 ROOT = Path(__file__).parents[3]
 SOURCES = ("cluster", "kraft", "storage", "records", "wire", "ottla")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from ottla.cli.main import app
+from ottla.cli.main.program import app
 from ottla.lab.cluster import Cluster
 from tests.ottla.cli.conftest import Ottla, Ran
 from tests.timeouts import LIMIT_S

@@ -1,0 +1,1 @@
+"""The `ottla` program. It imports all commands, and no command imports it."""
