@@ -85,6 +85,17 @@ class RequestDurations:
         found.add(duration_ns)
 
 
+class TlsCounters:
+    """Counts the renewals and the failed handshakes of one listener with TLS."""
+
+    def __init__(self) -> None:
+        self.reloads = self.failed_reloads = self.failed_handshakes = 0
+        self.is_outdated = False
+        """Whether the files or settings are invalid, so that the listener uses older ones."""
+        self.expiry_s: dict[str, float] = {}
+        """When the first of its own certificates (`certificate`) and of its CAs (`ca`) expires, since the epoch."""
+
+
 class NodeCounters:
     """Holds all counters of a node. It is created first and passed to all parts that count."""
 
@@ -92,6 +103,8 @@ class NodeCounters:
         self.requests = RequestDurations()
         self.traffic = TrafficCounters()
         self.isr_changes = IsrChanges()
+        self.tls: dict[str, TlsCounters] = {}
+        """By listener."""
         self.commits = Durations()
         """Time until metadata records are committed and applied."""
         self.loop_delays = Durations()

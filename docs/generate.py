@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from docs import messages
-from ottla.cluster.settings.node_config import ENVIRONMENT_PREFIX, NodeConfig
+from ottla.cluster.settings.node_config import ENVIRONMENT_PREFIX, NOT_KEYS, NodeConfig
 from ottla.kraft.metadata.config_definitions import (
     BROKER_KEYS,
     CLUSTER_ONLY_KEYS,
@@ -57,7 +57,9 @@ Ottla rejects values that Kafka has and Ottla does not support.
 NODE = """
 ## Nodes
 
-These settings cannot be changed while the node runs.
+These settings cannot be changed while the node runs, except that SIGHUP [reloads the `ssl.*` keys](tls.md#renewal).
+`listener.name.<name>.<key>` overrides a key for one listener, with its name in lower case. This works for the keys that
+begin with `ssl.`, `sasl.`, `max.connections`, `connections.max.` and `connection.failed.`.
 
 """
 
@@ -107,8 +109,8 @@ def document() -> str:
 
 def _node_rows() -> Iterator[Sequence[str]]:
     patterns = _patterns()
-    for key, each in definitions(NodeConfig).items():
-        if key == "static":
+    for key, each in sorted(definitions(NodeConfig).items(), key=lambda item: item[0].startswith("ssl.")):
+        if key in NOT_KEYS:
             continue
         environment = ENVIRONMENT_PREFIX + key.upper().replace(".", "_")
         required = each.default is msgspec.NODEFAULT

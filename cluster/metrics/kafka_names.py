@@ -7,12 +7,14 @@ There are two common spellings: Strimzi's (`..._total`, `..._percent`) and that 
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
+from ottla.clock import wall_ms
 from ottla.cluster.counters import TopicCounters
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, labels, one
 from ottla.cluster.metrics.histograms import histogram
 from ottla.cluster.metrics.node_facts import NodeFacts, ReplicaFacts
+from ottla.cluster.metrics.tls_names import tls_families
 from ottla.kraft.raft.ready import Role
 
 QUANTILES = (0.5, 0.95, 0.99, 0.999)
@@ -47,6 +49,7 @@ async def families(facts: NodeFacts, spelling: MetricSpelling) -> list[Family]:
     """Return all metrics of the node. Families with a series for each partition come last."""
     return [
         *_process(facts),
+        *tls_families(facts.tls, wall_ms() / 1000),
         *_brokers_share(facts, spelling),
         *_cluster(facts),
         *_controller(facts),

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from ottla.cluster.counters import IsrChanges, TopicCounters
+from ottla.cluster.counters import IsrChanges, TlsCounters, TopicCounters
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.process import ProcessFacts
 from ottla.histogram import Durations
@@ -59,7 +59,7 @@ class NodeFacts(NamedTuple):
 
     is_controller: whether this node is the active controller. controller_id: the active controller it knows, -1 for
     none. recent: durations of the last minute or two. idle: the idle share of the event loop. stray_logs: their
-    number and their bytes.
+    number and their bytes. tls: the listeners with certificates, with their names.
     """
 
     node_id: int
@@ -84,3 +84,4 @@ class NodeFacts(NamedTuple):
     disk_total_bytes: int
     clock_off_s: float
     stray_logs: tuple[int, int] = (0, 0)
+    tls: Sequence[tuple[str, TlsCounters]] = ()

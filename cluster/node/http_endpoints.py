@@ -13,6 +13,7 @@ from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpPage, HttpRouter
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.server import KafkaListener
+from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.metrics_pages import ClusterMetrics, MetricsPage, NodeMetrics, RedpandaMetrics, TargetsPage
 from ottla.cluster.node.node_survey import NodeSurvey
@@ -27,10 +28,12 @@ MESSAGING = f"/{pb.DESCRIPTOR.services_by_name['MessagingService'].full_name}"
 class HttpEndpoints:
     """Owns the HTTP listeners of a node and their pages."""
 
-    def __init__(self, config: NodeConfig, endpoints: Iterable[Endpoint]) -> None:
-        """Bind the HTTP listeners. Raises ListenerError."""
+    def __init__(
+        self, config: NodeConfig, endpoints: Iterable[Endpoint], security: Mapping[str, ListenerSecurity]
+    ) -> None:
+        """Bind the HTTP listeners. security: by listener. Raises ListenerError."""
         self.counters = NodeCounters()
-        self.listeners = [HttpListener(each) for each in endpoints if each.is_http]
+        self.listeners = [HttpListener(each, security[each.name]) for each in endpoints if each.is_http]
         self._config = config
         self._pages: dict[str, HttpPage] = {"/livez": LivePage(), "/readyz": StartingPage()}
         self._calls = ConnectCalls()

@@ -29,6 +29,7 @@ from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.node.broker import Broker, BrokerEnvironment
 from ottla.cluster.node.http_endpoints import HttpEndpoints
 from ottla.cluster.node.lifecycle import Lifecycle
+from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.platform import HostPlatform, Platform
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.services.client_quotas import ClientQuotaService
@@ -36,6 +37,7 @@ from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, listeners, open_to_network
 from ottla.cluster.settings.memory_limit import memory_limit
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.cluster.settings.security_protocols import insecure_listeners
 from ottla.concurrency import run_uncancelled
 from ottla.histogram import Durations
 from ottla.node_log import get_logger
@@ -58,8 +60,9 @@ class Node:
     """One node in this process: `run_node` until `stop`."""
 
     def __init__(self, config: NodeConfig, machine: Platform | None = None) -> None:
-        """machine: the host to run on; defaults to this one."""
+        """machine: the host to run on; defaults to this one. Raises ConfigurationError."""
         self._config = config
+        self.security = NodeSecurity(config)
         self._machine = machine or HostPlatform()
         self.broker: Broker | None = None
         """The broker behind the listeners, once the data directory is open."""
@@ -71,20 +74,11 @@ class Node:
     async def run_node(self) -> None:
         """Open the data directory, join the cluster and serve. Raises OttlaError when the node cannot run."""
         config = self._config
-        memory = memory_limit()
         disk = self._machine.mount(config.log_dir)
         try:
-            found = listeners(config).values()
-            watch = HttpEndpoints(config, found)
-            node_listeners = NodeListeners(
-                [GrpcListener(each, memory=self._request_memory) for each in found if each.is_grpc],
-                [
-                    KafkaListener(each, KafkaLimits.of(config, memory), watch.counters.requests)
-                    for each in found
-                    if each.is_kafka
-                ],
-                watch.listeners,
-            )
+            watch = HttpEndpoints(config, listeners(config).values(), self.security.listeners)
+            watch.counters.tls = self.security.tls_counters
+            node_listeners = self._bind(watch)
             ports = {listener.endpoint.name: listener.port for listener in node_listeners.grpc}
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.kafka}
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.http}
@@ -92,22 +86,41 @@ class Node:
             endpoints = advertised(config, ports, socket.gethostname())
             self._config = _with_own_voter(config, endpoints)
             network = NodeNetwork(
-                config.node_id, peer_listen.address, self._cluster_id, advertised=endpoints[PEER].address
+                config.node_id,
+                peer_listen.address,
+                self._cluster_id,
+                self.security.peers,
+                advertised=endpoints[PEER].address,
             )
             environment = BrokerEnvironment(
                 disk, self._machine.wired(network), random.Random(), self._machine.wall_clock, watch.counters
             )
             async with asyncio.TaskGroup() as tasks:
                 watching = tasks.create_task(watch.serve_endpoints(endpoints))
+                renewing = tasks.create_task(self.security.run_renewals())
                 try:
                     await self._serve(environment, node_listeners, endpoints, watch)
                 finally:
                     for listener in node_listeners.kafka:
                         listener.free_port()
                 watching.cancel()
+                renewing.cancel()
         finally:
             disk.close_disk()
         log.info("stopped", node=config.node_id)
+
+    def _bind(self, watch: HttpEndpoints) -> NodeListeners:
+        """Bind the gRPC and Kafka listeners. Raises ListenerError."""
+        found, memory = NodeListeners([], [], watch.listeners), memory_limit()
+        for name, endpoint in listeners(self._config).items():
+            if endpoint.is_grpc:
+                found.grpc.append(GrpcListener(endpoint, self.security.listeners[name], self._request_memory))
+            elif endpoint.is_kafka:
+                limits = KafkaLimits.of(self._config.for_listener(name), memory)
+                found.kafka.append(
+                    KafkaListener(endpoint, limits, watch.counters.requests, self.security.listeners[name])
+                )
+        return found
 
     async def _serve(
         self,
@@ -276,11 +289,8 @@ def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: di
 
 def _with_own_voter(config: NodeConfig, endpoints: dict[str, Endpoint]) -> NodeConfig:
     """Complete the settings with the node's own address: without configured voters it is the only voter."""
-    if addresses := open_to_network(endpoints.values()):
-        log.warning(
-            "reachable from the network without authentication: any client that connects has full access",
-            addresses=addresses,
-        )
+    if addresses := open_to_network(endpoints[name] for name in insecure_listeners(config)):
+        log.warning("reachable from the network without authentication or without encryption", addresses=addresses)
     if not config.alone:
         return config
     log.info("neither node.id nor controller.quorum.voters is set: starting a single-node cluster")

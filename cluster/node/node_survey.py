@@ -88,6 +88,7 @@ class NodeSurvey:
             self._disk.total_bytes(),
             broker.clock.off_ms.get(broker.node_id, 0) / 1000,
             (len(stray_logs), sum(each.size_bytes for each in stray_logs)),
+            list(self._counters.tls.items()),
         )
 
     def _controller_id(self) -> int:

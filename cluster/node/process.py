@@ -45,10 +45,11 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
     from ottla.cluster.event_loop.garbage import collect_often, keep_pauses_short
     from ottla.cluster.event_loop.heap import return_free_pages, return_long_blocks
     from ottla.cluster.logging.setup import configure
-    from ottla.cluster.settings.node_config import load
+    from ottla.cluster.settings.node_config import SettingsSources
     from ottla.concurrency import run_until_first_ends
 
-    settings = load(config, os.environ, assignments)
+    sources = SettingsSources(config, os.environ, assignments)
+    settings = sources.load_config()
     configure(settings.log_level, settings.log_format)
 
     return_long_blocks()
@@ -58,8 +59,14 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
     from ottla.cluster.node.node import Node
 
     async def main() -> None:
-        node = Node(settings, platform)
+        try:
+            node = Node(settings, platform)
+        except OttlaError as error:
+            report(error, settings.log_format)
+            _exit(1)
         loop = asyncio.get_running_loop()
+        if node.security.tls_counters:
+            loop.add_signal_handler(signal.SIGHUP, node.security.reload_soon, sources)
 
         def stop() -> None:
             for number in (signal.SIGTERM, signal.SIGINT):

@@ -5,14 +5,18 @@ records. `NodeNetwork` uses it for everything that it does not send over plain T
 """
 
 import asyncio
+import logging
+import re
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import grpc
 import grpc.aio
 
+from ottla.certificates.errors import CertificateError
+from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.cluster.peers.connecting import connect
 from ottla.cluster.peers.grpc_departures import cancelled, until_caller_leaves
 from ottla.cluster.peers.network import (
@@ -29,13 +33,21 @@ from ottla.cluster.peers.network import (
     check_greeting,
 )
 from ottla.cluster.peers.ports import bind_grpc
-from ottla.cluster.security.credentials import PLAINTEXT, Credentials
+from ottla.cluster.peers.tls_detection import listens_with_tls
 from ottla.concurrency import cancelled_by_us, run_uncancelled
 from ottla.errors import OttlaError
+from ottla.node_log import get_logger
+
+if TYPE_CHECKING:
+    from ottla.cluster.security.tls.peer_tls import PeerTls
+
+log = get_logger("peers")
 
 SERVICE = "ottla.peer.v1.PeerService"
 CONNECT_S = 1.0
 CALLS = ""
+TLS_FAILURE = re.compile(r"SSL routines|CERTIFICATE_VERIFY_FAILED|Hostname Verification|not in peer certificate")
+"""Finds the errors of gRPC that an operator must fix, unlike those of a peer that is down."""
 
 STUCK_MS = 2000
 """Both ends give up a connection if sent data is not confirmed for this long.
@@ -78,6 +90,7 @@ SERVER_OPTIONS = [
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
     ("grpc.max_send_message_length", FRAME_BYTES_MAX),
     ("grpc.so_reuseport", 0),
+    ("grpc.server_handshake_timeout_ms", 10_000),
     ("grpc.http2.lookahead_bytes", 4 << 20),
 ]
 
@@ -85,7 +98,7 @@ SERVER_OPTIONS = [
 class _PeerChannel(NamedTuple):
     """Identifies a connection to a peer. kind: CALLS, or the streams' method."""
 
-    address: str
+    peer: Peer
     kind: str
 
 
@@ -97,7 +110,7 @@ class GrpcPeerNetwork:
         node_id: int,
         listen: str,
         cluster_id: ClusterIdSource,
-        credentials: Credentials | None = PLAINTEXT,
+        tls: "PeerTls | None" = None,
         *,
         advertised: str = "",
     ) -> None:
@@ -106,7 +119,11 @@ class GrpcPeerNetwork:
         self._node_id = node_id
         self._listen = listen
         self._cluster_id = cluster_id
-        self._credentials = credentials
+        self._tls = tls
+        self.listener_tls = tls if tls is not None and tls.listens else None
+        self._plain: set[Peer] = set()
+        """The peers whose listeners did not use TLS at the last connection, while the cluster changes to TLS."""
+        self._lines = RepeatedLines(log, LASTING_S)
         self._channels: dict[_PeerChannel, grpc.aio.Channel] = {}
         self._server: grpc.aio.Server | None = None
 
@@ -114,7 +131,7 @@ class GrpcPeerNetwork:
         """Listen on the peer address. Raises ListenerError."""
         server = grpc.aio.server(options=SERVER_OPTIONS)
         server.add_generic_rpc_handlers((_Handlers(self, service),))
-        bind_grpc(server, self._listen, "the peer listener", self._credentials)
+        bind_grpc(server, self._listen, "the peer listener", self.listener_tls)
         self._server = server
         await run_uncancelled(server.start())
 
@@ -122,14 +139,14 @@ class GrpcPeerNetwork:
         self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: TrafficClass = TrafficClass.CONTROL
     ) -> bytes:
         """Send one request and return the reply. Raises PeerGoneError, PeerRefusedError."""
-        way = _PeerChannel(peer.address, CALLS)
-        channel = self._channel(way)
+        way = _PeerChannel(peer, CALLS)
+        channel = await self._channel(way)
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{method}")
         try:
             reply = await call(request, timeout=timeout_s, metadata=self._metadata(peer))
         except grpc.aio.AioRpcError as error:
             if error.code() == grpc.StatusCode.UNAVAILABLE:
-                await self._discard(way, channel)
+                await self._discard(way, channel, error.details() or "")
             raise _translate(peer, error) from None
         except asyncio.CancelledError:
             if cancelled_by_us():
@@ -141,8 +158,8 @@ class GrpcPeerNetwork:
     @asynccontextmanager
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
         """Open a stream for the lifetime of the context. Raises PeerGoneError, PeerRefusedError."""
-        way = _PeerChannel(peer.address, method)
-        channel = self._channel(way)
+        way = _PeerChannel(peer, method)
+        channel = await self._channel(way)
         method_call: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(
             f"/{SERVICE}/Stream{method}"
         )
@@ -150,8 +167,8 @@ class GrpcPeerNetwork:
         try:
             await _connected(peer, call)
             yield _ClientStream(peer, call)
-        except PeerGoneError:
-            await self._discard(way, channel)
+        except PeerGoneError as error:
+            await self._discard(way, channel, str(error))
             raise
         finally:
             call.cancel()
@@ -185,22 +202,39 @@ class GrpcPeerNetwork:
         """Return the reason to refuse this caller, or None."""
         return check_greeting(greeting, self._node_id, self._cluster_id(), method)
 
-    def _channel(self, way: "_PeerChannel") -> grpc.aio.Channel:
+    def tls_for(self, peer: Peer) -> "PeerTls | None":
+        """Return the TLS for connections to a peer; None for plain text."""
+        return None if peer in self._plain else self._tls
+
+    async def _channel(self, way: "_PeerChannel") -> grpc.aio.Channel:
+        if way not in self._channels and self._tls is not None and self._tls.migrates:
+            if await listens_with_tls(way.peer):
+                self._plain.discard(way.peer)
+            else:
+                self._plain.add(way.peer)
         channel = self._channels.get(way)
         if channel is None:
-            channel = self._channels[way] = self._new_channel(way.address)
+            channel = self._channels[way] = self._new_channel(way.peer)
         return channel
 
-    def _new_channel(self, address: str) -> grpc.aio.Channel:
-        if self._credentials is None:
-            return grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
-        proof = self._credentials.grpc_channel
-        return grpc.aio.secure_channel(address, proof, options=CHANNEL_OPTIONS)
+    def _new_channel(self, peer: Peer) -> grpc.aio.Channel:
+        tls = self.tls_for(peer)
+        if tls is None:
+            return grpc.aio.insecure_channel(peer.address, options=CHANNEL_OPTIONS)
+        options = [*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", tls.name_of(peer.node_id))]
+        return grpc.aio.secure_channel(peer.address, tls.grpc_channel_credentials(), options=options)
 
-    async def _discard(self, way: "_PeerChannel", failed: grpc.aio.Channel) -> None:
+    async def _discard(self, way: "_PeerChannel", failed: grpc.aio.Channel, reason: str) -> None:
         """Remove a failed channel so that the next attempt opens a new one: the old one may keep waiting for a name
         that did not resolve while the peer's host was down. A newer channel from a concurrent call stays.
+
+        The new channel also has the newest certificates.
         """
+        if TLS_FAILURE.search(reason):
+            hint = "compare listener.security.protocol.map and the peer certificates of both nodes"
+            self._lines.write(
+                logging.ERROR, "no TLS connection to a peer", peer=str(way.peer), reason=reason, hint=hint
+            )
         if self._channels.get(way) is failed:
             del self._channels[way]
         await failed.close()
@@ -345,10 +379,22 @@ class _Handlers(grpc.GenericRpcHandler):
             )
         except (KeyError, ValueError):
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "this is a peer listener; clients use another port")
-        refusal = self._network.refusal(greeting, method)
+        refusal = await self._false_claim(context, greeting) or self._network.refusal(greeting, method)
         if refusal is not None:
             await context.abort(grpc.StatusCode.FAILED_PRECONDITION, refusal)
         return greeting
+
+    async def _false_claim(self, context: Context, greeting: Greeting) -> str | None:
+        """Return the reason to refuse a caller whose certificate is for another node, or None."""
+        tls = self._network.listener_tls
+        if tls is None:
+            return None
+        try:
+            principal = tls.grpc_client_of(context).principal
+        except CertificateError as error:
+            # After this code the caller opens a new channel, with a renewed certificate if it has one.
+            await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
+        return tls.check_claim(principal, greeting.source)
 
 
 def _translate(peer: Peer, error: grpc.aio.AioRpcError) -> PeerGoneError | PeerRefusedError:

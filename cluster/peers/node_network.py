@@ -8,6 +8,7 @@ streams. If that port is unreachable, because a firewall only opens the peer lis
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from typing import TYPE_CHECKING
 
 from ottla.cluster.peers import request_stream
 from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
@@ -24,9 +25,11 @@ from ottla.cluster.peers.network import (
 )
 from ottla.cluster.peers.request_stream import RequestStream
 from ottla.cluster.peers.tcp_streams import TcpStreams
-from ottla.cluster.security.credentials import PLAINTEXT, Credentials
 from ottla.concurrency import run_uncancelled
 from ottla.node_log import get_logger
+
+if TYPE_CHECKING:
+    from ottla.cluster.security.tls.peer_tls import PeerTls
 
 log = get_logger("peers")
 
@@ -69,14 +72,14 @@ class NodeNetwork:
         node_id: int,
         listen: str,
         cluster_id: ClusterIdSource,
-        credentials: Credentials | None = PLAINTEXT,
+        tls: "PeerTls | None" = None,
         *,
         advertised: str = "",
     ) -> None:
         """listen: the address of the peer listener. advertised: the address at which other nodes reach this node."""
         self._host = listen.rpartition(":")[0]
-        self._grpc = GrpcPeerNetwork(node_id, listen, cluster_id, credentials, advertised=advertised)
-        self._tcp = TcpStreams(node_id, cluster_id, credentials, advertised)
+        self._grpc = GrpcPeerNetwork(node_id, listen, cluster_id, tls, advertised=advertised)
+        self._tcp = TcpStreams(node_id, cluster_id, self._grpc.listener_tls, advertised)
         self._ports: dict[Peer, int] = {}
         self._blocked: dict[Peer, float] = {}
         """Loop time until which a peer's TCP port is not tried."""
@@ -129,11 +132,13 @@ class NodeNetwork:
         known = self._ports.get(peer)
         if known is not None:
             with suppress(OSError):
-                return await until_end.enter_async_context(self._tcp.open(peer, known, method))
+                return await until_end.enter_async_context(
+                    self._tcp.open(peer, known, method, self._grpc.tls_for(peer))
+                )
         # The port is unknown, or the peer has restarted with another one.
         self._ports.pop(peer, None)
         port = int(await self._grpc.call(peer, PORT, b"", PORT_S))
-        stream = await until_end.enter_async_context(self._tcp.open(peer, port, method))
+        stream = await until_end.enter_async_context(self._tcp.open(peer, port, method, self._grpc.tls_for(peer)))
         self._ports[peer] = port
         return stream
 

@@ -1,12 +1,15 @@
 """Binds listeners. The errors name the address and a remedy."""
 
 import socket
+from typing import TYPE_CHECKING
 
 import grpc.aio
 
-from ottla.cluster.security.credentials import Credentials
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.errors import ErrorCode, OttlaError
+
+if TYPE_CHECKING:
+    from ottla.cluster.security.tls.listener_tls import ListenerTls
 
 
 class ListenerError(OttlaError):
@@ -15,13 +18,14 @@ class ListenerError(OttlaError):
     code = ErrorCode.INVALID_REQUEST
 
 
-def bind_grpc(server: grpc.aio.Server, address: str, what: str, credentials: Credentials | None) -> int:
+def bind_grpc(server: grpc.aio.Server, address: str, what: str, tls: "ListenerTls | None") -> int:
     """Bind a gRPC server to `host:port` (port 0: any) and return the port. Raises ListenerError."""
     try:
-        if credentials is None:
-            port = server.add_insecure_port(address)
-        else:
-            port = server.add_secure_port(address, credentials.grpc_server)
+        port = (
+            server.add_insecure_port(address)
+            if tls is None
+            else server.add_secure_port(address, tls.grpc_credentials())
+        )
     except RuntimeError:
         port = 0
     if port == 0:

@@ -1,4 +1,4 @@
-"""Streams of frames between nodes over plain TCP, with one connection for each stream.
+"""Streams of frames between nodes over TCP, with one connection for each stream.
 
 All gRPC calls of a process share one queue. When thousands of clients disconnect at once, heartbeats over gRPC wait
 behind them, and nodes lose their leases. The event loop reads these TCP connections directly.
@@ -12,6 +12,7 @@ import socket
 import struct
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -26,8 +27,11 @@ from ottla.cluster.peers.network import (
     PeerService,
     check_greeting,
 )
-from ottla.cluster.security.credentials import Credentials
+from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.node_log import get_logger
+
+if TYPE_CHECKING:
+    from ottla.cluster.security.tls.peer_tls import PeerTls
 
 log = get_logger("peers")
 
@@ -102,14 +106,12 @@ class TcpStream:
 class TcpStreams:
     """Serves streams on a separate port, and opens streams to other nodes."""
 
-    def __init__(
-        self, node_id: int, cluster_id: ClusterIdSource, credentials: Credentials | None, advertised: str = ""
-    ) -> None:
-        """advertised: the address at which other nodes reach this node."""
+    def __init__(self, node_id: int, cluster_id: ClusterIdSource, tls: "PeerTls | None", advertised: str = "") -> None:
+        """tls: for the streams that this node serves. advertised: the address at which other nodes reach it."""
         self._advertised = advertised
         self._node_id = node_id
         self._cluster_id = cluster_id
-        self._credentials = credentials
+        self._tls = tls
         self._server: asyncio.Server | None = None
         self._serving: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
         self.port = 0
@@ -136,9 +138,12 @@ class TcpStreams:
                 del self._serving[task]
                 writer.close()
 
-        context = None if self._credentials is None else self._credentials.sockets
+        def protocol() -> asyncio.BaseProtocol:
+            streams = asyncio.StreamReaderProtocol(asyncio.StreamReader(READ_AHEAD_BYTES), accepted)
+            return streams if self._tls is None else self._tls.encrypting(streams)
+
         listening = await _listening(host.strip("[]"))
-        self._server = await asyncio.start_server(accepted, sock=listening, ssl=context, limit=READ_AHEAD_BYTES)
+        self._server = await asyncio.get_running_loop().create_server(protocol, sock=listening)
         self.port = listening.getsockname()[1]
 
     async def _accepted(self, service: PeerService, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -150,7 +155,10 @@ class TcpStreams:
         except (TimeoutError, msgspec.MsgspecError):
             # A port scanner, or a client with the wrong port.
             return
-        refusal = check_greeting(opening.greeting, self._node_id, self._cluster_id())
+        refusal = None
+        if self._tls is not None:
+            refusal = self._tls.check_claim(certified_principal(writer.transport), opening.greeting.source)
+        refusal = refusal or check_greeting(opening.greeting, self._node_id, self._cluster_id())
         await unidentified.send((refusal or "").encode())
         if refusal is None:
             caller = opening.greeting
@@ -158,14 +166,14 @@ class TcpStreams:
             await service.stream(opening.method, stream)
 
     @asynccontextmanager
-    async def open(self, peer: Peer, port: int, method: str) -> AsyncIterator[TcpStream]:
+    async def open(self, peer: Peer, port: int, method: str, tls: "PeerTls | None" = None) -> AsyncIterator[TcpStream]:
         """Open a stream to the port of a peer's TCP streams. Raises PeerGoneError, PeerRefusedError, and OSError
         (including TimeoutError) if nothing answers there.
         """
         writer: asyncio.StreamWriter | None = None
         try:
             async with asyncio.timeout(CONNECT_S):
-                reader, writer = await self._connected(peer, port)
+                reader, writer = await self._connected(peer, port, tls)
                 stream = TcpStream(peer, reader, writer)
                 greeting = Greeting(self._node_id, peer.node_id, self._cluster_id(), self._advertised)
                 await stream.send(msgspec.msgpack.encode(_Opening(greeting, method)))
@@ -174,17 +182,21 @@ class TcpStreams:
                 raise PeerRefusedError(refusal.decode(errors="replace"))
             yield stream
         finally:
-            if writer is not None:
+            if writer is not None and tls is not None:
+                # Closing would wait for the peer's confirmation, and the peer may be paused.
+                writer.transport.abort()
+            elif writer is not None:
                 writer.close()
 
-    async def _connected(self, peer: Peer, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _connected(
+        self, peer: Peer, port: int, tls: "PeerTls | None"
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         host = peer.address.rpartition(":")[0]
-        context = None if self._credentials is None else self._credentials.socket_client
         with closing(await connect(f"{host}:{port}")) as opened:
             reader, writer = await asyncio.open_connection(
                 sock=socket.socket(fileno=opened.detach()),
-                ssl=context,
-                server_hostname=None if context is None else host.strip("[]"),
+                ssl=None if tls is None else tls.client_context,
+                server_hostname=None if tls is None else tls.name_of(peer.node_id),
                 limit=READ_AHEAD_BYTES,
             )
         _watch(writer)
@@ -194,6 +206,8 @@ class TcpStreams:
         """Stop listening and end all served streams."""
         if self._server is not None:
             self._server.close()
+        if self._tls is not None:
+            self._tls.abort_handshakes()
         serving = dict(self._serving)
         for task, writer in serving.items():
             writer.transport.abort()

@@ -102,15 +102,16 @@ def open_to_network(endpoints: Iterable[Endpoint]) -> list[str]:
     return [
         each.address
         for each in endpoints
-        if each.name != PEER and "." in each.host.replace(":", ".") and not _is_loopback(each.host)
+        if each.name != PEER and "." in each.host.replace(":", ".") and not is_loopback(each.host)
     ]
 
 
-def _is_loopback(host: str) -> bool:
+def is_loopback(host: str) -> bool:
+    """Whether only this machine can reach the host."""
     try:
         return ipaddress.ip_address(host.strip("[]")).is_loopback
     except ValueError:
-        return host.endswith(".localhost")
+        return host == "localhost" or host.endswith(".localhost")
 
 
 def parse_voters(text: str) -> dict[int, str]:

@@ -6,23 +6,36 @@ the node's static configuration.
 """
 
 import difflib
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import Meta
 
 from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.security.tls.tls_settings import TlsSettings
+from ottla.cluster.settings.listener_overrides import (
+    LISTENER_KEYS,
+    PREFIX,
+    override_in_environment,
+    replaced_by,
+    split_override,
+)
 from ottla.kraft.metadata.config_definitions import BROKER_KEYS
+from ottla.secret import Secret
 
 ENVIRONMENT_PREFIX = "OTTLA_"
 
 Port = Annotated[int, Meta(ge=0, le=65535)]
 
 
-class NodeConfig(Struct, frozen=True, kw_only=True, rename=lambda name: name.replace("_", ".")):
-    """The configuration of one node. Durations are in milliseconds and sizes in bytes, as in Kafka's keys."""
+class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: name.replace("_", ".")):
+    """The configuration of one node. Durations are in milliseconds and sizes in bytes, as in Kafka's keys.
+
+    A setting of type `Secret` is never shown.
+    """
 
     node_id: Annotated[
         int,
@@ -62,6 +75,27 @@ class NodeConfig(Struct, frozen=True, kw_only=True, rename=lambda name: name.rep
             "here advertises its own address. A client gets the addresses of the listener that it is connected to."
         ),
     ] = ""
+    listener_security_protocol_map: Annotated[
+        str,
+        Meta(
+            description="The protocol of each listener, as `NAME:PROTOCOL,...`: PLAINTEXT, SSL, SASL_PLAINTEXT or "
+            "SASL_SSL. PEER can be PLAINTEXT or SSL. A listener that is not named here is PLAINTEXT."
+        ),
+    ] = ""
+    allow_insecure_listeners: Annotated[
+        bool,
+        Meta(
+            description="Whether a listener without encryption or without authentication may be bound to an address "
+            "other than loopback. Otherwise the node refuses to start."
+        ),
+    ] = False
+    peer_tls_migration: Annotated[
+        bool,
+        Meta(
+            description="Connect to each peer with or without TLS, as its listener expects. Set it only while a "
+            "running cluster changes to TLS between nodes."
+        ),
+    ] = False
     log_dir: Annotated[str, Meta(description="The data directory. It belongs to one node of one cluster.")] = (
         "ottla-data"
     )
@@ -173,12 +207,45 @@ class NodeConfig(Struct, frozen=True, kw_only=True, rename=lambda name: name.rep
     log_format: Annotated[
         str, Meta(pattern="^(text|json)$", description="The format of log lines: readable text, or JSON for programs.")
     ] = "text"
-    static: dict[str, str] = {}
+    static: dict[str, str] = msgspec.field(default_factory=dict)
+    listener_overrides: dict[str, dict[str, Any]] = msgspec.field(default_factory=dict)
 
     @property
     def alone(self) -> bool:
         """Whether the node is standalone: its settings name no other nodes."""
         return not self.controller_quorum_voters
+
+    def for_listener(self, name: str, without: tuple[str, ...] = ()) -> "NodeConfig":
+        """Return the settings of one listener: these, with its `listener.name.<name>.` overrides.
+
+        without: the listener does not inherit the keys that begin with one of these.
+        """
+        overrides = self.listener_overrides.get(name.lower(), {})
+        replaced = replaced_by(overrides)
+        defaults = {key: each.default for key, each in _FIELDS.items() if key in replaced or key.startswith(without)}
+        changes = {_FIELDS[key].name: value for key, value in (defaults | overrides).items()}
+        return msgspec.structs.replace(self, **changes)
+
+
+NOT_KEYS = ("static", "listener.overrides")
+"""The fields of `NodeConfig` that collect other keys."""
+_FIELDS = {each.encode_name: each for each in msgspec.structs.fields(NodeConfig) if each.encode_name not in NOT_KEYS}
+
+
+class SettingsSources(NamedTuple):
+    """Says where a node's settings come from, so that it can read them again."""
+
+    file: Path | None
+    environment: Mapping[str, str]
+    assignments: Sequence[str]
+
+    def __repr__(self) -> str:
+        """Name the file only: the other sources may contain secrets."""
+        return f"SettingsSources({self.file})"
+
+    def load_config(self) -> NodeConfig:
+        """Load the configuration. Raises ConfigurationError."""
+        return load(self.file, self.environment, self.assignments)
 
 
 def load(
@@ -197,35 +264,46 @@ def load(
     ):
         for key, value in found.items():
             _check_known(key, origin)
-            values[key] = value
+            is_secret = isinstance(getattr(_FIELDS.get(split_override(key)[1]), "default", None), Secret)
+            values[key] = Secret(str(value)) if is_secret else value
             origins[key] = origin
     return _convert(values, origins)
 
 
 def known_keys() -> list[str]:
     """Return every configuration key of a node."""
-    own = [field.encode_name for field in msgspec.structs.fields(NodeConfig)]
-    return sorted((set(own) - {"static"}) | set(BROKER_KEYS))
+    return sorted(_FIELDS.keys() | BROKER_KEYS.keys())
 
 
 def _convert(values: Mapping[str, Any], origins: Mapping[str, str]) -> NodeConfig:
     static = {key: str(values[key]) for key in values if key in BROKER_KEYS}
-    own = {key: value for key, value in values.items() if key not in static}
+    own = {key: value for key, value in values.items() if key in _FIELDS}
     missing = [key for key in ("node.id", "controller.quorum.voters") if not str(own.get(key, ""))]
     if len(missing) == 1:
         raise ConfigurationError(
             f"{missing[0]} must be set, too: in the file, as {_environment_name(missing[0])} or with --set; a node "
             f"without both is a standalone cluster"
         )
-    try:
-        config = msgspec.convert({**own, "static": static}, NodeConfig, strict=False)
-    except msgspec.ValidationError as error:
-        key = str(error).rpartition("$.")[2].rstrip("`") if "$." in str(error) else ""
-        where = f" (from {origins[key]})" if key in origins else ""
-        raise ConfigurationError(f"{key} = {own.get(key)!r}{where}: {error}") from None
+    config = _typed(own, origins)
+    overrides: dict[str, dict[str, Any]] = {}
+    for key, value in values.items():
+        name, plain = split_override(key)
+        if name:
+            typed = _typed({plain: value}, origins, key.removesuffix(plain))
+            overrides.setdefault(name, {})[plain] = getattr(typed, _FIELDS[plain].name)
     for key, value in static.items():
         BROKER_KEYS[key].parse(value)
-    return config
+    return msgspec.structs.replace(config, static=static, listener_overrides=overrides)
+
+
+def _typed(values: Mapping[str, Any], origins: Mapping[str, str], prefix: str = "") -> NodeConfig:
+    """Check and convert values. prefix: what stood before their keys."""
+    try:
+        return msgspec.convert(values, NodeConfig, strict=False)
+    except msgspec.ValidationError as error:
+        key = str(error).rpartition("$.")[2].rstrip("`") if "$." in str(error) else ""
+        where = f" (from {origins[prefix + key]})" if prefix + key in origins else ""
+        raise ConfigurationError(f"{prefix}{key} = {values.get(key)!r}{where}: {error}") from None
 
 
 def _from_file(file: Path) -> dict[str, Any]:
@@ -256,6 +334,8 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, str]:
             key = name.removeprefix(ENVIRONMENT_PREFIX).lower().replace("_", ".")
             if key in keys:
                 found[key] = value
+            elif key.startswith(PREFIX):
+                found[override_in_environment(key, keys)] = value
     return found
 
 
@@ -268,15 +348,19 @@ def _from_assignments(assignments: Iterable[str]) -> dict[str, str]:
     for assignment in assignments:
         key, equals, value = assignment.partition("=")
         if not equals:
-            raise ConfigurationError(f"--set {assignment}: expected key=value")
+            # The rest may be a secret.
+            raise ConfigurationError(f"--set {re.split(r'[^A-Za-z0-9_.]', assignment)[0]}: expected key=value")
         found[key.strip()] = value.strip()
     return found
 
 
 def _check_known(key: str, origin: str) -> None:
-    keys = known_keys()
-    if key in keys:
+    name, plain = split_override(key)
+    keys = [each for each in _FIELDS if each.startswith(LISTENER_KEYS)] if name else known_keys()
+    if plain in keys:
         return
-    near = difflib.get_close_matches(key, keys, n=1)
-    hint = f"; did you mean {near[0]}?" if near else ""
+    if plain in known_keys():
+        raise ConfigurationError(f"{key} in {origin}: {plain} cannot be set for one listener")
+    near = difflib.get_close_matches(plain, keys, n=1)
+    hint = f"; did you mean {key.removesuffix(plain)}{near[0]}?" if near else ""
     raise ConfigurationError(f"unknown key {key} in {origin}{hint}")

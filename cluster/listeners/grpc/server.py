@@ -8,13 +8,14 @@ from grpc_reflection.v1alpha import reflection
 
 from ottla.cluster.listeners.grpc.admin import GrpcAdmin
 from ottla.cluster.listeners.grpc.bounds import bounded
+from ottla.cluster.listeners.grpc.caller import identified
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
 from ottla.cluster.listeners.grpc.log import GrpcLog
 from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.request_reader import ValidatingServer
+from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import bind_grpc
-from ottla.cluster.security.credentials import PLAINTEXT, Credentials
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import (
     admin_pb2,
@@ -48,6 +49,8 @@ OPTIONS = [
     ("grpc.http2.min_ping_interval_without_data_ms", 5000),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.max_connection_age_grace_ms", 1000),
+    # The default is two minutes.
+    ("grpc.server_handshake_timeout_ms", 10_000),
 ]
 
 SERVICES = (
@@ -73,22 +76,27 @@ class GrpcListener:
     """One gRPC listener. `serving` and `stopping` set its health status."""
 
     def __init__(
-        self, endpoint: Endpoint, credentials: Credentials | None = PLAINTEXT, memory: RequestMemory | None = None
+        self, endpoint: Endpoint, security: ListenerSecurity | None = None, memory: RequestMemory | None = None
     ) -> None:
         """Bind the port; calls are served after `start`. memory: limits the requests of all listeners. Raises
         ListenerError.
         """
         self._memory = memory or RequestMemory()
         self.endpoint = endpoint
+        self.security = security or ListenerSecurity()
         self._server = grpc.aio.server(options=OPTIONS)
         what = f"the listener {endpoint.name}"
-        self.port = bind_grpc(self._server, endpoint.address, what, credentials)
+        self.port = bind_grpc(self._server, endpoint.address, what, self.security.tls)
         self._health = health.aio.HealthServicer()
         self._messaging: GrpcMessaging | None = None
 
     async def start(self, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging) -> None:
         """Register the services and start serving."""
         self._messaging = messaging
+        tls = self.security.tls
+        if tls is not None and tls.requires_certificate:
+            log, admin = identified(log, tls), identified(admin, tls)
+            groups, messaging = identified(groups, tls), identified(messaging, tls)
         register_services(self._server, self._memory, log, admin, groups, messaging)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
         names = (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)

@@ -10,7 +10,8 @@ import h11
 from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.peer import READ_BYTES, HttpPeer, HttpPeerError
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, refusal
-from ottla.cluster.security.caller import ANONYMOUS, Caller
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.node_log import get_logger
 
 log = get_logger("http")
@@ -41,7 +42,7 @@ class HttpConnection:
         self._site = site
         self._budget = budget
         host = (writer.get_extra_info("peername") or ("",))[0]
-        self._caller = Caller(ANONYMOUS, host, "", listener)
+        self._caller = Caller(certified_principal(writer.transport), host, "", listener)
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
         self._sender: HttpPeer | None = None
         """The sender of the current request, until its response is sent."""

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.router import HttpRouter
+from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import bind_socket, taken
-from ottla.cluster.security.credentials import PLAINTEXT, Credentials
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.node_log import get_logger
 
@@ -26,10 +26,10 @@ BUFFER_BYTES = 16 << 10
 class HttpListener:
     """One HTTP listener. The constructor binds its port; connections are refused until `run_listener`."""
 
-    def __init__(self, endpoint: Endpoint, credentials: Credentials | None = PLAINTEXT) -> None:
+    def __init__(self, endpoint: Endpoint, security: ListenerSecurity | None = None) -> None:
         """Bind the port. Raises ListenerError."""
         self.endpoint = endpoint
-        self._tls = credentials.sockets if credentials else None
+        self.security = security or ListenerSecurity()
         self._socket = bind_socket(endpoint)
         self.port: int = self._socket.getsockname()[1]
         self._budget = BodyBudget()
@@ -48,10 +48,12 @@ class HttpListener:
                 exchange = HttpConnection(reader, writer, site, self.endpoint.name, self._budget)
                 tasks.create_task(self._serve(exchange, writer))
 
+            def protocol() -> asyncio.BaseProtocol:
+                streams = asyncio.StreamReaderProtocol(asyncio.StreamReader(BUFFER_BYTES), accept)
+                return self.security.socket_protocol(streams)
+
             try:
-                server = await asyncio.start_server(
-                    accept, sock=self._socket, ssl=self._tls, limit=BUFFER_BYTES, backlog=BACKLOG
-                )
+                server = await asyncio.get_running_loop().create_server(protocol, sock=self._socket, backlog=BACKLOG)
             except OSError as error:
                 raise taken(self.endpoint, error) from None
             self.opened.set()
@@ -60,6 +62,7 @@ class HttpListener:
                 await asyncio.get_running_loop().create_future()
             finally:
                 server.close()
+                self.security.abort_handshakes()
 
     async def _serve(self, exchange: "HttpConnection", writer: asyncio.StreamWriter) -> None:
         try:

@@ -21,6 +21,7 @@ from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.security.caller import ANONYMOUS, Caller
+from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.node_log import get_logger
 from ottla.records.buffer import Buffer
@@ -160,7 +161,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._transport = cast("asyncio.Transport", transport)
         peer = transport.get_extra_info("peername")
         host = peer[0] if isinstance(peer, tuple) else "local"
-        self.caller = self.caller._replace(host=host)
+        self.caller = self.caller._replace(principal=certified_principal(transport), host=host)
         self.active_s = self._listener.now_s()
         refusal = self._listener.admit(self)
         if refusal is not None:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, nullcontext
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from typing import Any, NamedTuple
 
 from ottla.cluster.clocks.loop_clock import LoopClock
@@ -13,8 +13,8 @@ from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace
 from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.responders import RequestResponder
+from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import bind_socket, taken
-from ottla.cluster.security.credentials import PLAINTEXT, Credentials
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.node_log import get_logger
@@ -175,11 +175,11 @@ class KafkaListener(KafkaServer):
         endpoint: Endpoint,
         limits: KafkaLimits,
         requests: RequestDurations | None = None,
-        credentials: Credentials | None = PLAINTEXT,
+        security: ListenerSecurity | None = None,
     ) -> None:
         """Raises ListenerError."""
         super().__init__(endpoint, limits, requests)
-        self._tls = credentials.sockets if credentials else None
+        self.security = security or ListenerSecurity()
         self._socket = bind_socket(endpoint)
         self.port: int = self._socket.getsockname()[1]
 
@@ -187,12 +187,15 @@ class KafkaListener(KafkaServer):
     async def _accepting(self) -> AsyncIterator[None]:
         try:
             server = await asyncio.get_running_loop().create_server(
-                lambda: KafkaConnection(self), sock=self._socket, backlog=BACKLOG, ssl=self._tls
+                lambda: self.security.socket_protocol(KafkaConnection(self)), sock=self._socket, backlog=BACKLOG
             )
         except OSError as error:
             raise taken(self.endpoint, error) from None
-        with closing(server):
+        try:
             yield
+        finally:
+            server.close()
+            self.security.abort_handshakes()
 
     def free_port(self) -> None:
         """Release the port. The listener must not be running."""

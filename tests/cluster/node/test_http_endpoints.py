@@ -2,6 +2,7 @@
 
 import asyncio
 
+from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.http_endpoints import HttpEndpoints
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
@@ -28,7 +29,7 @@ def test_a_node_that_reads_its_folder_is_alive_and_says_what_it_does() -> None:
             http_allowed_origins="https://shop.example, https://d.example",
         )
         endpoint = Endpoint("HTTP", "127.0.0.1", 0)
-        watch = HttpEndpoints(config, [endpoint, Endpoint("GRPC", "127.0.0.1", 0)])
+        watch = HttpEndpoints(config, [endpoint, Endpoint("GRPC", "127.0.0.1", 0)], {"HTTP": ListenerSecurity()})
         told = {"HTTP": endpoint._replace(host="a.example")}
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
             running = tasks.create_task(watch.serve_endpoints(told))

@@ -1,0 +1,99 @@
+"""Creates the security of a node's listeners from its settings, and renews their certificates while it runs."""
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from ottla.cluster.counters import TlsCounters
+from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.settings.endpoints import PEER, Endpoint, listeners
+from ottla.cluster.settings.node_config import NodeConfig, SettingsSources
+from ottla.cluster.settings.security_protocols import (
+    SecurityProtocol,
+    listener_config,
+    refuse_insecure_listeners,
+    security_protocols,
+)
+from ottla.errors import OttlaError
+from ottla.node_log import get_logger
+
+if TYPE_CHECKING:
+    from ottla.cluster.security.tls.listener_tls import ListenerTls
+    from ottla.cluster.security.tls.peer_tls import PeerTls
+
+log = get_logger("tls")
+
+CHECK_FILES_S = 2.0
+
+
+class NodeSecurity:
+    """Owns the `ListenerSecurity` of each client listener, and the TLS between nodes."""
+
+    def __init__(self, config: NodeConfig) -> None:
+        """Load all certificates. Raises ConfigurationError."""
+        refuse_insecure_listeners(config)
+        self._protocols = security_protocols(config)
+        self.listeners = {
+            name: self._listener(config, endpoint) for name, endpoint in listeners(config).items() if name != PEER
+        }
+        self.peers = self._peers(config)
+        found = [*(each.tls for each in self.listeners.values()), self.peers]
+        self._tls: list[ListenerTls] = [each for each in found if each is not None]
+        self._reload_asked = asyncio.Event()
+        self._sources: SettingsSources | None = None
+
+    @property
+    def tls_counters(self) -> dict[str, TlsCounters]:
+        """The counters of the listeners with certificates, by name."""
+        return {each.name: each.counters for each in self._tls}
+
+    def _listener(self, config: NodeConfig, endpoint: Endpoint) -> ListenerSecurity:
+        protocol = self._protocols[endpoint.name]
+        own = listener_config(config, endpoint.name, protocol)
+        if protocol.uses_sasl:
+            raise ConfigurationError(f"listener {endpoint.name}: {protocol.value} is not supported yet")
+        tls = None
+        if protocol.uses_tls:
+            from ottla.cluster.security.tls.listener_tls import ListenerTls
+
+            tls = ListenerTls(endpoint.name, own, is_grpc=endpoint.is_grpc)
+        return ListenerSecurity(protocol, tls)
+
+    def _peers(self, config: NodeConfig) -> "PeerTls | None":
+        protocol = self._protocols[PEER]
+        if protocol is SecurityProtocol.PLAINTEXT and not config.peer_tls_migration:
+            return None
+        from ottla.cluster.security.tls.peer_tls import PeerTls
+
+        own = listener_config(config, PEER, protocol)
+        return PeerTls(config.node_id, own, listens=protocol.uses_tls, migrates=config.peer_tls_migration)
+
+    def reload_soon(self, sources: SettingsSources) -> None:
+        """Read the settings again, and apply their `ssl.*` keys and the files that these name."""
+        self._sources = sources
+        self._reload_asked.set()
+
+    async def run_renewals(self) -> None:
+        """Apply changed certificates until cancelled. Without TLS this returns at once."""
+        while self._tls:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CHECK_FILES_S):
+                    await self._reload_asked.wait()
+            self._reload_asked.clear()
+            config = await self._new_config()
+            for tls in self._tls:
+                await tls.renew_certificates(config and listener_config(config, tls.name, self._protocols[tls.name]))
+
+    async def _new_config(self) -> NodeConfig | None:
+        """Return the settings if a reload was requested and they are valid."""
+        sources, self._sources = self._sources, None
+        if sources is None:
+            return None
+        try:
+            return await asyncio.to_thread(sources.load_config)
+        except OttlaError as error:
+            log.error("settings not reloaded: the previous ones stay in use", reason=str(error))
+            for tls in self._tls:
+                tls.counters.failed_reloads += 1
+            return None

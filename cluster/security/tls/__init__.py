@@ -1,0 +1,1 @@
+"""TLS on the listeners of a node and between nodes."""

@@ -1,0 +1,211 @@
+"""The certificates of one listener, and their renewal. Import it only when TLS is configured: it loads `cryptography`.
+
+A renewal builds everything anew and then replaces one reference. Loading a wrong key into a context that is in use
+would break all later handshakes, and a CA cannot be removed from a context.
+"""
+
+import asyncio
+import ssl
+from functools import cached_property
+from typing import Any, NamedTuple
+
+import grpc
+import grpc.aio
+from cryptography import x509
+
+from ottla.certificates.errors import CertificateError
+from ottla.certificates.key_material import KeyMaterial, expiry_s
+from ottla.certificates.pem_sources import PemTexts
+from ottla.clock import real_time
+from ottla.cluster.counters import TlsCounters
+from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.security.caller import THIS_BROKER
+from ottla.cluster.security.tls.distinguished_names import subject_of
+from ottla.cluster.security.tls.handshakes import TlsAcceptor, TlsConnection
+from ottla.cluster.security.tls.principal_mapper import PrincipalMapper
+from ottla.cluster.security.tls.server_context import check_grpc_can_apply, server_context
+from ottla.cluster.security.tls.tls_settings import TlsSettings
+from ottla.node_log import get_logger
+
+log = get_logger("tls")
+
+KNOWN_CLIENTS_MAX = 1024
+
+
+class CertifiedClient(NamedTuple):
+    """The owner of a client certificate. expires_s: seconds since the epoch."""
+
+    principal: str
+    expires_s: float
+
+
+class LoadedTls(NamedTuple):
+    """One version of a listener's settings and certificates. clients: a cache by certificate."""
+
+    settings: TlsSettings
+    texts: PemTexts
+    material: KeyMaterial
+    context: ssl.SSLContext
+    mapper: PrincipalMapper
+    clients: dict[bytes, CertifiedClient]
+
+
+class ListenerTls:
+    """Encrypts the connections of one listener, and identifies clients by their certificates."""
+
+    def __init__(self, name: str, settings: TlsSettings, *, is_grpc: bool = False) -> None:
+        """name: that of the listener. Raises ConfigurationError."""
+        self.name = name
+        self.counters = TlsCounters()
+        self._is_grpc = is_grpc
+        self._settings = settings
+        self._failure = ""
+        self._given_to_grpc: LoadedTls | None = None
+        try:
+            self._use(self._load(settings, settings.pem_sources().read_pems()))
+        except CertificateError as error:
+            raise ConfigurationError(f"listener {name}: {error}") from None
+
+    @property
+    def context(self) -> ssl.SSLContext:
+        """The context for the next handshake."""
+        return self._loaded.context
+
+    @property
+    def requires_certificate(self) -> bool:
+        """Whether every client must present a certificate."""
+        return self._loaded.settings.ssl_client_auth == "required"
+
+    @cached_property
+    def _acceptor(self) -> TlsAcceptor:
+        return TlsAcceptor(self)
+
+    def encrypting(self, protocol: asyncio.BaseProtocol) -> asyncio.BaseProtocol:
+        """Return the protocol for a new socket. `protocol` is connected after the handshake."""
+        return TlsConnection(self._acceptor, protocol)
+
+    def abort_handshakes(self) -> None:
+        """Close the connections that are not established: the listener stops."""
+        self._acceptor.abort_handshakes()
+
+    def grpc_credentials(self) -> grpc.ServerCredentials:
+        """Return the credentials for the listener's gRPC server. They follow renewals."""
+        self._given_to_grpc = self._loaded
+        first = _grpc_configuration(self._loaded)
+        return grpc.dynamic_ssl_server_credentials(first, self._renewed_for_grpc, self.requires_certificate)
+
+    def _renewed_for_grpc(self) -> grpc.ServerCertificateConfiguration:
+        """Return the certificates if they have changed, or None. gRPC calls this in a thread before each handshake."""
+        loaded = self._loaded
+        if loaded is self._given_to_grpc:
+            return None  # type: ignore[return-value]  # gRPC documents None, but its type hints lack it
+        self._given_to_grpc = loaded
+        return _grpc_configuration(loaded)
+
+    def principal_of(self, certificate: bytes) -> str:
+        """Return the principal of a verified certificate. Raises CertificateError if it is refused."""
+        return self.client_of(certificate).principal
+
+    def grpc_client_of(self, context: "grpc.aio.ServicerContext[Any, Any]") -> CertifiedClient:
+        """Return the owner of the certificate of a gRPC call. Raises CertificateError."""
+        for certificate in context.auth_context().get("x509_pem_cert", ()):
+            return self.client_of(certificate)
+        raise CertificateError("the client has presented no certificate")
+
+    def client_of(self, certificate: bytes) -> CertifiedClient:
+        """Return the owner of a certificate that a handshake has verified, as DER or PEM. Raises CertificateError.
+
+        The expiry is checked again, because a client may have resumed an older session.
+        """
+        clients = self._loaded.clients
+        found = clients.get(certificate)
+        if found is None:
+            load = x509.load_pem_x509_certificate if certificate.startswith(b"-") else x509.load_der_x509_certificate
+            try:
+                parsed = load(certificate)
+                found = CertifiedClient(self._identify(parsed), expiry_s(parsed))
+            except (ValueError, x509.InvalidVersion):
+                raise CertificateError("the client's certificate is not valid DER") from None
+            if len(clients) >= KNOWN_CLIENTS_MAX:
+                del clients[next(iter(clients))]
+            clients[certificate] = found
+        if real_time.time() > found.expires_s:
+            raise CertificateError(f"the certificate of {found.principal} has expired: renew it and connect again")
+        return found
+
+    def _identify(self, certificate: x509.Certificate) -> str:
+        principal = self._loaded.mapper.principal_of(subject_of(certificate.tbs_certificate_bytes))
+        if principal == THIS_BROKER.principal:
+            raise CertificateError(f"{principal} is reserved for the nodes: issue a certificate with another subject")
+        return principal
+
+    async def renew_certificates(self, settings: TlsSettings | None = None) -> None:
+        """Use changed files, or these new settings, for new connections. If they are invalid, nothing changes.
+
+        Do not call it concurrently.
+        """
+        self._settings = settings or self._settings
+        try:
+            loaded = await asyncio.to_thread(self._load_if_changed, self._settings)
+        except CertificateError as error:
+            self._renewal_failed(str(error))
+            return
+        self._failure = ""
+        self.counters.is_outdated = False
+        if loaded is not None:
+            self._use(loaded)
+            self.counters.reloads += 1
+            expires = f"{loaded.material.chain[0].not_valid_after_utc:%Y-%m-%d}"
+            log.info("certificates reloaded", listener=self.name, expires=expires)
+
+    def _renewal_failed(self, reason: str) -> None:
+        """Count and log a failure, unless it is the same as the last one."""
+        self.counters.is_outdated = True
+        if reason != self._failure:
+            self._failure = reason
+            self.counters.failed_reloads += 1
+            log.error("certificates not reloaded: the previous ones stay in use", listener=self.name, reason=reason)
+
+    def _load_if_changed(self, settings: TlsSettings) -> LoadedTls | None:
+        texts = settings.pem_sources().read_pems()
+        if (settings, texts) == self._loaded[:2]:
+            return None
+        if settings.ssl_client_auth != self._loaded.settings.ssl_client_auth:
+            raise CertificateError("a change of ssl.client.auth needs a restart")
+        return self._load(settings, texts)
+
+    def _load(self, settings: TlsSettings, texts: PemTexts) -> LoadedTls:
+        if texts.key is None:
+            raise CertificateError(
+                f"TLS needs a key and a certificate: set listener.name.{self.name.lower()}.ssl.keystore.location; "
+                f"docs/tls.md shows how to create them"
+            )
+        if texts.trust is None and settings.ssl_client_auth != "none":
+            raise CertificateError(
+                f"client certificates need a CA: set listener.name.{self.name.lower()}.ssl.truststore.location"
+            )
+        if self._is_grpc:
+            check_grpc_can_apply(settings)
+        mapper = PrincipalMapper(settings.ssl_principal_mapping_rules)
+        material = KeyMaterial(texts, real_time.time())
+        context = server_context(settings)
+        material.load_into(context)
+        return LoadedTls(settings, texts, material, context, mapper, {})
+
+    def _use(self, loaded: LoadedTls) -> None:
+        self._loaded: LoadedTls = loaded
+        now_s = real_time.time()
+        for kind, certificates in (("certificate", loaded.material.chain), ("ca", loaded.material.trusted)):
+            # A bundle may contain CAs that expired long ago.
+            valid = [each for each in map(expiry_s, certificates) if each >= now_s]
+            if valid:
+                self.counters.expiry_s[kind] = min(valid)
+            else:
+                self.counters.expiry_s.pop(kind, None)
+
+
+def _grpc_configuration(loaded: LoadedTls) -> grpc.ServerCertificateConfiguration:
+    material = loaded.material
+    assert material.key_pem is not None
+    assert material.chain_pem is not None
+    return grpc.ssl_server_certificate_configuration([(material.key_pem, material.chain_pem)], material.trusted_pem)

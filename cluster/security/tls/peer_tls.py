@@ -1,0 +1,109 @@
+"""Mutual TLS between nodes. Both ends check that the other's certificate names this cluster and the expected node."""
+
+import ssl
+from contextlib import suppress
+
+import grpc
+import msgspec
+from cryptography import x509
+
+from ottla.certificates.errors import CertificateError
+from ottla.certificates.key_material import KeyMaterial, alternative_names
+from ottla.certificates.peer_names import PeerName, peer_name_in
+from ottla.certificates.pem_sources import PemTexts
+from ottla.cluster.security.tls.listener_tls import ListenerTls, LoadedTls
+from ottla.cluster.security.tls.tls_settings import TlsSettings
+
+HANDSHAKE_ROUNDS = 3
+
+
+class PeerTls(ListenerTls):
+    """The certificate with which a node accepts and opens connections between nodes."""
+
+    def __init__(self, node_id: int, settings: TlsSettings, *, listens: bool = True, migrates: bool = False) -> None:
+        """Raises ConfigurationError."""
+        self.listens = listens
+        """Whether this node's own peer listener uses TLS."""
+        self.migrates = migrates
+        """Whether this node also connects to peers whose listeners do not use TLS."""
+        self._node_id = node_id
+        self._cluster = ""
+        super().__init__("PEER", _mutual(settings), is_grpc=True)
+
+    def name_of(self, node_id: int) -> str:
+        """Return the name that the certificate of a node must have. It is also the principal of its connections."""
+        return str(PeerName(self._cluster, node_id))
+
+    def check_claim(self, principal: str, node_id: int) -> str | None:
+        """Return the reason to refuse a caller that claims this id, or None."""
+        if principal == self.name_of(node_id):
+            return None
+        return f"the caller claims to be node {node_id}, but its certificate is for {principal}"
+
+    def grpc_channel_credentials(self) -> grpc.ChannelCredentials:
+        """Return the current credentials for a new channel."""
+        material = self._loaded.material
+        return grpc.ssl_channel_credentials(material.trusted_pem, material.key_pem, material.chain_pem)
+
+    async def renew_certificates(self, settings: TlsSettings | None = None) -> None:
+        """Use changed files, or these new settings, for new connections. If they are invalid, nothing changes."""
+        await super().renew_certificates(settings and _mutual(settings))
+
+    def _identify(self, certificate: x509.Certificate) -> str:
+        found = peer_name_in(alternative_names(certificate))
+        if found is None:
+            raise CertificateError(
+                "this is a peer listener, and the certificate names no node; clients use another port"
+            )
+        if found.cluster != self._cluster:
+            raise CertificateError(f"the certificate is for {found}, but this is the cluster {self._cluster}")
+        return str(found)
+
+    def _load(self, settings: TlsSettings, texts: PemTexts) -> LoadedTls:
+        loaded = super()._load(settings, texts)
+        assert texts.chain is not None
+        names = alternative_names(loaded.material.chain[0])
+        own = peer_name_in(names)
+        if own is None or own.node_id != self._node_id or self._cluster not in ("", own.cluster):
+            wanted = PeerName(self._cluster or "<cluster>", self._node_id)
+            raise CertificateError(
+                f"the certificate in {texts.chain.origin} must have the subject alternative name {wanted} and that of "
+                f"no other node; it has {', '.join(names) or 'none'}"
+            )
+        try:
+            _connect_in_memory(_client_context(loaded.material), loaded.context, str(own))
+        except ssl.SSLError as error:
+            raise CertificateError(
+                f"peers would refuse the certificate in {texts.chain.origin} ({error}): a CA in the peer listener's "
+                f"truststore must have signed it, for both serverAuth and clientAuth"
+            ) from None
+        return loaded
+
+    def _use(self, loaded: LoadedTls) -> None:
+        own = peer_name_in(alternative_names(loaded.material.chain[0]))
+        assert own is not None
+        self._cluster = own.cluster
+        self.client_context = _client_context(loaded.material)
+        """The context for the next connection to a peer."""
+        super()._use(loaded)
+
+
+def _mutual(settings: TlsSettings) -> TlsSettings:
+    return msgspec.structs.replace(settings, ssl_client_auth="required")
+
+
+def _client_context(material: KeyMaterial) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.hostname_checks_common_name = False
+    material.load_into(context)
+    return context
+
+
+def _connect_in_memory(client: ssl.SSLContext, server: ssl.SSLContext, name: str) -> None:
+    """Run a handshake of the node with itself. Raises SSLError."""
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = client.wrap_bio(back, there, server_hostname=name), server.wrap_bio(there, back, server_side=True)
+    for end in ends * HANDSHAKE_ROUNDS:
+        with suppress(ssl.SSLWantReadError):
+            end.do_handshake()

@@ -1,0 +1,1 @@
+"""Keys and certificates for nodes and clients: reading, checking and issuing them."""

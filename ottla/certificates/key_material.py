@@ -1,0 +1,168 @@
+"""Parses and checks keys and certificates, and hands them to OpenSSL. Import it only when TLS is configured."""
+
+import os
+import re
+import ssl
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+
+from ottla.certificates.errors import CertificateError
+from ottla.certificates.pem_sources import KEY_PASSWORD, PemText, PemTexts
+from ottla.secret import Secret
+
+PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
+RSA_BITS_MIN = 2048
+CURVES = ("secp256r1", "secp384r1")
+"""The curves that both OpenSSL and gRPC's BoringSSL offer by default."""
+_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
+_CONVERT = "convert a JKS or PKCS12 store with `openssl pkcs12`"
+
+
+class KeyMaterial:
+    """A checked key with its certificate chain, and the trusted CAs. Each of the two parts may be absent."""
+
+    def __init__(self, texts: PemTexts, now_s: float) -> None:
+        """now_s: seconds since the epoch. Raises CertificateError, which names the setting and its file."""
+        self.chain: list[x509.Certificate] = []
+        self.trusted: list[x509.Certificate] = []
+        self.key_pem: bytes | None = None
+        """The key without encryption."""
+        if texts.key is not None and texts.chain is not None:
+            key = parse_key(texts.key, texts.password)
+            self.chain = parse_certificates(texts.chain)
+            if self.chain[0].public_key() != key.public_key():
+                raise CertificateError(
+                    f"the key in {texts.key.origin} does not belong to the first certificate in {texts.chain.origin}"
+                )
+            _check_valid(self.chain[0], texts.chain.origin, now_s)
+            self.key_pem = pem_of_key(key)
+        if texts.trust is not None:
+            self.trusted = parse_certificates(texts.trust)
+            _check_valid(max(self.trusted, key=expiry_s), texts.trust.origin, now_s)
+        self.chain_pem = pem_of_certificates(self.chain) or None
+        self.trusted_pem = pem_of_certificates(self.trusted) or None
+
+    def load_into(self, context: ssl.SSLContext) -> None:
+        """Give a new context the key, the chain and the CAs. Raises CertificateError."""
+        try:
+            if self.trusted_pem is not None:
+                context.load_verify_locations(cadata=self.trusted_pem.decode())
+            if self.key_pem is not None and self.chain_pem is not None:
+                with _private_file(self.key_pem + self.chain_pem) as path:
+                    context.load_cert_chain(path)
+        except OSError as error:
+            raise CertificateError(f"OpenSSL refuses the key or a certificate: {error}") from None
+
+
+def parse_certificates(text: PemText) -> list[x509.Certificate]:
+    """Return all certificates of a text, and at least one. Raises CertificateError."""
+    blocks = _blocks(text, b"CERTIFICATE")
+    if not blocks:
+        raise CertificateError(f"{text.origin} has no certificate in PEM format; {_CONVERT}")
+    if len(blocks) != text.data.count(b"BEGIN CERTIFICATE-"):
+        raise CertificateError(f"{text.origin} has an incomplete certificate")
+    try:
+        found = [x509.load_pem_x509_certificate(each) for each in blocks]
+        found[0].public_key()
+    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+        raise CertificateError(f"{text.origin} has a damaged certificate") from None
+    return found
+
+
+def parse_key(text: PemText, password: Secret) -> PrivateKey:
+    """Return the one private key of a text. A password for a key without encryption is ignored. Raises
+    CertificateError.
+    """
+    blocks = _blocks(text, b"PRIVATE KEY")
+    if len(blocks) != 1:
+        raise CertificateError(f"{text.origin} must have one private key in PEM format, not {len(blocks)}; {_CONVERT}")
+    encrypted = b"ENCRYPTED" in blocks[0]
+    if encrypted and not password:
+        raise CertificateError(f"the key in {text.origin} is encrypted: set {KEY_PASSWORD}")
+    try:
+        # The key is the operator's own, and checking an RSA key would block the interpreter for 50 ms or more.
+        key = serialization.load_pem_private_key(
+            blocks[0], password.reveal().encode() if encrypted else None, unsafe_skip_rsa_key_validation=True
+        )
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        reason = f"{KEY_PASSWORD} is wrong, or the key is damaged" if encrypted else "it is damaged"
+        raise CertificateError(f"the key in {text.origin} cannot be read: {reason}") from None
+    if isinstance(key, rsa.RSAPrivateKey) and key.key_size >= RSA_BITS_MIN:
+        return key
+    if isinstance(key, ec.EllipticCurvePrivateKey) and key.curve.name in CURVES:
+        return key
+    raise CertificateError(
+        f"the key in {text.origin} must be RSA with at least {RSA_BITS_MIN} bits, or ECDSA with P-256 or P-384"
+    )
+
+
+def pem_of_key(key: PrivateKey) -> bytes:
+    """Return a key as PKCS #8 without encryption."""
+    encoding, layout = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
+    return key.private_bytes(encoding, layout, serialization.NoEncryption())
+
+
+def pem_of_certificates(certificates: Sequence[x509.Certificate]) -> bytes:
+    """Return the certificates, one after the other."""
+    return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
+
+
+def expiry_s(certificate: x509.Certificate) -> float:
+    """Return when a certificate expires, in seconds since the epoch."""
+    return certificate.not_valid_after_utc.timestamp()
+
+
+def alternative_names(certificate: x509.Certificate) -> list[str]:
+    """Return the host names and IP addresses in the certificate's subject alternative names."""
+    try:
+        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except (x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
+        return []
+    return [*found.get_values_for_type(x509.DNSName), *map(str, found.get_values_for_type(x509.IPAddress))]
+
+
+def _check_valid(certificate: x509.Certificate, origin: str, now_s: float) -> None:
+    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if now_s > end.timestamp():
+        raise CertificateError(f"the certificate in {origin} expired on {end:%Y-%m-%d %H:%M} UTC: renew it")
+    if now_s < begin.timestamp():
+        raise CertificateError(
+            f"the certificate in {origin} is not valid before {begin:%Y-%m-%d %H:%M} UTC: check this machine's clock"
+        )
+
+
+def _blocks(text: PemText, kind: bytes) -> list[bytes]:
+    """Return the PEM blocks of one kind. Inline values often have spaces or `\\n` instead of line breaks."""
+    found = []
+    for block in _BLOCK.finditer(text.data):
+        label, body = block.groups()
+        if label.endswith(kind):
+            if b"Proc-Type:" not in body:
+                compact = b"".join(body.replace(b"\\n", b" ").split())
+                body = b"".join(b"\n" + compact[at : at + 64] for at in range(0, len(compact), 64)) + b"\n"
+            found.append(b"-----BEGIN %s-----%s-----END %s-----\n" % (label, body, label))
+    return found
+
+
+@contextmanager
+def _private_file(data: bytes) -> Iterator[str]:
+    """Yield the name of a file with this content: Python's `ssl` reads keys only from files. On Linux the file exists
+    only in memory.
+    """
+    if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
+        with os.fdopen(os.memfd_create("key"), "wb") as memory:
+            memory.write(data)
+            memory.flush()
+            yield f"/proc/self/fd/{memory.fileno()}"
+    else:
+        with tempfile.NamedTemporaryFile() as file:
+            file.write(data)
+            file.flush()
+            yield file.name
