@@ -4,7 +4,7 @@
 #   Kafka clients       127.0.0.1:19291,127.0.0.1:19292,127.0.0.1:19293   node1:9092,node2:9092,node3:9092
 # For clients on other machines, set this machine's address in the environment or in a file .env:
 #   OTTLA_HOST=192.168.1.5 docker compose up -d
-# There is no authentication yet: every client that can reach that address can read, write and delete everything.
+# This file has no authentication: every client that can reach that address can read, write and delete everything.
 # GRPC and KAFKA listeners are for the compose network, GRPC_HOST and KAFKA_HOST listeners for all other clients.
 version: "3.4"
 
@@ -24,6 +24,8 @@ x-node: &node
 x-environment: &environment
   OTTLA_CONTROLLER_QUORUM_VOTERS: 1@node1:9190,2@node2:9190,3@node3:9190
   OTTLA_LISTENERS: HTTP://0.0.0.0:8080,GRPC://0.0.0.0:9090,GRPC_HOST://0.0.0.0:9091,KAFKA://0.0.0.0:9092,KAFKA_HOST://0.0.0.0:9093,PEER://0.0.0.0:9190
+  # No encryption and no authentication: publish the ports only on 127.0.0.1 or on a network that you trust.
+  OTTLA_ALLOW_INSECURE_LISTENERS: "true"
   OTTLA_DEFAULT_REPLICATION_FACTOR: "3"
   OTTLA_MIN_INSYNC_REPLICAS: "2"
 

@@ -128,6 +128,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of open files"
 
+      - alert: OttlaCertificateExpires
+        expr: min by (instance, kind) (ottla_tls_expiry_days) < 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.kind }} of {{ $labels.instance }} expires in {{ $value | humanize }} days: renew it"
+
+      - alert: OttlaCertificateNotReloaded
+        expr: max by (instance) (ottla_tls_outdated) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate files of {{ $labels.instance }} are invalid, and it would not start with them: its log says why"
+
       - alert: OttlaMetricsIncomplete
         expr: ottla_metrics_dropped_series > 0
         for: 5m

@@ -30,11 +30,13 @@ if TYPE_CHECKING:
     from ottla.client.batches import Delivery as Delivery
     from ottla.client.batches import RecordMetadata as RecordMetadata
     from ottla.client.consumer import Consumer as Consumer
+    from ottla.client.errors import AuthenticationError as AuthenticationError
     from ottla.client.errors import BrokerError as BrokerError
     from ottla.client.errors import ClientError as ClientError
     from ottla.client.errors import DeliveryTimeoutError as DeliveryTimeoutError
     from ottla.client.errors import NoBrokerError as NoBrokerError
     from ottla.client.errors import RecordTooLargeError as RecordTooLargeError
+    from ottla.client.errors import TlsError as TlsError
     from ottla.client.errors import UndeliveredError as UndeliveredError
     from ottla.client.errors import UnreadableRecordsError as UnreadableRecordsError
     from ottla.client.group_session import RebalanceListener as RebalanceListener
@@ -43,6 +45,8 @@ if TYPE_CHECKING:
     from ottla.client.records import ConsumerRecord as ConsumerRecord
     from ottla.client.records import OffsetAndMetadata as OffsetAndMetadata
     from ottla.client.records import TopicPartition as TopicPartition
+    from ottla.client.security.client_config import ClientConfig as ClientConfig
+    from ottla.client.security.client_settings import ClientConfigError as ClientConfigError
     from ottla.dead_letters.dead_letters import DeadLetters as DeadLetters
     from ottla.embedded.cluster import Embedded as Embedded
     from ottla.errors import ErrorCode as ErrorCode
@@ -58,7 +62,10 @@ _HOMES = {
     "Admin": "ottla.client.admin",
     "App": "ottla.app.app",
     "AppError": "ottla.app.errors",
+    "AuthenticationError": "ottla.client.errors",
     "BrokerError": "ottla.client.errors",
+    "ClientConfig": "ottla.client.security.client_config",
+    "ClientConfigError": "ottla.client.security.client_settings",
     "ClientError": "ottla.client.errors",
     "Consumer": "ottla.client.consumer",
     "ConsumerRecord": "ottla.client.records",
@@ -84,6 +91,7 @@ _HOMES = {
     "Retry": "ottla.retries.core.policy",
     "RetryLater": "ottla.app.errors",
     "RetryTopics": "ottla.retries.core.retry_topics",
+    "TlsError": "ottla.client.errors",
     "TopicPartition": "ottla.client.records",
     "UndeliveredError": "ottla.client.errors",
     "UnreadableRecordsError": "ottla.client.errors",

@@ -38,6 +38,7 @@ from ottla.app.subscriptions import (
     with_retry_topics,
 )
 from ottla.client.delayed.due import DeliveryTime
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
 from ottla.durations import Duration, seconds
 from ottla.payloads.decoding import Decoder
@@ -70,7 +71,7 @@ class App:
         self,
         group: str,
         *,
-        bootstrap: str | None = None,
+        bootstrap: BootstrapOrConfig = None,
         auto_offset_reset: Literal["earliest", "latest"] = "earliest",
         drain_timeout: Duration = "5m",
         middleware: Sequence[Middleware] = (),
@@ -80,7 +81,8 @@ class App:
         encoders: Mapping[str, Encoder] | None = None,
         max_buffer_bytes: int = 64 << 20,
     ) -> None:
-        """group: the consumer group of all handlers. auto_offset_reset: where a new group starts.
+        """group: the consumer group of all handlers. bootstrap: the addresses of nodes, or a `ClientConfig`.
+        auto_offset_reset: where a new group starts.
 
         drain_timeout: how long running handlers may take to finish when the app stops or their partition moves to
         another worker. Then they are cancelled.

@@ -15,6 +15,7 @@ from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import BrokerError
 from ottla.client.producer import LIMIT_RAISED_TO
 from ottla.client.records import TopicPartition
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.clock import wall_ms
 from ottla.errors import ErrorCode
 from ottla.retries.core.key_scheduler import NEVER_MS
@@ -61,7 +62,7 @@ class SdkCluster:
     """Implements `ClusterPort` with a producer, an admin client and consumers."""
 
     def __init__(
-        self, bootstrap: str | None, reset: Literal["earliest", "latest"], drain_s: float, fetch_bytes: int
+        self, bootstrap: BootstrapOrConfig, reset: Literal["earliest", "latest"], drain_s: float, fetch_bytes: int
     ) -> None:
         """reset: where a group without committed offsets starts. drain_s: how long handlers of a revoked partition may
         take. fetch_bytes: the size of each consumer's buffer.

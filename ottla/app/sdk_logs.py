@@ -16,6 +16,7 @@ from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.offsets import OffsetSpec, find_offsets
 from ottla.client.producer import CompressionName, Producer
 from ottla.client.records import ConsumerRecord, TopicPartition
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.errors import ErrorCode
 from ottla.records.record import Record
 from ottla.retries.outage import Outage, is_outage
@@ -80,7 +81,7 @@ class SdkLogReader:
 class SdkLogs:
     """Reads and writes partitions. One consumer follows all partitions that have a reader."""
 
-    def __init__(self, bootstrap: str | None, admin: Admin) -> None:
+    def __init__(self, bootstrap: BootstrapOrConfig, admin: Admin) -> None:
         self._bootstrap = bootstrap
         self._compressing: Producer | None = None
         self._admin = admin

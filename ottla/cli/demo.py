@@ -1,11 +1,13 @@
 """`ottla demo`: demonstrates a failover."""
 
+import os
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from ottla.cli import common
+from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 
 
 def demo(
@@ -24,5 +26,7 @@ def demo(
 
     from ottla.demo.run import default_file, demo
 
+    # The demo has its own cluster.
+    os.environ.pop(ENVIRONMENT_VARIABLE, None)
     if not common.guarded(lambda: demo(file or default_file(), Console(soft_wrap=True))):
         raise typer.Exit(1)

@@ -27,21 +27,28 @@ def health(
         raise typer.Exit(1)
 
 
-async def _status(addresses: str) -> str:
+async def _status(bootstrap: str) -> str:
     import grpc
     import grpc.aio
     from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+    from ottla.client.channels import BROKERS
+    from ottla.client.cluster_view import MAYBE_TLS, addresses_and_config
     from ottla.client.errors import NoBrokerError, plain_reason
+    from ottla.client.security.tls_diagnosis import grpc_tls_problem
 
     silent = []
-    for address in addresses.split(","):
-        async with grpc.aio.insecure_channel(address) as channel:
+    addresses, config = addresses_and_config(bootstrap)
+    for address in addresses:
+        async with BROKERS.open(address, config) as channel:
             stub: Any = health_pb2_grpc.HealthStub(channel)
             try:
                 found = await stub.Check(health_pb2.HealthCheckRequest(service=""), timeout=3)
             except grpc.aio.AioRpcError as error:
-                silent.append(f"{address}: {plain_reason(error)}")
+                problem = ""
+                if MAYBE_TLS.search(error.details() or ""):
+                    problem = await grpc_tls_problem(address, config and config.credentials())
+                silent.append(problem or f"{address}: {plain_reason(error)}")
             else:
                 return str(health_pb2.HealthCheckResponse.ServingStatus.Name(found.status))
     raise NoBrokerError(f"{'; '.join(silent)}; --address selects another gRPC address")

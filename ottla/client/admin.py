@@ -10,6 +10,7 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.group_admin import GroupAdmin
 from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc, common_pb2
 
@@ -25,7 +26,7 @@ class Admin(GroupAdmin):
     Every method raises BrokerError if the cluster rejects the request, and NoBrokerError if no node responds.
     """
 
-    def __init__(self, bootstrap: str | Sequence[str] | None = None) -> None:
+    def __init__(self, bootstrap: BootstrapOrConfig = None) -> None:
         self._view = ClusterView(bootstrap)
 
     async def __aenter__(self) -> Self:

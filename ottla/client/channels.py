@@ -4,13 +4,15 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Protocol
+from typing import Protocol, cast
 from weakref import WeakValueDictionary
 
 import grpc.aio
 
 from ottla.client.errors import OtherClusterError
 from ottla.client.forks import process
+from ottla.client.security.client_config import ClientConfig
+from ottla.client.security.secured_channel import SecuredChannel
 from ottla.clock import real_time
 
 MAX_MESSAGE_BYTES = 64 << 20
@@ -51,10 +53,13 @@ class BrokerChannels(Protocol):
 class GrpcChannels:
     """Implements BrokerChannels with gRPC, over TCP."""
 
-    def open(self, address: str) -> grpc.aio.Channel:
-        """Raises ForkedError in a process that was forked from one that had used Ottla."""
+    def open(self, address: str, config: ClientConfig | None = None) -> grpc.aio.Channel:
+        """Raises ForkedError in a process that was forked from one that had used Ottla, and ClientConfigError."""
         process.check()
-        channel = grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
+        if config is None:
+            channel = grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
+        else:
+            channel = cast("grpc.aio.Channel", SecuredChannel(address, config, CHANNEL_OPTIONS))
         process.opened(channel)
         return channel
 
@@ -124,10 +129,17 @@ class ClientChannels:
         self.used = self._chosen
         """None before the first connection."""
 
-    def open(self, address: str) -> grpc.aio.Channel:
-        """Return a new channel to host:port."""
+    @property
+    def reaches_brokers(self) -> bool:
+        """Whether the channels go, or would now go, to real nodes."""
+        return isinstance(self.used or process_channels.current, GrpcChannels)
+
+    def open(self, address: str, config: ClientConfig | None) -> grpc.aio.Channel:
+        """Return a new channel to host:port. Only real nodes need the configuration."""
         if self.used is None:
             self.used = process_channels.current
+        if isinstance(self.used, GrpcChannels):
+            return self.used.open(address, config)
         return self.used.open(address)
 
     def check(self) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 
 import grpc
@@ -11,7 +11,17 @@ import grpc.aio
 import msgspec
 
 from ottla.client.channels import BrokerChannels, ClientChannels, GrpcChannels, call_timeout_s
-from ottla.client.errors import BrokerError, ClosedError, NoBrokerError, is_refusal, plain_reason
+from ottla.client.errors import (
+    AuthenticationError,
+    BrokerError,
+    ClosedError,
+    NoBrokerError,
+    TlsError,
+    is_refusal,
+    plain_reason,
+)
+from ottla.client.security.client_config import BootstrapOrConfig, ClientConfig, default_config
+from ottla.client.security.tls_diagnosis import grpc_tls_problem
 from ottla.errors import ErrorCode
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc, messaging_pb2_grpc
@@ -24,6 +34,10 @@ RETRY_PAUSE_S = 0.03
 DEFAULT_BOOTSTRAP = "127.0.0.1:9090,127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093"
 """The default port of a node, then the ports of `ottla local up` and the compose file."""
 ADDRESS = re.compile(r"(\[[^\]\s]+\]|[^:\s]+):\d{1,5}")
+MAYBE_TLS = re.compile(
+    r"closed|reset|handshake|ssl|tls|certificate|verification|HTTP/?2|end of tcp|broken", re.IGNORECASE
+)
+"""Finds the errors of gRPC that the wrong TLS settings can cause."""
 Reply = TypeVar("Reply")
 
 
@@ -52,15 +66,15 @@ class TopicView(msgspec.Struct):
 class ClusterView:
     """Finds leaders and calls nodes. Keeps all information until newer information arrives."""
 
-    def __init__(self, bootstrap: str | Sequence[str] | None) -> None:
-        """bootstrap: host:port of some nodes. None: the value of OTTLA_BOOTSTRAP, or the addresses of local
-        clusters.
+    def __init__(self, bootstrap: BootstrapOrConfig) -> None:
+        """bootstrap: host:port of some nodes, or a configuration. None: the value of OTTLA_BOOTSTRAP, the addresses in
+        the file of OTTLA_CLIENT_CONFIG, or those of local clusters. Raises ClientConfigError.
         """
-        if bootstrap is None:
-            bootstrap = os.environ.get("OTTLA_BOOTSTRAP") or DEFAULT_BOOTSTRAP
-        self._guesses = bootstrap == DEFAULT_BOOTSTRAP
-        parts = bootstrap.split(",") if isinstance(bootstrap, str) else bootstrap
-        self._bootstrap = [part.strip() for part in parts if part.strip()]
+        self._opener = ClientChannels()
+        self._bootstrap, self.config = addresses_and_config(bootstrap, is_real=self._opener.reaches_brokers)
+        self._guesses = ",".join(self._bootstrap) == DEFAULT_BOOTSTRAP
+        self._has_answer = False
+        self._diagnosed: set[str] = set()
         if not self._bootstrap:
             raise NoBrokerError("no bootstrap address given; pass host:port[,host:port]")
         for address in self._bootstrap:
@@ -71,7 +85,6 @@ class ClusterView:
         self.topics: dict[str, TopicView] = {}
         self.errors: dict[str, BrokerError] = {}
         self.addresses: dict[int, str] = {}
-        self._opener = ClientChannels()
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._metadata_offset = -1
         self._failed_at: dict[str, float] = {}
@@ -114,7 +127,7 @@ class ClusterView:
             raise ClosedError("this client was closed")
         channel = self._channels.get(address)
         if channel is None:
-            channel = self._channels[address] = self._opener.open(address)
+            channel = self._channels[address] = self._opener.open(address, self.config)
         return channel
 
     @property
@@ -222,23 +235,28 @@ class ClusterView:
         self, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]], node_id: int | None
     ) -> Reply:
         """Return the first useful response. After UNAVAILABLE and DEADLINE_EXCEEDED, the next node is tried; other
-        errors are raised as grpc.aio.AioRpcError. Raises NoBrokerError if no node gives a useful response.
+        errors are raised as grpc.aio.AioRpcError. Raises NoBrokerError if no node gives a useful response, TlsError
+        instead if TLS has kept the client from ever getting one, and AuthenticationError.
 
         The response of a disconnected node (`stale`) is used only if no other node responds.
         """
         stale: Reply | None = None
         refusals: list[str] = []
         silent: dict[str, list[str]] = {}
+        suspects: list[str] = []
         addresses = [self.address_of(node_id)] if node_id is not None else self._by_trust()
         loop = asyncio.get_running_loop()
         for address in addresses:
             try:
                 reply = await attempt(self.channel(address))
+                self._has_answer = True
                 if not getattr(reply, "stale", False):
                     return reply
                 self._failed_at[address] = loop.time()
                 stale = stale or reply
             except grpc.aio.AioRpcError as error:
+                if error.code() is grpc.StatusCode.UNAUTHENTICATED:
+                    raise AuthenticationError(address, plain_reason(error)) from None
                 if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
                     raise
                 self._failed_at[address] = loop.time()
@@ -246,17 +264,24 @@ class ClusterView:
                     refusals.append(f"{address} says: {error.details()}")
                 else:
                     silent.setdefault(plain_reason(error), []).append(address)
+                    if MAYBE_TLS.search(error.details() or ""):
+                        suspects.append(address)
         if stale is not None:
             return stale
-        causes = "; ".join(f"{', '.join(each)}: {reason}" for reason, each in silent.items())
-        if refusals:
-            absent = f"; no response from {causes}" if silent else ""
-            others = f"; {len(refusals) - 1} more refused the request, too" if len(refusals) > 1 else ""
-            raise NoBrokerError(refusals[0] + others + absent)
-        raise NoBrokerError(
-            f"no broker responds ({causes}): check that the nodes are up and that these are gRPC, not Kafka addresses; "
-            f"`ottla cluster check --wait 30s` waits for nodes that start"
-        )
+        if not self._has_answer and not refusals and self.uses_network:
+            await self._check_tls(suspects)
+        raise _no_broker(refusals, silent)
+
+    async def _check_tls(self, addresses: Sequence[str]) -> None:
+        """Raise TlsError if the client's TLS settings do not fit one of these nodes.
+
+        A client that has worked does not do this. It keeps trying, because its cluster may be renewing certificates.
+        """
+        for address in addresses:
+            if address not in self._diagnosed:
+                if problem := await grpc_tls_problem(address, self.config and self.config.credentials()):
+                    raise TlsError(problem)
+                self._diagnosed.add(address)
 
     async def close_channels(self) -> None:
         """Close all channels."""
@@ -300,3 +325,40 @@ class ClusterView:
             elif leader.epoch >= view.leaders[partition.partition].epoch:
                 # A response from a node that is behind must not replace newer information.
                 view.leaders[partition.partition] = leader
+
+
+def addresses_and_config(
+    bootstrap: BootstrapOrConfig, *, is_real: bool = True
+) -> tuple[list[str], ClientConfig | None]:
+    """Return where and how a client connects. is_real: False for simulated nodes, which need no configuration.
+
+    Raises ClientConfigError.
+    """
+    config = None
+    if isinstance(bootstrap, ClientConfig):
+        config, bootstrap = bootstrap, bootstrap.bootstrap or None
+    if bootstrap is None:
+        bootstrap = os.environ.get("OTTLA_BOOTSTRAP") or DEFAULT_BOOTSTRAP
+    if config is None and is_real:
+        config = default_config(_listed(bootstrap))
+        if config is not None and config.bootstrap and bootstrap == DEFAULT_BOOTSTRAP:
+            bootstrap = config.bootstrap
+    return _listed(bootstrap), config
+
+
+def _listed(bootstrap: str | Sequence[str]) -> list[str]:
+    parts = bootstrap.split(",") if isinstance(bootstrap, str) else bootstrap
+    return [part.strip() for part in parts if part.strip()]
+
+
+def _no_broker(refusals: Sequence[str], silent: Mapping[str, Sequence[str]]) -> NoBrokerError:
+    """Return the error for a request that no node has served. silent: addresses by the reason."""
+    causes = "; ".join(f"{', '.join(each)}: {reason}" for reason, each in silent.items())
+    if refusals:
+        absent = f"; no response from {causes}" if silent else ""
+        others = f"; {len(refusals) - 1} more refused the request, too" if len(refusals) > 1 else ""
+        return NoBrokerError(refusals[0] + others + absent)
+    return NoBrokerError(
+        f"no broker responds ({causes}): check that the nodes are up and that these are gRPC, not Kafka addresses; "
+        f"`ottla cluster check --wait 30s` waits for nodes that start"
+    )

@@ -21,6 +21,7 @@ from ottla.client.membership_state import MemberSettings
 from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
 from ottla.client.randomness import new_random
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, Positions, TopicPartition
+from ottla.client.security.client_config import BootstrapOrConfig
 
 T = TypeVar("T")
 
@@ -36,7 +37,7 @@ class Consumer:
 
     def __init__(
         self,
-        bootstrap: str | Sequence[str] | None = None,
+        bootstrap: BootstrapOrConfig = None,
         *,
         group_id: str | None = None,
         group_instance_id: str | None = None,

@@ -77,6 +77,25 @@ class NoBrokerError(ClientError):
     retriable = True
 
 
+class TlsError(ClientError):
+    """The client's TLS settings do not fit those of the listener: for example, it does not trust the node's CA."""
+
+    code = ErrorCode.INVALID_CONFIG
+
+
+class AuthenticationError(BrokerError):
+    """A node has refused the client's password, token or certificate, or requires one."""
+
+    def __init__(self, address: str, reason: str) -> None:
+        super().__init__(
+            common_pb2.Error(
+                message=f"{address} refuses the login ({reason.rstrip('.')}): check the user, password or token in the "
+                f"client's configuration (--client-config, OTTLA_CLIENT_CONFIG or ottla.ClientConfig)"
+            )
+        )
+        self.code = ErrorCode.SASL_AUTHENTICATION_FAILED
+
+
 class OtherClusterError(ClientError):
     """A test has replaced the cluster that the client is connected to."""
 

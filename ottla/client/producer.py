@@ -26,6 +26,7 @@ from ottla.client.forks import process
 from ottla.client.partitioner import StickyPartitioner
 from ottla.client.randomness import new_random
 from ottla.client.records import BYTES, checked_headers_size, no_bytes
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.sender import Sender, SenderSettings
 from ottla.client.tracing.context import RECEIVED, tracing
 from ottla.client.unreported_failures import UnreportedFailures
@@ -57,7 +58,7 @@ class Producer:
 
     def __init__(
         self,
-        bootstrap: str | Sequence[str] | None = None,
+        bootstrap: BootstrapOrConfig = None,
         *,
         acks: Literal["all", "leader", "none"] = "all",
         idempotent: bool | None = None,

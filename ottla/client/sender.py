@@ -16,7 +16,7 @@ from ottla.client.background import Background
 from ottla.client.batches import Batch, PartitionQueue
 from ottla.client.broker_link import BrokerLink, InFlightBatch, InFlightRequest
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import BrokerError, ClientError, DeliveryTimeoutError, NoBrokerError
+from ottla.client.errors import AuthenticationError, BrokerError, ClientError, DeliveryTimeoutError, NoBrokerError
 from ottla.client.unreported_failures import UnreportedFailures
 from ottla.errors import ErrorCode
 from ottla.records.compression import Compression
@@ -29,8 +29,10 @@ REFRESH_PAUSE_MAX_S = 0.25
 RETRY_PAUSE_S = 0.02
 RETRY_PAUSE_MAX_S = 0.5
 TICK_S = 0.1
-NO_ANSWER = (NoBrokerError, grpc.aio.AioRpcError)
-"""Transient errors of a node or of a proxy in front of it. They are retried until the delivery timeout."""
+NO_ANSWER = (NoBrokerError, AuthenticationError, grpc.aio.AioRpcError)
+"""Transient errors of a node, of a proxy in front of it, or of a token that is being renewed. They are retried until
+the delivery timeout.
+"""
 
 _NEW_IDENTITY_NEEDED = {
     ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from ottla.client.consumer import FOREVER_S, Consumer
 from ottla.client.records import ConsumerRecord
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.database.database import Database
 from ottla.database.dead_letters import DeadLetterTable
 from ottla.database.outage import repeat_until_cancelled
@@ -19,7 +20,7 @@ class Copier:
     source of truth.
     """
 
-    def __init__(self, database: Database, group: str, bootstrap: str | Sequence[str] | None = None) -> None:
+    def __init__(self, database: Database, group: str, bootstrap: BootstrapOrConfig = None) -> None:
         self._database = database
         self._dead_letters = DeadLetterTable(database)
         self._group = group

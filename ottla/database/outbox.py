@@ -15,6 +15,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_s
 from sqlalchemy.orm import registry
 
 from ottla.client.records import checked_headers_size
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
 from ottla.database import tables
 from ottla.database.database import Database
@@ -43,7 +44,7 @@ class Outbox:
     `outbox.run` sends them, in this process or another one.
     """
 
-    def __init__(self, database: Database, bootstrap: str | Sequence[str] | None = None) -> None:
+    def __init__(self, database: Database, bootstrap: BootstrapOrConfig = None) -> None:
         """database: the one that the sessions write to. bootstrap: addresses of the cluster, as for
         `ottla.Producer`.
         """

@@ -1,10 +1,10 @@
 """Sends the records in a database's outbox, and deletes them there once the cluster has them."""
 
 import asyncio
-from collections.abc import Sequence
 from contextlib import suppress
 
 from ottla.client.producer import Producer
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.concurrency import run_until_first_ends
 from ottla.database import lease
 from ottla.database.database import Database
@@ -28,7 +28,7 @@ running: dict["Relay", asyncio.AbstractEventLoop] = {}
 class Relay:
     """Sends committed rows in the order of their ids, unless another relay of this database does so."""
 
-    def __init__(self, database: Database, bootstrap: str | Sequence[str] | None) -> None:
+    def __init__(self, database: Database, bootstrap: BootstrapOrConfig) -> None:
         self._database = database
         self._bootstrap = bootstrap
         self._lease = lease.Lease("outbox")

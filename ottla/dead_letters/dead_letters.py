@@ -4,6 +4,7 @@ from types import TracebackType
 
 from ottla.app.sdk_logs import SdkLogs
 from ottla.client.admin import Admin
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.dead_letters.open_dead_letters import OpenDeadLetters
 
 
@@ -15,7 +16,7 @@ class DeadLetters:
         await letters.redrive(found)
     """
 
-    def __init__(self, group: str, *, bootstrap: str | None = None) -> None:
+    def __init__(self, group: str, *, bootstrap: BootstrapOrConfig = None) -> None:
         self._group = group
         self._admin = Admin(bootstrap)
         self._logs = SdkLogs(bootstrap, self._admin)

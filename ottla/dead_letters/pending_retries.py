@@ -8,6 +8,7 @@ from typing import NamedTuple
 from ottla.app.sdk_logs import SdkLogs
 from ottla.client.admin import Admin
 from ottla.client.records import TopicPartition
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.dead_letters.errors import RetryNotFoundError
 from ottla.dead_letters.retry_log_view import RetryLogView
 from ottla.records.record import Record
@@ -113,7 +114,7 @@ class PendingRetries:
 
 
 @asynccontextmanager
-async def pending_retries(group: str, bootstrap: str | None) -> AsyncIterator[PendingRetries]:
+async def pending_retries(group: str, bootstrap: BootstrapOrConfig) -> AsyncIterator[PendingRetries]:
     """Connect to a cluster, and return the group's waiting records. Raises NoBrokerError."""
     async with Admin(bootstrap) as admin:
         logs = SdkLogs(bootstrap, admin)

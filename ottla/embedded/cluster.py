@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from types import TracebackType
 
+from ottla.client.security.client_config import embedded_addresses
 from ottla.embedded.checks import check, path
 from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
@@ -105,6 +106,7 @@ class Embedded:
     async def _begin(self, thread: LoopThread) -> Cluster:
         kind = ProcessNodes if self._processes else EmbeddedNodes
         nodes = self._nodes = kind(self._count, self._settings, self._folder)
+        embedded_addresses.update(_addresses(nodes))
         await nodes.start(*nodes.ids)
         grpc = ",".join(each.grpc for each in nodes.addresses)
         kafka = ",".join(each.kafka for each in nodes.addresses)
@@ -116,4 +118,9 @@ class Embedded:
             await self._clients.close()
             self._clients = None
         if self._nodes is not None:
+            embedded_addresses.difference_update(_addresses(self._nodes))
             await self._nodes.close()
+
+
+def _addresses(nodes: EmbeddedNodes | ProcessNodes) -> list[str]:
+    return [address for each in nodes.addresses for address in (each.grpc, each.kafka)]

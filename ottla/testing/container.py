@@ -48,6 +48,7 @@ class OttlaContainer(DockerContainer):
             f"HTTP://0.0.0.0:8080,GRPC://0.0.0.0:{GRPC_INSIDE},GRPC_HOST://0.0.0.0:{GRPC},"
             f"KAFKA://0.0.0.0:{KAFKA_INSIDE},KAFKA_HOST://0.0.0.0:{port},PEER://0.0.0.0:9190",
         )
+        self.with_env("OTTLA_ALLOW_INSECURE_LISTENERS", "true")
         self.with_env("OTTLA_GROUP_INITIAL_REBALANCE_DELAY_MS", "0")
 
     def with_kraft(self) -> Self:

@@ -39,13 +39,16 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 
+def _external(config: pytest.Config) -> str:
+    """Return the addresses of the running cluster that all tests use; "" for embedded nodes."""
+    return str(config.getoption("ottla_bootstrap") or config.getini("ottla_bootstrap"))
+
+
 @pytest.fixture(scope="session")
 def _ottla_clusters(request: pytest.FixtureRequest) -> "Iterator[Clusters]":
     from ottla.testing.clusters import ClusterOptions, Clusters
 
-    config = request.config
-    bootstrap = config.getoption("ottla_bootstrap") or config.getini("ottla_bootstrap")
-    clusters = Clusters(ClusterOptions.by(config), bootstrap)
+    clusters = Clusters(ClusterOptions.by(request.config), _external(request.config))
     yield clusters
     clusters.close()
 
@@ -55,8 +58,11 @@ def ottla_cluster(request: pytest.FixtureRequest, _ottla_clusters: "Clusters") -
     """Provide a cluster of three real nodes, which the session shares. Topics and groups get names of this test."""
     from ottla.testing.clusters import USED
 
-    with _ottla_clusters.of_test(request.node) as used:
+    with _ottla_clusters.of_test(request.node) as used, pytest.MonkeyPatch.context() as monkeypatch:
         request.node.stash[USED] = used
+        if not _external(request.config):
+            # Programs that the test starts must not use the configuration of another cluster.
+            monkeypatch.delenv("OTTLA_CLIENT_CONFIG", raising=False)
         yield used.cluster
 
 

@@ -58,6 +58,9 @@ tests:
       - {series: 'process_open_fds{job="ottla",instance="a"}', values: "900x30"}
       - {series: 'process_max_fds{job="ottla",instance="a"}', values: "1000x30"}
       - {series: 'ottla_metrics_dropped_series{instance="a"}', values: "7x30"}
+      - {series: 'ottla_tls_expiry_days{instance="a",listener="KAFKA",kind="certificate"}', values: "29x30"}
+      - {series: 'ottla_tls_expiry_days{instance="a",listener="KAFKA",kind="ca"}', values: "31x30"}
+      - {series: 'ottla_tls_outdated{instance="a",listener="KAFKA"}', values: "1x30"}
     promql_expr_test:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         eval_time: 29m
@@ -80,6 +83,8 @@ tests:
           - {labels: '{alertname="OttlaDeadLetters"}', value: 1}
           - {labels: '{alertname="OttlaNodeIsSlow"}', value: 1}
           - {labels: '{alertname="OttlaFilesRunOut"}', value: 1}
+          - {labels: '{alertname="OttlaCertificateExpires"}', value: 1}
+          - {labels: '{alertname="OttlaCertificateNotReloaded"}', value: 1}
           - {labels: '{alertname="OttlaMetricsIncomplete"}', value: 1}
     alert_rule_test:
       - alertname: OttlaGroupIsBehind

@@ -107,7 +107,7 @@ class Host:
                     *("ip", "netns", "exec", self._namespace),
                     *(sys.executable, "-m", "ottla", "server"),
                     *("--set", f"node.id={self.node_id}", "--set", f"log.dir={self._folder}"),
-                    *("--set", f"listeners={self._listeners()}"),
+                    *("--set", f"listeners={self._listeners()}", "--set", "allow.insecure.listeners=true"),
                     *settings,
                 ],
                 stdin=subprocess.DEVNULL,

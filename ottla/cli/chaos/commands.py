@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ottla.cli import common
+from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 from ottla.errors import OttlaError
 
 if TYPE_CHECKING:
@@ -98,6 +99,9 @@ def run(
             raise ChaosError("choose one cluster: --nodes, --dir, --compose, or --bootstrap with --hook")
         if find_spec("confluent_kafka") is None:
             raise ChaosError("the Kafka clients of a test need confluent-kafka: pip install 'ottla[chaos]'")
+        # A cluster that this command starts has no security.
+        if os.environ.pop(ENVIRONMENT_VARIABLE, None) and (folder or compose or bootstrap):
+            raise ChaosError(f"chaos tests do not support clusters with TLS or logins: unset {ENVIRONMENT_VARIABLE}")
         chosen = _seeded(scenario, seed, minutes, nodes)
         if bootstrap:
             target = HookTarget(bootstrap, common.parse_assignments("--hook", hook or ()))

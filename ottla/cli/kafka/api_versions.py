@@ -1,13 +1,15 @@
 """`ottla kafka-broker-api-versions`: lists the API versions that the brokers support."""
 
+import argparse
 import asyncio
 
 import typer
 
 from ottla.cli import common
-from ottla.cli.kafka.options import parser
+from ottla.cli.kafka.options import client_config, parser
 from ottla.client.errors import NoBrokerError
-from ottla.client.kafka.connection import connected
+from ottla.client.kafka.login import logged_in
+from ottla.client.security.client_config import COMMAND_CONFIG
 from ottla.wire.errors import WireError
 from ottla.wire.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from ottla.wire.messages.metadata import MetadataRequest, MetadataResponse, MetadataResponseBroker
@@ -38,13 +40,14 @@ def kafka_broker_api_versions(context: typer.Context) -> None:
     """List the API versions that the brokers support."""
     made = parser("kafka-broker-api-versions", "List the API versions that the brokers support.")
     asked = made.parse_args(context.args)
-    common.run(_tell(asked.bootstrap_server))
+    common.run(_tell(asked))
 
 
-async def _tell(bootstrap: str) -> None:
-    for broker in await _brokers(bootstrap):
+async def _tell(asked: argparse.Namespace) -> None:
+    COMMAND_CONFIG.set(client_config(asked))
+    for broker in await _brokers(asked.bootstrap_server):
         address = f"{broker.host}:{broker.port}"
-        async with asyncio.timeout(TIMEOUT_S), connected(address) as listener:
+        async with asyncio.timeout(TIMEOUT_S), logged_in(address) as listener:
             found = await listener.ask(ApiVersionsRequest(), ApiVersionsResponse, 0)
         ranges = {each.api_key: (each.min_version, each.max_version) for each in found.api_keys}
         lines = [_line(key, ranges.get(key)) for key in sorted(NAMES.keys() | ranges.keys())]
@@ -58,7 +61,7 @@ async def _brokers(bootstrap: str) -> list[MetadataResponseBroker]:
     silent = []
     for address in (each.strip() for each in bootstrap.split(",") if each.strip()):
         try:
-            async with asyncio.timeout(TIMEOUT_S), connected(address) as listener:
+            async with asyncio.timeout(TIMEOUT_S), logged_in(address) as listener:
                 found = await listener.ask(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
                 return sorted(found.brokers, key=lambda each: each.node_id)
         except (OSError, WireError, EOFError, ValueError) as error:

@@ -3,11 +3,12 @@ gRPC.
 """
 
 import asyncio
+import ssl
 import struct
 
 from ottla.client.errors import NoBrokerError
-from ottla.client.kafka.connection import connected
 from ottla.client.kafka.listeners import grpc_address
+from ottla.client.kafka.login import logged_in
 from ottla.wire.errors import WireError
 from ottla.wire.messages.metadata import MetadataRequest, MetadataResponse
 
@@ -27,6 +28,9 @@ async def grpc_listeners(bootstrap: str) -> str:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 found.append(await _ask(address))
+        except (ConnectionResetError, BrokenPipeError, ssl.SSLError):
+            # A gRPC listener with TLS ends connections that do not announce HTTP/2.
+            found.append(address)
         except OSError as error:
             silent.append(f"{address}: {error.strerror or error}")
         except (WireError, TimeoutError, asyncio.IncompleteReadError, struct.error, ValueError):
@@ -37,7 +41,7 @@ async def grpc_listeners(bootstrap: str) -> str:
 
 
 async def _ask(address: str) -> str:
-    async with connected(address) as listener:
+    async with logged_in(address) as listener:
         metadata = await listener.ask(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
         found = await grpc_address(listener, metadata.brokers)
     if not found:

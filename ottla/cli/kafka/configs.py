@@ -54,7 +54,7 @@ def kafka_configs(context: typer.Context) -> None:
     if asked.describe and (asked.add_config or asked.delete_config):
         made.error("--describe can't be used with --add-config or --delete-config")
     added = _added(made, asked.add_config or "")
-    perform(asked.bootstrap_server, lambda listeners: _work(listeners, wanted, asked, added))
+    perform(asked, lambda listeners: _work(listeners, wanted, asked, added))
 
 
 async def _work(listeners: str, wanted: Entities, asked: argparse.Namespace, added: Mapping[str, str]) -> int:

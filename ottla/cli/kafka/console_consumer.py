@@ -67,7 +67,7 @@ def kafka_console_consumer(context: typer.Context) -> None:
         ("value.deserializer", asked.property.get("value.deserializer", DESERIALIZERS[0])),
     ):
         last_word(made, option, name, DESERIALIZERS)
-    given = properties(asked.consumer_property, asked.config)
+    given = properties(asked.consumer_property, asked.command_config)
     group = asked.group or given.get("group.id")
     commits = given.get("enable.auto.commit", "true" if group else "false").lower()
     if asked.include and not group:
@@ -85,7 +85,7 @@ def kafka_console_consumer(context: typer.Context) -> None:
         "enable_auto_commit": commits == "true",
         "max_block_s": 10.0,
     }
-    perform(asked.bootstrap_server, lambda listeners: _consume(listeners, asked, settings))
+    perform(asked, lambda listeners: _consume(listeners, asked, settings))
 
 
 async def _consume(listeners: str, asked: argparse.Namespace, settings: Any) -> int:

@@ -49,7 +49,7 @@ def kafka_console_producer(context: typer.Context) -> None:
     made.add_argument("--reader-config", type=property_file, metavar="FILE", help=FILE)
     asked = made.parse_args(context.args)
     last_word(made, "--line-reader", asked.line_reader, READERS)
-    given = properties(asked.producer_property, asked.config)
+    given = properties(asked.producer_property, asked.command_config)
     acks = given.get("acks", asked.request_required_acks)
     compression = given.get("compression.type", asked.compression_codec)
     if acks not in ACKS:
@@ -57,7 +57,7 @@ def kafka_console_producer(context: typer.Context) -> None:
     if compression not in CODECS:
         made.error(f"compression.type={compression}: one of {', '.join(CODECS)}")
     settings = {"acks": ACKS[acks], "compression": compression, "max_block_s": 10.0}
-    perform(asked.bootstrap_server, lambda listeners: _produce(listeners, asked, settings))
+    perform(asked, lambda listeners: _produce(listeners, asked, settings))
 
 
 async def _produce(listeners: str, asked: argparse.Namespace, settings: Any) -> int:

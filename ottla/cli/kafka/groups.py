@@ -46,7 +46,7 @@ def kafka_consumer_groups(context: typer.Context) -> None:
             made.error(f"{error.param_hint or '--reset-offsets'}: {error.message}")
         _reset(asked, wanted)
     else:
-        perform(asked.bootstrap_server, lambda listeners: work(listeners, asked))
+        perform(asked, lambda listeners: work(listeners, asked))
 
 
 async def _list(listeners: str, asked: argparse.Namespace) -> int:
@@ -196,7 +196,7 @@ def _reset(asked: argparse.Namespace, wanted: Any) -> None:
         moves.extend(await reset_offsets.moves(listeners, wanted))
         return 0
 
-    perform(asked.bootstrap_server, work)
+    perform(asked, work)
     if asked.export:
         from ottla.client.offset_reset import exported
 

@@ -44,7 +44,7 @@ def kafka_log_dirs(context: typer.Context) -> None:
         typer.echo(json.dumps({"brokers": found, "version": 1}, separators=(",", ":")))
         return 0
 
-    perform(asked.bootstrap_server, work)
+    perform(asked, work)
 
 
 def _ids(brokers: list[int]) -> str:

@@ -1,6 +1,7 @@
 """Options that all of Kafka's tools share, and the execution of their commands."""
 
 import argparse
+import re
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NoReturn
@@ -8,6 +9,8 @@ from typing import Any, NoReturn
 import typer
 
 from ottla.cli import common
+from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
+from ottla.client.security.client_settings import ClientConfigError, security_properties
 
 PASS_ON: dict[str, Any] = {"allow_extra_args": True, "ignore_unknown_options": True, "help_option_names": []}
 """Makes typer pass all arguments to `parser`."""
@@ -27,8 +30,8 @@ class Parser(argparse.ArgumentParser):
 
 
 def parser(name: str, about: str, *config_names: str, old_names: Sequence[str] = ("--broker-list",)) -> Parser:
-    """Create a parser with the options that all of Kafka's tools share. config_names: other names of --command-config,
-    for tools that use it. old_names: other names of --bootstrap-server.
+    """Create a parser with the options that all of Kafka's tools share. config_names: other names of --command-config.
+    old_names: other names of --bootstrap-server.
     """
     made = Parser(f"ottla {name}", description=about, allow_abbrev=False)
     made.add_argument(
@@ -39,10 +42,8 @@ def parser(name: str, about: str, *config_names: str, old_names: Sequence[str] =
         help="Kafka or gRPC addresses of nodes.",
     )
     names = ("--command-config", *config_names)
-    if config_names:
-        made.add_argument(*names, dest="config", type=property_file, metavar="FILE", help=FILE)
-    else:
-        made.add_argument(*names, metavar="FILE", help=IGNORED)
+    made.add_argument(*names, dest="command_config", type=property_file, metavar="FILE", help=FILE)
+    made.add_argument("--client-config", metavar="FILE", help="Ottla's TOML file with the CA and the login.")
     return made
 
 
@@ -65,7 +66,9 @@ def property_file(path: str) -> dict[str, str]:
         lines = [each.strip() for each in Path(path).read_text("utf-8").splitlines()]
     except (OSError, UnicodeDecodeError) as error:
         raise argparse.ArgumentTypeError(f"{path} cannot be read: {error}") from error
-    said = properties([each for each in lines if each and each[0] not in "#!"])
+    # A backslash continues a line, as is usual for sasl.jaas.config and inline certificates.
+    text = "\n".join(each for each in lines if each and each[0] not in "#!")
+    said = properties(re.sub(r"\\\n", "", text).splitlines())
     return {key.strip(): value.strip() for key, value in said.items()}
 
 
@@ -82,12 +85,24 @@ def unescaped(said: str) -> bytes:
     return said.replace("\\t", "\t").replace("\\n", "\n").encode()
 
 
-def perform(bootstrap: str, work: Callable[[str], Coroutine[Any, Any, int]]) -> None:
+def client_config(asked: argparse.Namespace) -> ClientConfig | None:
+    """Return the TLS and the login that the options give; None if they give none. Raises ClientConfigError."""
+    given = getattr(asked, "producer_property", None) or getattr(asked, "consumer_property", None)
+    security = security_properties(properties(given, asked.command_config))
+    if asked.client_config and security:
+        raise ClientConfigError(f"--client-config and the property {min(security)} are both given: use one of them")
+    if asked.client_config:
+        return ClientConfig.from_file(asked.client_config)
+    return ClientConfig(security) if security else None
+
+
+def perform(asked: argparse.Namespace, work: Callable[[str], Coroutine[Any, Any, int]]) -> None:
     """Find the gRPC addresses, run the work, and exit with its result."""
     from ottla.cli.kafka.bootstrap import grpc_listeners
 
     async def both() -> int:
-        return await work(await grpc_listeners(bootstrap))
+        COMMAND_CONFIG.set(client_config(asked))
+        return await work(await grpc_listeners(asked.bootstrap_server))
 
     code = common.run(both())
     if code:

@@ -65,7 +65,7 @@ def kafka_delete_records(context: typer.Context) -> None:
                     typer.echo(f"partition: {topic}-{partition}\tlow_watermark: {start}")
         return 0
 
-    perform(asked.bootstrap_server, work)
+    perform(asked, work)
 
 
 def kafka_leader_election(context: typer.Context) -> None:
@@ -112,4 +112,4 @@ def kafka_leader_election(context: typer.Context) -> None:
             typer.echo(LEADS_ALREADY + named(needless))
         return int(failed > 0)
 
-    perform(asked.bootstrap_server, work)
+    perform(asked, work)

@@ -38,7 +38,7 @@ def kafka_metadata_quorum(context: typer.Context) -> None:
     if asked.verb == "describe" and asked.status == asked.replication:
         made.error("describe needs either --status or --replication")
     if asked.verb == "add-controller":
-        said = (asked.config or {}).get("node.id", "")
+        said = (asked.command_config or {}).get("node.id", "")
         if not said.isdecimal():
             made.error("add-controller needs --command-config with the node.id of the new voter")
         asked.controller_id = int(said)
@@ -55,7 +55,7 @@ def kafka_metadata_quorum(context: typer.Context) -> None:
                 await _replication(admin, human=asked.human_readable)
         return 0
 
-    perform(asked.bootstrap_server, work)
+    perform(asked, work)
 
 
 async def _change(admin: Any, asked: argparse.Namespace) -> None:

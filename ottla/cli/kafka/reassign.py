@@ -57,7 +57,7 @@ def kafka_reassign_partitions(context: typer.Context) -> None:
         async with Admin(listeners) as admin:
             return await work(admin, asked)
 
-    perform(asked.bootstrap_server, connected)
+    perform(asked, connected)
 
 
 def _ids(text: str) -> list[int]:

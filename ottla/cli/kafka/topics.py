@@ -39,7 +39,7 @@ def kafka_topics(context: typer.Context) -> None:
         made.error("The partitions must be greater than 0")
     if asked.replication_factor is not None and not 1 <= asked.replication_factor <= 32767:
         made.error("The replication factor must be between 1 and 32767 inclusive")
-    perform(asked.bootstrap_server, lambda listeners: _topics(listeners, asked))
+    perform(asked, lambda listeners: _topics(listeners, asked))
 
 
 async def _topics(listeners: str, asked: argparse.Namespace) -> int:
@@ -169,7 +169,7 @@ def kafka_get_offsets(context: typer.Context) -> None:
         spec, rules = _spec(asked.time), _rules(asked)
     except ValueError as error:
         made.error(str(error))
-    perform(asked.bootstrap_server, lambda listeners: _offsets(listeners, asked, spec, rules))
+    perform(asked, lambda listeners: _offsets(listeners, asked, spec, rules))
 
 
 Rule = tuple[str, range | None]

@@ -39,10 +39,16 @@ from ottla.cli.handlers import dead_letters, retries
 from ottla.cli.handlers.new import new
 from ottla.cli.handlers.run import run
 from ottla.cli.kafka.options import PASS_ON
+from ottla.cli.main.client_config_option import add_client_config_option
+from ottla.cli.security import certs
 
 
 class _Program(TyperGroup):
     """Treats a closed output pipe, as from `head`, as success; typer would report a failure."""
+
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(**settings)
+        add_client_config_option(self)
 
     def make_context(self, *args: Any, **kwargs: Any) -> Any:
         """Parse the program's own options. --help and --version print here."""
@@ -108,6 +114,7 @@ app.add_typer(cluster.cluster_app, name="cluster")
 cluster.quorum_app.command()(recover.recover)
 app.add_typer(cluster.quorum_app, name="quorum")
 app.add_typer(stray_logs.app, name="stray-logs")
+app.add_typer(certs.app, name="certs")
 app.add_typer(bench.app, name="bench")
 app.add_typer(chaos.app, name="chaos")
 app.command(epilog=chaos.EPILOG)(chaos.simulate)

@@ -1,18 +1,18 @@
 """The blocking version of `ottla.Admin`."""
 
-from collections.abc import Sequence
 from types import TracebackType
 from typing import Self
 
 from ottla.client.admin import Admin as AsyncAdmin
 from ottla.client.blocking.background_loop import background, made
 from ottla.client.blocking.method import blocking
+from ottla.client.security.client_config import BootstrapOrConfig
 
 
 class Admin:
     """`ottla.Admin` with blocking methods."""
 
-    def __init__(self, bootstrap: str | Sequence[str] | None = None) -> None:
+    def __init__(self, bootstrap: BootstrapOrConfig = None) -> None:
         self._client = background.run_blocking(made(lambda: AsyncAdmin(bootstrap)))
 
     def __enter__(self) -> Self:

@@ -1,7 +1,7 @@
 """The blocking version of `ottla.Consumer`."""
 
 import random
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from types import TracebackType
 from typing import Self
 
@@ -10,6 +10,7 @@ from ottla.client.blocking.method import blocking
 from ottla.client.consumer import Consumer as AsyncConsumer
 from ottla.client.fetching.partition_reader import Reset, Start
 from ottla.client.records import ConsumerRecord, TopicPartition
+from ottla.client.security.client_config import BootstrapOrConfig
 
 
 class Consumer:
@@ -17,7 +18,7 @@ class Consumer:
 
     def __init__(
         self,
-        bootstrap: str | Sequence[str] | None = None,
+        bootstrap: BootstrapOrConfig = None,
         *,
         group_id: str | None = None,
         group_instance_id: str | None = None,

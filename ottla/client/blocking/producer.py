@@ -13,6 +13,7 @@ from ottla.client.blocking.handover import Handover
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.producer import OUTDATED, CompressionName
 from ottla.client.producer import Producer as AsyncProducer
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
 from ottla.durations import Duration
 from ottla.records.key_partition import partition_for_key
@@ -27,7 +28,7 @@ class Producer:
 
     def __init__(
         self,
-        bootstrap: str | Sequence[str] | None = None,
+        bootstrap: BootstrapOrConfig = None,
         *,
         acks: Literal["all", "leader", "none"] = "all",
         idempotent: bool | None = None,

@@ -11,7 +11,14 @@ import msgspec
 
 from ottla.client.background import Background
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import BrokerError, ClientError, NoBrokerError, NoOffsetError, UnreadableRecordsError
+from ottla.client.errors import (
+    AuthenticationError,
+    BrokerError,
+    ClientError,
+    NoBrokerError,
+    NoOffsetError,
+    UnreadableRecordsError,
+)
 from ottla.client.fetching.fetch_link import FetchLink
 from ottla.client.offsets import OffsetSpec, find_offsets
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
@@ -221,7 +228,9 @@ class PartitionReader:
             try:
                 await self._view.refresh(sorted({where.topic for where in lost}))
                 await self._look_up(lost)
-            except (NoBrokerError, grpc.aio.AioRpcError) as error:
+            except (NoBrokerError, AuthenticationError, grpc.aio.AioRpcError) as error:
+                if isinstance(error, AuthenticationError):
+                    self.fail(error)
                 self.last_error = error
                 self._lost.set()
             for where in lost:

@@ -1,6 +1,7 @@
 """Sends Kafka requests to a broker, to find its gRPC address or because it has none."""
 
 import asyncio
+import ssl
 import struct
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
@@ -15,8 +16,13 @@ MAX_RESPONSE_BYTES = 64 << 20
 _LENGTH = struct.Struct(">i")
 _HEAD = struct.Struct(">hhi")
 _CORRELATION = 7
+_TLS_ALERT = 0x1503
 
 R = TypeVar("R", bound=Response)
+
+
+class TlsAlertError(WireError):
+    """The listener has answered plain text with a TLS alert."""
 
 
 class BrokerConnection:
@@ -33,7 +39,11 @@ class BrokerConnection:
 
     def close(self) -> None:
         """Close the connection."""
-        self._writer.close()
+        if self._writer.get_extra_info("ssl_object") is None:
+            self._writer.close()
+        else:
+            # Closing TLS would wait for the broker's confirmation, and the program may end before that.
+            self._writer.transport.abort()
 
     async def ask(self, request: Request, response: type[R], version: int) -> R:
         """Send a request and return the response. Raises WireError, IncompleteReadError, ConnectionError."""
@@ -43,6 +53,8 @@ class BrokerConnection:
         self._writer.write(_LENGTH.pack(len(body)) + body)
         await self._writer.drain()
         (size,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))
+        if size >> 16 == _TLS_ALERT:
+            raise TlsAlertError("the listener expects TLS")
         if not _LENGTH.size <= size <= MAX_RESPONSE_BYTES:
             raise WireError(f"a response of {size} bytes")
         frame = await self._reader.readexactly(size)
@@ -52,10 +64,10 @@ class BrokerConnection:
         return decode(response, version, flexible, memoryview(frame)[body_at:])
 
 
-async def connect(address: str) -> BrokerConnection:
+async def connect(address: str, tls: ssl.SSLContext | None = None) -> BrokerConnection:
     """Open a connection to host:port. Raises OSError."""
     host, _, port = address.rpartition(":")
-    return BrokerConnection(*await asyncio.open_connection(host.strip("[]"), int(port)))
+    return BrokerConnection(*await asyncio.open_connection(host.strip("[]"), int(port), ssl=tls))
 
 
 @asynccontextmanager

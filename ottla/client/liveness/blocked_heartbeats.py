@@ -17,6 +17,8 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import MOVED, CoordinatorLink
 from ottla.client.group_member import GroupMembership
 from ottla.client.liveness.loop_watch import LoopWatch
+from ottla.client.security.credentials import ClientCredentials
+from ottla.client.security.secured_channel import blocking_channel
 from ottla.errors import ErrorCode
 from ottla.v1 import groups_pb2 as pb
 from ottla.v1 import groups_pb2_grpc
@@ -38,6 +40,7 @@ class BlockedHeartbeats:
         self._watch = LoopWatch("ottla heartbeats", self, every_s)
         self._address: str | None = None
         self._channels: dict[str, grpc.Channel] = {}
+        self._credentials: ClientCredentials | None = None
         self._sent_s = float("-inf")
         self._left = ""
         self._is_stopped = False
@@ -82,12 +85,13 @@ class BlockedHeartbeats:
 
     def _send(self, request: pb.ConsumerGroupHeartbeatRequest) -> None:
         """Send a heartbeat to the coordinator, also if it has moved. Errors are left to the loop's next heartbeat."""
+        self._renew_credentials()
         for _ in range(ATTEMPTS):
             address = self._address or self._link.address or self._find(request.group_id)
             if address is None:
                 return
             try:
-                answer = self._stub(address).ConsumerGroupHeartbeat(request, timeout=TIMEOUT_S)
+                answer = self._stub(address).ConsumerGroupHeartbeat(request, timeout=TIMEOUT_S, metadata=self._login)
             except grpc.RpcError:
                 self._address = self._find(request.group_id)
                 continue
@@ -96,12 +100,25 @@ class BlockedHeartbeats:
                 return
             self._address = self._find(request.group_id)
 
+    def _renew_credentials(self) -> None:
+        if self._view.config is not None:
+            earlier, self._credentials = self._credentials, self._view.config.credentials()
+            if earlier is not None and earlier.tls is not self._credentials.tls:
+                self._close_channels()
+                self._channels = {}
+
+    @property
+    def _login(self) -> tuple[tuple[str, str], ...]:
+        return () if self._credentials is None else self._credentials.grpc_metadata()
+
     def _find(self, group_id: str) -> str | None:
         """Return the coordinator's address, or None if no node knows it."""
         request = pb.FindCoordinatorRequest(group_ids=[group_id])
         for address in self._view.known_addresses:
             try:
-                (found,) = self._stub(address).FindCoordinator(request, timeout=TIMEOUT_S).coordinators
+                (found,) = (
+                    self._stub(address).FindCoordinator(request, timeout=TIMEOUT_S, metadata=self._login).coordinators
+                )
             except grpc.RpcError:
                 continue
             if not found.HasField("error"):
@@ -111,5 +128,5 @@ class BlockedHeartbeats:
     def _stub(self, address: str) -> groups_pb2_grpc.GroupServiceStub:
         channel = self._channels.get(address)
         if channel is None:
-            channel = self._channels[address] = grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
+            channel = self._channels[address] = blocking_channel(address, self._credentials, CHANNEL_OPTIONS)
         return groups_pb2_grpc.GroupServiceStub(channel)

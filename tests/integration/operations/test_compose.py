@@ -197,7 +197,7 @@ def test_twelve_large_readers_wait_and_nobody_is_killed(compose: Compose) -> Non
 
 
 def test_the_image_serves_the_hosts_clients_without_any_setting(compose: Compose) -> None:
-    """As `docker run -p 9090:9090 -p 9092:9092 ottla`."""
+    """As `docker run -p 127.0.0.1:9090:9090 -p 127.0.0.1:9092:9092 ottla`."""
 
     async def run() -> None:
         async with Admin("127.0.0.1:9090") as admin, Producer("127.0.0.1:9090") as producer:
@@ -212,7 +212,7 @@ def test_the_image_serves_the_hosts_clients_without_any_setting(compose: Compose
         assert found.value() == b"x"
 
     name = f"{PROJECT}-alone"
-    docker("run", "-d", "--name", name, "-p", "9090:9090", "-p", "9092:9092", "ottla")
+    docker("run", "-d", "--name", name, "-p", "127.0.0.1:9090:9090", "-p", "127.0.0.1:9092:9092", "ottla")
     try:
         asyncio.run(run())
     finally:

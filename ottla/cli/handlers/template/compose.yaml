@@ -11,6 +11,8 @@ x-node: &node
 x-environment: &environment
   OTTLA_CONTROLLER_QUORUM_VOTERS: 1@node1:9190,2@node2:9190,3@node3:9190
   OTTLA_LISTENERS: HTTP://0.0.0.0:8080,GRPC://0.0.0.0:9090,GRPC_HOST://0.0.0.0:9091,KAFKA://0.0.0.0:9092,KAFKA_HOST://0.0.0.0:9093,PEER://0.0.0.0:9190
+  # No encryption and no authentication: publish the ports only on 127.0.0.1 or on a network that you trust.
+  OTTLA_ALLOW_INSECURE_LISTENERS: "true"
   OTTLA_DEFAULT_REPLICATION_FACTOR: "3"
   OTTLA_MIN_INSYNC_REPLICAS: "2"
 

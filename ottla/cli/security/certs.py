@@ -1,0 +1,104 @@
+"""`ottla certs`: creates, renews and shows the certificates of a cluster."""
+
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from ottla.cli import common
+
+app = typer.Typer(no_args_is_help=True, help="Create, renew and show TLS certificates, without a CA of your own.")
+
+FOLDER = Path("ottla-certs")
+Folder = Annotated[Path, typer.Option("--dir", help="The folder with the CAs and certificates.")]
+Days = Annotated[int, typer.Option(min=1, max=36_500, help="How long the certificates are valid.")]
+
+
+@app.command()
+def create(
+    folder: Folder = FOLDER,
+    nodes: Annotated[int, typer.Option(min=0, max=1000, help="Create certificates for the nodes 1 to N.")] = 0,
+    node: Annotated[
+        list[int] | None, typer.Option(min=0, metavar="ID", help="Create those of this node. Can be repeated.")
+    ] = None,
+    host: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="A name or address by which clients reach the nodes, besides loopback. {node} is the node's id. Can "
+            "be repeated."
+        ),
+    ] = None,
+    client: Annotated[
+        list[str] | None, typer.Option(metavar="NAME", help="Create a client certificate. Can be repeated.")
+    ] = None,
+    cluster: Annotated[str, typer.Option(help="The cluster's name in peer certificates. Default: ottla.")] = "",
+    days: Days = 365,
+    json: common.Json = False,
+) -> None:
+    """Create a CA for clients, a CA for peers, and certificates. Existing files are kept, so that the same command adds
+    nodes and clients later.
+
+    Example: ottla certs create --nodes 3 --host 'node{node}.example.org' --client admin
+    """
+    from ottla.certificates.certificate_folder import CertificateFolder
+
+    node_ids = sorted({*range(1, nodes + 1), *(node or ())})
+    if not node_ids and (host or not client):
+        raise typer.BadParameter("give --nodes or --node" + ("" if host else ", or --client"))
+    made = CertificateFolder(folder, days)
+    made.create_authorities(cluster)
+    for node_id in node_ids:
+        made.create_node(node_id, [each.replace("{node}", str(node_id)) for each in host or ()])
+    for name in client or ():
+        made.create_client(name)
+    lines = [f"wrote {path}" for path in made.written] or ["all files exist already"]
+    if node_ids:
+        lines.append(f"node {node_ids[0]} needs these settings, and listener.security.protocol.map:")
+        lines += [f"  \"{key}\" = '{value}'" for key, value in made.node_settings(node_ids[0]).items()]
+    settings = {str(node_id): made.node_settings(node_id) for node_id in node_ids}
+    common.report(json, {"written": list(map(str, made.written)), "settings": settings}, *lines)
+
+
+@app.command()
+def renew(
+    folder: Folder = FOLDER,
+    ca: Annotated[bool, typer.Option("--ca", help="Also extend both CAs, even if they last long enough.")] = False,
+    days: Days = 365,
+    json: common.Json = False,
+) -> None:
+    """Replace all keys and certificates of nodes and clients, also expired ones. Running nodes and clients use changed
+    files within seconds.
+
+    A CA is extended if it would expire before the new certificates. It keeps its key, so the files can be
+    copied in any order.
+    """
+    from ottla.certificates.certificate_folder import CertificateFolder
+
+    made = CertificateFolder(folder, days)
+    made.renew_all(authorities=ca)
+    common.report(json, {"written": list(map(str, made.written))}, *(f"wrote {path}" for path in made.written))
+
+
+@app.command()
+def show(
+    file: Annotated[Path | None, typer.Argument(help="A PEM file to show instead of the folder.")] = None,
+    folder: Folder = FOLDER,
+    json: common.Json = False,
+) -> None:
+    """Show the names and the expiry of certificates. Exit code 1 if one has expired."""
+    from ottla.certificates.certificate_folder import summarize_certificates
+
+    found, now = summarize_certificates(file or folder), datetime.now(UTC)
+    if json:
+        common.print_json(
+            [{**each._asdict(), "file": str(each.file), "days_left": (each.expires - now).days} for each in found]
+        )
+    else:
+        rows = [
+            (each.file.name, f"{each.expires:%Y-%m-%d}", (each.expires - now).days, each.subject, " ".join(each.names))
+            for each in found
+        ]
+        common.print_lines(("FILE", "EXPIRES", "DAYS LEFT", "SUBJECT", "NAMES"), rows)
+    if expired := [each.file.name for each in found if each.expires < now]:
+        common.fail(f"expired: {', '.join(expired)}")

@@ -1,0 +1,69 @@
+"""Connects to a Kafka listener with the TLS and the login of a client's configuration."""
+
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
+
+from ottla.client.errors import AuthenticationError, TlsError
+from ottla.client.kafka.connection import BrokerConnection, TlsAlertError, connect
+from ottla.client.security.client_config import default_config
+from ottla.client.security.credentials import ClientCredentials
+from ottla.client.security.tls_diagnosis import handshake_problem, needs_tls
+from ottla.wire.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
+from ottla.wire.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
+
+VERSION = 1
+
+
+@asynccontextmanager
+async def logged_in(address: str) -> AsyncIterator[BrokerConnection]:
+    """Keep a connection open for a block, with the default client configuration if there is one.
+
+    Raises OSError, TlsError, AuthenticationError, ClientConfigError, and the errors of `BrokerConnection.ask`.
+    """
+    config = default_config([address])
+    credentials = config and config.credentials()
+    try:
+        if credentials is not None:
+            credentials.check_address(address)
+        with closing(await connect(address, credentials and credentials.ssl_context())) as connection:
+            if credentials is not None and credentials.logs_in:
+                await _log_in(connection, address, credentials)
+            yield connection
+    except TlsAlertError:
+        raise TlsError(needs_tls(address)) from None
+    except ssl.SSLError as error:
+        if credentials is not None and (problem := handshake_problem(address, error, credentials)):
+            raise TlsError(problem) from None
+        raise
+
+
+async def _log_in(connection: BrokerConnection, address: str, credentials: ClientCredentials) -> None:
+    mechanism = credentials.mechanism
+    offer = await connection.ask(SaslHandshakeRequest(mechanism=mechanism), SaslHandshakeResponse, VERSION)
+    if offer.error_code:
+        offered = ", ".join(offer.mechanisms) or "none"
+        raise AuthenticationError(address, f"sasl.mechanism is {mechanism}, but the listener offers {offered}")
+
+    async def exchange(message: str) -> str:
+        request = SaslAuthenticateRequest(auth_bytes=message.encode())
+        answer = await connection.ask(request, SaslAuthenticateResponse, VERSION)
+        if answer.error_code:
+            raise AuthenticationError(address, answer.error_message or "no reason given")
+        return bytes(answer.auth_bytes).decode(errors="replace")
+
+    if mechanism == "PLAIN":
+        await exchange(f"\0{credentials.user}\0{credentials.password.reveal()}")
+    elif mechanism == "OAUTHBEARER":
+        # An answer with content is a refusal (RFC 7628, 3.2.2).
+        if await exchange(f"n,,\x01auth=Bearer {credentials.token.reveal()}\x01\x01"):
+            raise AuthenticationError(address, "the token is invalid")
+    else:
+        import scramp
+
+        try:
+            scram = scramp.ScramClient([mechanism], credentials.user, credentials.password.reveal())
+            scram.set_server_first(await exchange(scram.get_client_first()))
+            scram.set_server_final(await exchange(scram.get_client_final()))
+        except scramp.ScramException:
+            raise AuthenticationError(address, "the SCRAM exchange is invalid") from None

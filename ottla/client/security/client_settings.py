@@ -1,0 +1,80 @@
+"""Checks the settings of a client's configuration. The keys are those of Kafka's Java client and of librdkafka."""
+
+import difflib
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from ottla.certificates.pem_sources import PEM_KEYS
+from ottla.errors import ErrorCode, OttlaError
+from ottla.secret import Secret
+
+BOOTSTRAP, PROTOCOL, MECHANISM = "bootstrap.servers", "security.protocol", "sasl.mechanism"
+USER, PASSWORD, PASSWORD_FILE = "sasl.username", "sasl.password", "sasl.password.location"
+TOKEN, TOKEN_FILE = "sasl.oauthbearer.token", "sasl.oauthbearer.token.location"
+_CHOICES = {
+    PROTOCOL: ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
+    MECHANISM: ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"),
+    "ssl.keystore.type": ("PEM",),
+    "ssl.truststore.type": ("PEM",),
+}
+_SYNONYMS = {"ssl.ca.location": "ssl.truststore.location", "sasl.mechanisms": MECHANISM}
+_LOGINS = (PASSWORD, PASSWORD_FILE, TOKEN, TOKEN_FILE)
+KEYS = frozenset({BOOTSTRAP, USER, *_LOGINS, *_CHOICES, *_SYNONYMS, *PEM_KEYS})
+_JAAS_OPTION = re.compile(r"""\b(username|password)\s*=\s*(?:"((?:\\.|[^"\\])*)"|'([^']*)'|([^\s;]+))""")
+
+
+class ClientConfigError(OttlaError):
+    """A client's configuration is invalid, or a file that it names cannot be used."""
+
+    code = ErrorCode.INVALID_CONFIG
+
+
+def checked_settings(given: Mapping[str, object], folder: Path) -> dict[str, Secret]:
+    """Return the settings by their main names, with `security.protocol`. folder: for relative paths.
+
+    Raises ClientConfigError.
+    """
+    found: dict[str, Secret] = {}
+    for name, value in _flattened(given):
+        key = _SYNONYMS.get(name, name)
+        if key not in KEYS:
+            near = difflib.get_close_matches(key, KEYS, n=1)
+            raise ClientConfigError(f"unknown key {key}" + (f"; did you mean {near[0]}?" if near else ""))
+        if key in _CHOICES and (value := value.upper()) not in _CHOICES[key]:
+            raise ClientConfigError(f"{key} = {value!r}: must be one of {', '.join(_CHOICES[key])}")
+        if value:
+            found[key] = Secret(str(folder / Path(value).expanduser()) if key.endswith(".location") else value)
+    logins = [key for key in _LOGINS if key in found]
+    # Credentials without a protocol never travel in plain text.
+    usual = "SASL_SSL" if logins else "SSL" if found.keys() & PEM_KEYS else "PLAINTEXT"
+    protocol = found.setdefault(PROTOCOL, Secret(usual)).reveal()
+    if len(logins) > 1:
+        raise ClientConfigError(f"{logins[0]} and {logins[1]} are both set: remove one of them")
+    if (USER in found) != (PASSWORD in found or PASSWORD_FILE in found):
+        raise ClientConfigError(f"{USER} and {PASSWORD} (or {PASSWORD_FILE}) must be set together")
+    if ":" in found.get(USER, Secret()).reveal():
+        raise ClientConfigError(f"{USER} must not contain a colon: HTTP's basic authentication cannot carry it")
+    if protocol.startswith("SASL") and not logins:
+        raise ClientConfigError(f"{PROTOCOL} = {protocol} needs {USER} and {PASSWORD}, or {TOKEN_FILE}")
+    if logins and not protocol.startswith("SASL"):
+        raise ClientConfigError(f"{logins[0]} needs {PROTOCOL} = SASL_SSL, not {protocol}")
+    return found
+
+
+def security_properties(properties: Mapping[str, str]) -> dict[str, str]:
+    """Return the security settings among the properties of Kafka's tools, with the user of `sasl.jaas.config`."""
+    found = {key: value for key, value in properties.items() if key in KEYS and key != BOOTSTRAP}
+    for name, quoted, *plain in _JAAS_OPTION.findall(properties.get("sasl.jaas.config", "")):
+        found[f"sasl.{name}"] = re.sub(r"\\(.)", r"\1", quoted) or "".join(plain)
+    return found
+
+
+def _flattened(table: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, str]]:
+    for key, value in table.items():
+        if isinstance(value, Mapping):
+            yield from _flattened(value, f"{prefix}{key}.")
+        elif isinstance(value, list | tuple):
+            yield f"{prefix}{key}", ",".join(map(str, value))
+        elif value is not None:
+            yield f"{prefix}{key}", str(value)

@@ -1,0 +1,111 @@
+"""The certificates and the login of a client at one moment."""
+
+import base64
+import ipaddress
+import re
+import ssl
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from ottla.certificates.pem_sources import PemSources, PemTexts
+from ottla.client.security import client_settings as keys
+from ottla.client.security.client_settings import ClientConfigError
+from ottla.clock import real_time
+from ottla.secret import Secret
+
+if TYPE_CHECKING:
+    from ottla.certificates.key_material import KeyMaterial
+
+SECRET_BYTES_MAX = 64 << 10
+_TOKEN = re.compile(r"[A-Za-z0-9._~+/-]+=*")
+"""RFC 6750, 2.1."""
+
+
+class ClientCredentials:
+    """Holds what a client needs to open connections and to log in. It never changes; a renewal replaces it."""
+
+    def __init__(self, settings: Mapping[str, Secret], earlier: "ClientCredentials | None" = None) -> None:
+        """Read the files that the settings name. earlier: its certificates are reused if their files are the same.
+
+        Raises ClientConfigError, CertificateError.
+        """
+        self.user = settings.get(keys.USER, Secret()).reveal()
+        self.password = settings.get(keys.PASSWORD) or _read_secret(settings, keys.PASSWORD_FILE)
+        self.token = settings.get(keys.TOKEN) or _read_secret(settings, keys.TOKEN_FILE)
+        if self.token and not _TOKEN.fullmatch(self.token.reveal()):
+            raise ClientConfigError("the bearer token has characters that a token cannot have; give the token alone")
+        usual = Secret("OAUTHBEARER" if self.token else "SCRAM-SHA-512")
+        self.mechanism = settings.get(keys.MECHANISM, usual).reveal()
+        """The SASL mechanism for Kafka listeners."""
+        self._texts: PemTexts | None = None
+        self.tls: KeyMaterial | None = None
+        """None for plain text."""
+        if settings[keys.PROTOCOL].reveal().endswith("SSL"):
+            from ottla.certificates import key_material
+
+            self._texts = PemSources(settings).read_pems()
+            if earlier is not None and earlier.has_read(self._texts):
+                self.tls = earlier.tls
+            else:
+                self.tls = key_material.KeyMaterial(self._texts, real_time.time())
+
+    def has_read(self, texts: PemTexts) -> bool:
+        """Whether the certificates come from these texts."""
+        return texts == self._texts
+
+    @property
+    def logs_in(self) -> bool:
+        """Whether there is a password or a token."""
+        return bool(self.user or self.token)
+
+    def grpc_metadata(self) -> tuple[tuple[str, str], ...]:
+        """Return the `authorization` header for a call, if there is a login."""
+        if self.token:
+            return (("authorization", f"Bearer {self.token.reveal()}"),)
+        if self.user:
+            pair = base64.b64encode(f"{self.user}:{self.password.reveal()}".encode())
+            return (("authorization", f"Basic {pair.decode()}"),)
+        return ()
+
+    def check_address(self, address: str) -> None:
+        """Raise ClientConfigError if a login would cross a network without TLS."""
+        if self.logs_in and self.tls is None and not _is_loopback(address.rpartition(":")[0].strip("[]")):
+            raise ClientConfigError(
+                f"credentials are not sent to {address} without TLS: set {keys.PROTOCOL} = SASL_SSL; SASL_PLAINTEXT "
+                f"works only on loopback"
+            )
+
+    def ssl_context(self) -> ssl.SSLContext | None:
+        """Return a new context for sockets; None for plain text. Without a truststore it trusts the system's CAs."""
+        if self.tls is None:
+            return None
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        if not self.tls.trusted:
+            context.load_default_certs()
+        self.tls.load_into(context)
+        return context
+
+
+def _read_secret(settings: Mapping[str, Secret], key: str) -> Secret:
+    if key not in settings:
+        return Secret()
+    path = Path(settings[key].reveal())
+    try:
+        with path.open("rb") as file:
+            text = file.read(SECRET_BYTES_MAX).decode().rstrip("\r\n")
+    except OSError as error:
+        # The value may be the secret itself, under the wrong key.
+        raise ClientConfigError(f"the file of {key} cannot be read: {error.strerror}") from None
+    except UnicodeDecodeError:
+        raise ClientConfigError(f"{key} ({path}) is not UTF-8 text") from None
+    if not text:
+        raise ClientConfigError(f"{key} ({path}) is empty")
+    return Secret(text)
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
