@@ -59,7 +59,7 @@ class MetadataCache:
 
     def snapshot(self) -> bytes:
         """Return the image as bytes."""
-        return records.encode(snapshot_records(self.image))
+        return records.encode(snapshot_records(self.image), self.image.metadata_level)
 
     async def applied(self, offset: int) -> None:
         """Wait until the image is at least at `offset`."""

@@ -20,10 +20,6 @@ from ottla.errors import OttlaError
 from ottla.histogram import Durations
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata import records
-from ottla.kraft.metadata.broker_clocks import BrokerClocks
-from ottla.kraft.metadata.broker_leases import BrokerLeases
-from ottla.kraft.metadata.broker_presence import BrokerPresence
-from ottla.kraft.metadata.broker_room import FullBrokers
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.draft import ControllerResult
@@ -47,6 +43,10 @@ from ottla.kraft.metadata.requests import (
     Request,
     SettleBroker,
 )
+from ottla.kraft.metadata.soft_state.broker_clocks import BrokerClocks
+from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
+from ottla.kraft.metadata.soft_state.broker_presence import BrokerPresence
+from ottla.kraft.metadata.soft_state.broker_room import FullBrokers
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.raft.errors import NotLeaderError
 from ottla.kraft.raft.ready import LeadershipFact, Role
@@ -424,7 +424,7 @@ class QuorumController:
         """Propose records, and apply them to the pending image, so that later requests see them."""
         delta = MetadataDelta(base)
         delta.replay_all(batch)
-        proposed = _Proposed(self._driver.propose([records.encode(batch)]), perf_counter_ns())
+        proposed = _Proposed(self._driver.propose([records.encode(batch, delta.metadata_level)]), perf_counter_ns())
         self._pending, self._proposed_offset = delta.apply(offset, base.term), offset
         return proposed
 

@@ -1,6 +1,6 @@
 """Chooses a broker's time: its own clock while the other brokers agree with it, otherwise theirs. Pure."""
 
-from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 
 ACCEPTED_MS = 3_600_000
 """If a broker has no others to compare with and its clock is set, the broker trusts the new time after this long. Until

@@ -5,7 +5,7 @@ A machine may start in 1970 and receive the correct time a minute later. Records
 
 from typing import NamedTuple
 
-from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 
 
 class ClockLag(NamedTuple):

@@ -68,9 +68,9 @@ from ottla.cluster.settings.memory_limit import memory_limit
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft import recovery
 from ottla.kraft.driver import RaftDriver
-from ottla.kraft.metadata.broker_leases import BrokerLeases
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.config import RaftConfig
@@ -191,7 +191,7 @@ class Broker:
         """Create this node's controller, and the client of the active controller."""
         config, environment = self.config, self.environment
         self.controller = QuorumController(
-            Controller(environment.rng, config.static),
+            Controller(environment.rng, config.static, random.SystemRandom()),
             BrokerLeases(config.broker_session_timeout_ms, config.broker_heartbeat_interval_ms, self.driver.node),
             self.metadata,
             self.driver,

@@ -2,7 +2,7 @@
 
 It holds no state. The I/O layer, on the node that leads the metadata quorum, passes an image that includes every
 record proposed so far (committed or not), proposes the records of a result as one log entry, and sends the reply when
-that entry is committed. The brokers' leases, which are soft state, are in broker_leases.py.
+that entry is committed. The brokers' leases, which are soft state, are in `soft_state`.
 """
 
 import random
@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from ottla.kraft.metadata import (
+    acl_changes,
     brokers,
     client_quotas,
     cluster_state,
@@ -17,6 +18,7 @@ from ottla.kraft.metadata import (
     elections,
     isr_changes,
     reassignments,
+    scram_changes,
     topics,
 )
 from ottla.kraft.metadata import requests as q
@@ -35,6 +37,8 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
     q.CreatePartitions: topics.create_partitions,
     q.AlterConfigs: configs.alter_configs,
     q.AlterClientQuotas: client_quotas.alter_client_quotas,
+    q.CreateAcls: acl_changes.create_acls,
+    q.DeleteAcls: acl_changes.delete_acls,
     q.AlterPartition: isr_changes.alter_partition,
     q.ElectLeaders: elections.elect_leaders,
     q.RebalanceLeaders: elections.rebalance_leaders,
@@ -50,11 +54,13 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
 class Controller:
     """Decides how a request changes the metadata. Pure.
 
-    rng: for ids and placement. static: this node's static configuration by broker key, as text.
+    rng: for ids and placement. static: this node's static configuration by broker key, as text. secrets: for the decoy
+    key; it must be a cryptographic source.
     """
 
-    def __init__(self, rng: random.Random, static: Mapping[str, str]) -> None:
+    def __init__(self, rng: random.Random, static: Mapping[str, str], secrets: random.Random) -> None:
         self._rng = rng
+        self._secrets = secrets
         self._static = static
 
     def rebalance_interval_s(self, image: MetadataImage) -> float:
@@ -85,4 +91,6 @@ class Controller:
             return brokers.heartbeat(draft, request, brokers_applied)
         if isinstance(request, q.UnregisterBrokerRequest):
             return brokers.unregister(draft, request, voters)
+        if isinstance(request, q.AlterUserScramCredentials):
+            return scram_changes.alter_credentials(draft, request, self._secrets)
         return _HANDLERS[type(request)](draft, request)

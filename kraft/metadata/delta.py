@@ -5,14 +5,20 @@ returns that image.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, ClassVar
+from typing import Any, ClassVar, TypeVar
 from uuid import UUID
 
 import msgspec
 
 from ottla.kraft.metadata import records as r
+from ottla.kraft.metadata.acls import Acl, AclEntry, ResourcePattern
 from ottla.kraft.metadata.image import TERMS_KEPT, BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage
 from ottla.kraft.metadata.records import ConfigResource, QuotaEntity, Record
+from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism, SecretBytes
+
+T = TypeVar("T")
+K = TypeVar("K")
+V = TypeVar("V")
 
 
 class TopicDelta:
@@ -44,7 +50,8 @@ class MetadataDelta:
 
     changed_brokers (None: unregistered), changed_topics by id (including created ones), created_topics (their ids, in
     order), deleted_topics (as they were in `base`; without topics created and deleted in the same batch),
-    changed_configs (resource -> all its values now), changed_quotas (entity -> all its rates).
+    changed_configs (resource -> all its values now), changed_quotas (entity -> all its rates), changed_acls (pattern ->
+    all its entries), changed_users (name -> all its credentials).
     """
 
     def __init__(self, base: MetadataImage) -> None:
@@ -57,6 +64,9 @@ class MetadataDelta:
         self.deleted_topics: dict[UUID, TopicImage] = {}
         self.changed_configs: dict[ConfigResource, dict[str, str]] = {}
         self.changed_quotas: dict[QuotaEntity, dict[str, float]] = {}
+        self.changed_acls: dict[ResourcePattern, dict[AclEntry, None]] = {}
+        self.changed_users: dict[str, dict[ScramMechanism, ScramCredential]] = {}
+        self.decoy_key = base.decoy_key
         self.last_producer_ids = base.last_producer_ids
         self.unclean_elections = base.unclean_elections
         self.term_starts = base.term_starts
@@ -149,6 +159,11 @@ class MetadataDelta:
         changed = self.changed_quotas.get(entity)
         return self.base.quotas.get(entity, {}) if changed is None else changed
 
+    def has_acl(self, acl: Acl) -> bool:
+        """Return whether an ACL exists as of the records so far."""
+        changed = self.changed_acls.get(acl.pattern)
+        return acl.entry in (self.base.acls.get(acl.pattern, {}) if changed is None else changed)
+
     def apply(self, offset: int, term: int) -> MetadataImage:
         """Return the new image as of the log's (offset, term). The delta must not get more records afterwards."""
         by_id, by_name = self._frozen_topics()
@@ -158,8 +173,11 @@ class MetadataDelta:
             brokers=self.brokers() if self.changed_brokers else self.base.brokers,
             topics_by_id=by_id,
             topics_by_name=by_name,
-            configs=self._frozen_configs(),
-            quotas=self._frozen_quotas(),
+            configs=_with_changes(self.base.configs, self.changed_configs),
+            quotas=_with_changes(self.base.quotas, self.changed_quotas),
+            acls=_with_changes(self.base.acls, self.changed_acls),
+            scram_credentials=_with_changes(self.base.scram_credentials, self.changed_users),
+            decoy_key=self.decoy_key,
             last_producer_ids=self.last_producer_ids,
             unclean_elections=self.unclean_elections,
             term_starts=self.term_starts,
@@ -178,18 +196,6 @@ class MetadataDelta:
         for topic_id, changed in self.changed_topics.items():
             by_id[topic_id] = by_name[changed.name] = changed.freeze()
         return by_id, by_name
-
-    def _frozen_configs(self) -> Mapping[ConfigResource, Mapping[str, str]]:
-        if not self.changed_configs:
-            return self.base.configs
-        merged = {**self.base.configs, **self.changed_configs}
-        return {resource: values for resource, values in merged.items() if values}
-
-    def _frozen_quotas(self) -> Mapping[QuotaEntity, Mapping[str, float]]:
-        if not self.changed_quotas:
-            return self.base.quotas
-        merged = {**self.base.quotas, **self.changed_quotas}
-        return {entity: rates for entity, rates in merged.items() if rates}
 
     # One method for each kind of record.
 
@@ -305,6 +311,25 @@ class MetadataDelta:
     def _unclean_elections(self, record: r.UncleanElections) -> None:
         self.unclean_elections = record.count
 
+    def _acl(self, record: r.AccessControlEntry) -> None:
+        _own_copy(self.base.acls, self.changed_acls, record.acl.pattern)[record.acl.entry] = None
+
+    def _remove_acl(self, record: r.RemoveAccessControlEntry) -> None:
+        assert self.has_acl(record.acl), record
+        del _own_copy(self.base.acls, self.changed_acls, record.acl.pattern)[record.acl.entry]
+
+    def _credential(self, record: r.UserScramCredential) -> None:
+        _own_copy(self.base.scram_credentials, self.changed_users, record.user)[record.mechanism] = record.credential
+
+    def _remove_credential(self, record: r.RemoveUserScramCredential) -> None:
+        credentials = _own_copy(self.base.scram_credentials, self.changed_users, record.user)
+        assert record.mechanism in credentials, record
+        del credentials[record.mechanism]
+
+    def _decoy_key(self, record: r.DecoyKey) -> None:
+        assert not self.decoy_key, record
+        self.decoy_key = SecretBytes(record.key)
+
     _REPLAY: ClassVar[Mapping[type, Callable[["MetadataDelta", Any], None]]] = {
         r.FeatureLevel: _feature_level,
         r.ClusterId: _cluster_id,
@@ -319,7 +344,31 @@ class MetadataDelta:
         r.ProducerIds: _producer_ids,
         r.ClientQuota: _client_quota,
         r.UncleanElections: _unclean_elections,
+        r.AccessControlEntry: _acl,
+        r.RemoveAccessControlEntry: _remove_acl,
+        r.UserScramCredential: _credential,
+        r.RemoveUserScramCredential: _remove_credential,
+        r.DecoyKey: _decoy_key,
     }
+
+
+def _own_copy(base: Mapping[T, Mapping[K, V]], changed: dict[T, dict[K, V]], owner: T) -> dict[K, V]:
+    """Return the values of an owner for changing them; the first call copies those of the base image."""
+    values = changed.get(owner)
+    if values is None:
+        values = changed[owner] = dict(base.get(owner, {}))
+    return values
+
+
+def _with_changes(base: Mapping[T, Mapping[K, V]], changed: Mapping[T, Mapping[K, V]]) -> Mapping[T, Mapping[K, V]]:
+    """Return the values of all owners that still have any; the same object if nothing has changed."""
+    if not changed:
+        return base
+    merged = {**base, **changed}
+    for owner, values in changed.items():
+        if not values:
+            del merged[owner]
+    return merged
 
 
 def merged(old: PartitionRegistration, change: r.PartitionChange) -> PartitionRegistration:

@@ -191,6 +191,24 @@ class FeatureUpdateFailedError(MetadataError):
     code = ErrorCode.FEATURE_UPDATE_FAILED
 
 
+class ResourceNotFoundError(MetadataError):
+    """A user does not have the SCRAM credential that the request names."""
+
+    code = ErrorCode.RESOURCE_NOT_FOUND
+
+
+class DuplicateResourceError(MetadataError):
+    """A request names the same user or credential twice."""
+
+    code = ErrorCode.DUPLICATE_RESOURCE
+
+
+class UnacceptableCredentialError(MetadataError):
+    """The user name, the salt or the number of iterations of a SCRAM credential is invalid."""
+
+    code = ErrorCode.UNACCEPTABLE_CREDENTIAL
+
+
 class UnreadableMetadataError(MetadataError):
     """This release cannot read a part of the metadata log or of a snapshot. Nothing is skipped or deleted."""
 

@@ -12,15 +12,18 @@ from uuid import UUID
 
 from msgspec import Struct
 
+from ottla.kraft.metadata.acls import Acls, each_acl
 from ottla.kraft.metadata.records import (
     CLUSTER,
     NIL_ID,
     NO_LEADER,
+    AccessControlEntry,
     BrokerEndpoint,
     ClientQuota,
     ClusterId,
     Config,
     ConfigResource,
+    DecoyKey,
     FeatureLevel,
     PartitionRecord,
     ProducerIds,
@@ -31,7 +34,9 @@ from ottla.kraft.metadata.records import (
     TermStart,
     Topic,
     UncleanElections,
+    UserScramCredential,
 )
+from ottla.kraft.metadata.scram import ScramCredentials
 
 TERMS_KEPT = 1000
 """The number of recent terms whose first entries an image has. Positions in earlier terms cannot be checked."""
@@ -116,7 +121,8 @@ class TopicImage(Struct, frozen=True):
 class MetadataImage(Struct, frozen=True, kw_only=True):
     """All metadata, as of (offset, term) of the metadata log.
 
-    cluster_id: empty if no controller was ever elected. term_starts: the first entries of the last terms.
+    cluster_id: empty if no controller was ever elected. term_starts: the first entries of the last terms. decoy_key:
+    empty if the cluster has never had a SCRAM credential.
     """
 
     cluster_id: str = ""
@@ -126,6 +132,9 @@ class MetadataImage(Struct, frozen=True, kw_only=True):
     topics_by_name: Mapping[str, TopicImage] = {}
     configs: Configs = {}
     quotas: Mapping[QuotaEntity, Mapping[str, float]] = {}
+    acls: Acls = {}
+    scram_credentials: ScramCredentials = {}
+    decoy_key: bytes = b""
     last_producer_ids: ProducerIds | None = None
     unclean_elections: int = 0
     term_starts: tuple[TermStart, ...] = ()
@@ -210,6 +219,7 @@ def snapshot_records(image: MetadataImage) -> list[Record]:
             records.append(_config_record(resource, key, value))
     for entity, rates in image.quotas.items():
         records.extend(ClientQuota(entity=entity, key=key, rate=rates[key]) for key in rates)
+    records.extend(_security_records(image))
     if image.last_producer_ids is not None:
         records.append(image.last_producer_ids)
     if image.unclean_elections:
@@ -266,6 +276,16 @@ def _topic_records(image: MetadataImage) -> Iterator[Record]:
                 adding=partition.adding,
                 removing=partition.removing,
             )
+
+
+def _security_records(image: MetadataImage) -> Iterator[Record]:
+    for acl in each_acl(image.acls):
+        yield AccessControlEntry(acl=acl)
+    for user, credentials in image.scram_credentials.items():
+        for mechanism, credential in credentials.items():
+            yield UserScramCredential(user=user, mechanism=mechanism, credential=credential)
+    if image.decoy_key:
+        yield DecoyKey(key=bytes(image.decoy_key))
 
 
 def _config_record(resource: ConfigResource, key: str, value: str) -> Config:

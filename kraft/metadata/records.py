@@ -14,10 +14,14 @@ from uuid import UUID
 import msgspec
 from msgspec import Struct
 
+from ottla.kraft.metadata.acls import Acl
 from ottla.kraft.metadata.errors import UnreadableMetadataError
+from ottla.kraft.metadata.scram import HIDDEN, ScramCredential, ScramMechanism
 
 MIN_METADATA_LEVEL = 1
-LATEST_METADATA_LEVEL = 1
+SECURITY_LEVEL = 2
+"""The first level with ACLs and SCRAM credentials."""
+LATEST_METADATA_LEVEL = 2
 
 NO_LEADER = -1
 NIL_ID = UUID(int=0)
@@ -203,7 +207,7 @@ class ProducerIds(_Record, frozen=True, tag="producer_ids"):
 
 
 class ClientQuota(_Record, frozen=True, tag="client_quota"):
-    """A quota was set, or removed with None. rate: bytes per second."""
+    """A quota was set, or removed with None. rate: in the unit of its key."""
 
     entity: QuotaEntity
     key: str
@@ -214,6 +218,44 @@ class UncleanElections(_Record, frozen=True, tag="unclean_elections"):
     """The number of unclean elections so far. Only snapshots have it: a log has the elections themselves."""
 
     count: int
+
+
+class AccessControlEntry(_Record, frozen=True, tag="access_control_entry"):
+    """An ACL was created. Level 2."""
+
+    acl: Acl
+
+
+class RemoveAccessControlEntry(_Record, frozen=True, tag="remove_access_control_entry"):
+    """An ACL was deleted. Level 2."""
+
+    acl: Acl
+
+
+class UserScramCredential(_Record, frozen=True, tag="user_scram_credential"):
+    """A user's credential for one mechanism was set or replaced. Level 2."""
+
+    user: str
+    mechanism: ScramMechanism
+    credential: ScramCredential
+
+
+class RemoveUserScramCredential(_Record, frozen=True, tag="remove_user_scram_credential"):
+    """A user's credential for one mechanism was deleted. Level 2."""
+
+    user: str
+    mechanism: ScramMechanism
+
+
+class DecoyKey(_Record, frozen=True, tag="decoy_key"):
+    """A random secret from which all nodes derive the same salt for an unknown user, so that a login does not show
+    which users exist. It is written with the cluster's first credential and never changes. Level 2.
+    """
+
+    key: bytes
+
+    def __repr__(self) -> str:
+        return f"DecoyKey(key={HIDDEN})"
 
 
 Record = (
@@ -230,6 +272,11 @@ Record = (
     | ProducerIds
     | ClientQuota
     | UncleanElections
+    | AccessControlEntry
+    | RemoveAccessControlEntry
+    | UserScramCredential
+    | RemoveUserScramCredential
+    | DecoyKey
 )
 
 _encoder = msgspec.msgpack.Encoder()

@@ -109,6 +109,19 @@ class ClientQuotasAltered(_Reply, frozen=True, tag="client_quotas_altered"):
     entries: tuple[AlteredQuota, ...]
 
 
+class AlteredUser(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One user of ScramCredentialsAltered."""
+
+    user: str
+    refusal: Refusal | None = None
+
+
+class ScramCredentialsAltered(_Reply, frozen=True, tag="scram_credentials_altered"):
+    """Reply to AlterUserScramCredentials."""
+
+    users: tuple[AlteredUser, ...]
+
+
 class AlteredPartition(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One proposal of PartitionsAltered, with the present state of the partition.
 
@@ -190,6 +203,7 @@ Reply = (
     | TopicsDeleted
     | ConfigsAltered
     | ClientQuotasAltered
+    | ScramCredentialsAltered
     | PartitionsAltered
     | LeadersElected
     | ReassignmentsAltered

@@ -7,7 +7,9 @@ from uuid import UUID
 
 from msgspec import Struct
 
+from ottla.kraft.metadata.acls import Acl
 from ottla.kraft.metadata.records import NIL_ID, BrokerEndpoint, ConfigResource, QuotaEntity
+from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 
 
 class _Request(Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="request"):
@@ -109,7 +111,7 @@ class AlterConfigs(_Request, frozen=True, tag="alter_configs"):
 
 
 class QuotaAlteration(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An atomic change of the quotas of one entity. ops: (key, rate in bytes per second); None removes the quota."""
+    """An atomic change of the quotas of one entity. ops: (key, rate); None removes the quota."""
 
     entity: QuotaEntity
     ops: tuple[tuple[str, float | None], ...] = ()
@@ -120,6 +122,37 @@ class AlterClientQuotas(_Request, frozen=True, tag="alter_client_quotas"):
 
     alterations: tuple[QuotaAlteration, ...]
     validate_only: bool = False
+
+
+class CreateAcls(_Request, frozen=True, tag="create_acls"):
+    """Creates ACLs atomically; those that exist stay. Reply: Done."""
+
+    acls: tuple[Acl, ...]
+
+
+class DeleteAcls(_Request, frozen=True, tag="delete_acls"):
+    """Deletes ACLs atomically; unknown ones are ignored. Reply: Done."""
+
+    acls: tuple[Acl, ...]
+
+
+class ScramChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Sets a user's credential for one mechanism, or deletes it with None. user: the name without `User:`."""
+
+    user: str
+    mechanism: ScramMechanism
+    credential: ScramCredential | None = None
+
+
+class AlterUserScramCredentials(_Request, frozen=True, tag="alter_scram_credentials"):
+    """Changes SCRAM credentials (KIP-554). Reply: ScramCredentialsAltered, with one entry per user.
+
+    only_first: change nothing, and reply without entries, if the cluster has ever had a credential. This creates the
+    first administrator, who must not come back after being deleted.
+    """
+
+    changes: tuple[ScramChange, ...]
+    only_first: bool = False
 
 
 class IsrMember(Struct, frozen=True, array_like=True):
@@ -251,6 +284,9 @@ ControllerRequest = (
     | CreatePartitions
     | AlterConfigs
     | AlterClientQuotas
+    | CreateAcls
+    | DeleteAcls
+    | AlterUserScramCredentials
     | AlterPartition
     | ElectLeaders
     | AlterPartitionReassignments

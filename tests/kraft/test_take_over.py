@@ -8,9 +8,9 @@ from typing import Any
 
 from ottla.callbacks import Callbacks
 from ottla.histogram import Durations
-from ottla.kraft.metadata.broker_leases import BrokerLeases
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.ready import LeadershipFact, Role
@@ -40,7 +40,7 @@ def test_the_previous_controller_is_suspected() -> None:
         nobody: Any = SimpleNamespace(dead=())
         disk: Any = None
         controller = QuorumController(
-            Controller(random.Random(1), {}),
+            Controller(random.Random(1), {}, random.Random(2)),
             leases,
             MetadataCache(MetadataImage(cluster_id="c")),
             driver,

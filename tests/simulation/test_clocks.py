@@ -8,7 +8,7 @@ from ottla.cluster.clocks import corrected_time
 from ottla.cluster.groups import coordinators
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
-from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimCluster, until

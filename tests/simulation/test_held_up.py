@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from ottla.cluster.node.broker import Broker
-from ottla.kraft.metadata.broker_leases import BrokerLeases
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import Record
 from ottla.kraft.metadata.requests import CreateTopics, FenceBroker, NewTopic, SettleBroker
+from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.lab.loop import SimLoop, simulate
 from ottla.lab.sim_cluster import SimCluster, until

@@ -22,8 +22,8 @@ from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
-from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
 from ottla.kraft.metadata.image import TopicImage
+from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 from ottla.node_log import get_logger
 
 log = get_logger("delays")

@@ -15,7 +15,7 @@ from ottla.cluster.coordination.step import CoordinatorStep
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.messaging.delays.records import DelayRecord, due_ms_of
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 from ottla.storage.producers.request_ids import KEPT_MS
 
 READ_PER_STEP = 2000

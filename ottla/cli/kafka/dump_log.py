@@ -10,7 +10,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.kafka.group_json import key_and_value
-from ottla.cli.kafka.metadata_json import entry
+from ottla.cli.kafka.metadata_json import entry, has_secrets
 from ottla.cli.kafka.options import IGNORED, Parser, last_word
 from ottla.errors import OttlaError
 from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers, validate_batch
@@ -120,7 +120,7 @@ class Dump:
         key, value = _text(record.key), _text(record.value)
         if self._asked.offsets_decoder and record.key is not None:
             key, value = key_and_value(record.key, record.value) or (key, value)
-        if self._asked.cluster_metadata_decoder and record.value:
+        if record.value and (self._asked.cluster_metadata_decoder or has_secrets(record.value)):
             value = entry(record.value)
         details += "" if key is None else f" key: {key}"
         return details + ("" if value is None else f" payload: {value}")

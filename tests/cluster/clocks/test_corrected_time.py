@@ -1,7 +1,7 @@
 """The time that a broker uses (row 48)."""
 
 from ottla.cluster.clocks.corrected_time import ACCEPTED_MS, CorrectedTime
-from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 
 NOON_MS = 1_700_000_000_000
 DAY_MS = 24 * 3_600_000

@@ -50,7 +50,7 @@ class Lab:
         racks: Mapping[int, str] | None = None,
     ) -> None:
         self.rng = random.Random(seed)
-        self.controller = Controller(random.Random(seed + 1), static or {})
+        self.controller = Controller(random.Random(seed + 1), static or {}, random.Random(seed + 2))
         self.image: MetadataImage = EMPTY_IMAGE
         self.log: list[list[Record]] = []
         self.unsettled: Collection[int] = ()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ottla.kraft.metadata.broker_clocks import DIFFERS_MS, FRESH_MS, BrokerClocks
+from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS, FRESH_MS, BrokerClocks
 
 D, HALF = DIFFERS_MS, DIFFERS_MS // 2
 NOON_MS = 1_700_000_000_000

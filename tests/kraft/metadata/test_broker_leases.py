@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.kraft.metadata.broker_leases import CONTACT_SESSIONS_MAX, BrokerLeases
+from ottla.kraft.metadata.soft_state.broker_leases import CONTACT_SESSIONS_MAX, BrokerLeases
 from tests.kraft.metadata.lab import Lab
 
 

@@ -1,7 +1,7 @@
 """How long brokers have been unfenced."""
 
-from ottla.kraft.metadata.broker_presence import BrokerPresence
 from ottla.kraft.metadata.image import EMPTY_IMAGE
+from ottla.kraft.metadata.soft_state.broker_presence import BrokerPresence
 from tests.kraft.metadata.lab import Lab
 
 

@@ -1,7 +1,7 @@
 """The controller's knowledge of full disks."""
 
-from ottla.kraft.metadata.broker_room import FullBrokers
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.soft_state.broker_room import FullBrokers
 
 
 def test_leaderships_move_only_after_a_change() -> None:

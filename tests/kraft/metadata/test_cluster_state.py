@@ -42,7 +42,9 @@ def test_the_first_controller_gives_the_cluster_its_id_and_level() -> None:
 
 
 def test_the_cluster_id_can_be_chosen() -> None:
-    result = Controller(random.Random(1), {}).handle(EMPTY_IMAGE, Bootstrap(cluster_id="mine"), next_offset=0)
+    result = Controller(random.Random(1), {}, random.Random(2)).handle(
+        EMPTY_IMAGE, Bootstrap(cluster_id="mine"), next_offset=0
+    )
     assert ClusterId(cluster_id="mine") in result.records
 
 
@@ -56,7 +58,7 @@ def test_the_first_controller_writes_its_cluster_wide_settings_to_the_log() -> N
 
 def test_a_controller_without_a_cluster_id_rejects_other_requests() -> None:
     with pytest.raises(NotControllerError):
-        Controller(random.Random(1), {}).handle(EMPTY_IMAGE, CreateTopics(topics=()), next_offset=0)
+        Controller(random.Random(1), {}, random.Random(2)).handle(EMPTY_IMAGE, CreateTopics(topics=()), next_offset=0)
 
 
 def test_the_metadata_level_can_be_raised_but_not_lowered(monkeypatch: pytest.MonkeyPatch) -> None:

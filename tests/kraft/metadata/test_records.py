@@ -9,7 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ottla.kraft.metadata import records as r
+from ottla.kraft.metadata.acls import Acl
 from ottla.kraft.metadata.errors import UnreadableMetadataError
+from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 
 TOPIC = UUID(int=7)
 TOPIC_RECORD: r.Record = r.Topic(name="orders", topic_id=TOPIC)
@@ -27,6 +29,11 @@ KINDS: list[Any] = [
     r.ProducerIds,
     r.ClientQuota,
     r.UncleanElections,
+    r.AccessControlEntry,
+    r.RemoveAccessControlEntry,
+    r.UserScramCredential,
+    r.RemoveUserScramCredential,
+    r.DecoyKey,
 ]
 ids = st.integers(0, 2**31 - 1)
 sets = st.lists(ids, unique=True, max_size=4).map(tuple)
@@ -51,6 +58,10 @@ VALUES = {
     float | None: st.none() | st.floats(1, 2**53),
     str | None: st.none() | st.text(max_size=20),
     tuple[int, ...] | None: st.none() | sets,
+    bytes: st.binary(max_size=8),
+    Acl: st.from_type(Acl),
+    ScramMechanism: st.sampled_from(ScramMechanism),
+    ScramCredential: st.just(ScramCredential(salt=b"a", stored_key=b"b", server_key=b"c", iterations=4096)),
 }
 
 
@@ -86,6 +97,11 @@ def test_the_names_of_record_types_never_change() -> None:
         "producer_ids": "ProducerIds",
         "client_quota": "ClientQuota",
         "unclean_elections": "UncleanElections",
+        "access_control_entry": "AccessControlEntry",
+        "remove_access_control_entry": "RemoveAccessControlEntry",
+        "user_scram_credential": "UserScramCredential",
+        "remove_user_scram_credential": "RemoveUserScramCredential",
+        "decoy_key": "DecoyKey",
     }
 
 
@@ -116,7 +132,7 @@ def test_a_field_that_is_missing_in_an_earlier_release_gets_its_default() -> Non
 
 def test_the_error_for_an_unknown_record_type_names_the_metadata_level() -> None:
     data = raw(9, {"kind": "topic", "name": "orders", "topic_id": str(TOPIC)}, {"kind": "acl"})
-    with pytest.raises(UnreadableMetadataError, match=r"record 1 .*level 9.*acl.*levels 1 to 1"):
+    with pytest.raises(UnreadableMetadataError, match=r"record 1 .*level 9.*acl.*levels 1 to 2"):
         r.decode(data)
 
 

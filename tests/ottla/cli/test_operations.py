@@ -188,9 +188,8 @@ def _fewer_and_more_nodes(run: Operator, cluster: LocalCluster) -> None:
     run("local start 4")
     run("quorum add 4")
     run("topics reassign --replication-factor 3 --wait")
-    assert "metadata level 1" in run("cluster describe")
-    # Only metadata level 1 exists so far.
-    run("cluster raise-level 2", **{"2": "1"})
+    assert "metadata level 2" in run("cluster describe")
+    run("cluster raise-level 2")
 
 
 def _a_lost_majority(run: Operator, cluster: LocalCluster) -> None:

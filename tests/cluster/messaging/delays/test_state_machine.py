@@ -9,7 +9,7 @@ from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayTarget, DelayValue
 from ottla.cluster.messaging.delays.requests import FinishDelay, RepartitionDelay, StoreDelay
 from ottla.cluster.messaging.delays.state_machine import FORGET_AGAIN_MS, KNOWN_MS, DelayStateMachine
-from ottla.kraft.metadata.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 
 WHERE = DelayTarget("t", 0)
 TOPIC_ID = UUID(int=1)
