@@ -1,0 +1,163 @@
+"""Nodes accept only peers whose certificates name the same cluster and the node that they claim to be."""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+
+import grpc
+import grpc.aio
+import pytest
+
+from ottla.certificates.authority import CLIENT, SERVER, Validity
+from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.cluster.peers.grpc_network import SERVICE
+from ottla.cluster.peers.network import INTRODUCE, Peer, PeerGoneError, PeerRefusedError, PeerStream
+from ottla.cluster.peers.node_network import NodeNetwork
+from ottla.cluster.peers.tcp_streams import TcpStreams
+from ottla.cluster.security.tls.peer_tls import PeerTls
+from ottla.cluster.security.tls.tls_settings import TlsSettings
+from ottla.local.ports import free_base_port
+from tests.certificates import client_context, new_certificates
+from tests.timeouts import LIMIT_S
+
+HOST = "127.0.0.1"
+
+
+class _Echo:
+    async def call(self, _source: int, _method: str, request: bytes) -> bytes:
+        return request
+
+    async def stream(self, _method: str, stream: PeerStream) -> None:
+        await stream.send(await stream.receive())
+
+
+def tls_of(certs: CertificateFolder, node_id: int, *, listens: bool = True, migrates: bool = False) -> PeerTls:
+    settings = TlsSettings(
+        ssl_keystore_location=str(certs.peer_file(node_id)), ssl_truststore_location=str(certs.peer_ca)
+    )
+    return PeerTls(node_id, settings, listens=listens, migrates=migrates)
+
+
+def signed_by_the_peer_ca(certs: CertificateFolder, *names: str) -> bytes:
+    return certs._authority(certs.peer_ca).issue("x", names, SERVER + CLIENT, Validity(datetime.now(UTC), 1))
+
+
+@asynccontextmanager
+async def pair(here: PeerTls | None, there: PeerTls | None) -> AsyncIterator[tuple[NodeNetwork, Peer, int]]:
+    """Yield the network of node 1, node 2, and the port of its TCP streams."""
+    peer = Peer(2, f"{HOST}:{free_base_port(1, random.Random()) + 1}")
+    first, second = NodeNetwork(1, f"{HOST}:0", lambda: "c", here), NodeNetwork(2, peer.address, lambda: "c", there)
+    await second.serve(_Echo())
+    try:
+        async with asyncio.timeout(LIMIT_S):
+            yield first, peer, second._tcp.port
+    finally:
+        await first.close_network()
+        await second.close_network()
+
+
+async def talks(network: NodeNetwork, peer: Peer) -> None:
+    assert await network.call(peer, "Echo", bytes(3_000_000), LIMIT_S) == bytes(3_000_000)
+    for method in ("Raft", "Replicate"):
+        async with network.open_stream(peer, method) as stream:
+            await stream.send(b"y")
+            assert await stream.receive() == b"y"
+    assert not network._blocked
+
+
+async def open_tcp(tls: PeerTls | None, peer: Peer, port: int) -> None:
+    async with TcpStreams(1, lambda: "c", None).open(peer, port, "Raft", tls):
+        pass
+
+
+def test_peers_talk_over_tls_and_refuse_plain_text(certs: CertificateFolder) -> None:
+    async def run() -> None:
+        async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, _):
+            await talks(network, peer)
+        async with pair(None, tls_of(certs, 2)) as (network, peer, port):
+            with pytest.raises(PeerGoneError):
+                await network.call(peer, INTRODUCE, b"", LIMIT_S)
+            with pytest.raises(PeerGoneError):
+                await open_tcp(None, peer, port)
+        async with pair(tls_of(certs, 1), None) as (network, peer, _):
+            with pytest.raises(PeerGoneError):
+                await network.call(peer, INTRODUCE, b"", LIMIT_S)
+
+    asyncio.run(run())
+
+
+def test_a_caller_cannot_claim_another_id(certs: CertificateFolder) -> None:
+    async def run() -> None:
+        async with pair(tls_of(certs, 3), tls_of(certs, 2)) as (network, peer, port):
+            with pytest.raises(PeerRefusedError, match=r"claims to be node 1.*node-3"):
+                await network.call(peer, INTRODUCE, b"", LIMIT_S)
+            with pytest.raises(PeerRefusedError, match=r"claims to be node 1.*node-3"):
+                await open_tcp(tls_of(certs, 3), peer, port)
+
+    asyncio.run(run())
+
+
+def test_a_listener_cannot_claim_another_id(certs: CertificateFolder) -> None:
+    async def run() -> None:
+        async with pair(tls_of(certs, 1), tls_of(certs, 3)) as (network, peer, port):
+            with pytest.raises(PeerGoneError):
+                await network.call(peer, INTRODUCE, b"", LIMIT_S)
+            assert network._grpc._lines._counts, "the operator is told"
+            with pytest.raises(OSError, match="mismatch"):
+                await open_tcp(tls_of(certs, 1), peer, port)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("kind", ["client", "other CA", "other cluster", "no node", "two nodes"])
+def test_other_certificates_are_refused(certs: CertificateFolder, tmp_path: Path, kind: str) -> None:
+    pem = {
+        "client": certs.create_client("anna").read_bytes(),
+        "other CA": new_certificates(tmp_path / "other").peer_file(1).read_bytes(),
+        "other cluster": signed_by_the_peer_ca(certs, "node-1.other.ottla.internal"),
+        "no node": signed_by_the_peer_ca(certs, "*.ottla.ottla.internal"),
+        "two nodes": signed_by_the_peer_ca(certs, "node-1.ottla.ottla.internal", "node-3.ottla.ottla.internal"),
+    }[kind]
+    (tmp_path / "own.pem").write_bytes(pem)
+    impostor = tls_of(certs, 1)
+    impostor.client_context = client_context(certs.peer_ca, tmp_path / "own.pem")
+
+    async def run() -> None:
+        async with pair(None, tls_of(certs, 2)) as (_, peer, port):
+            with pytest.raises((PeerGoneError, ConnectionError)):
+                await open_tcp(impostor, peer, port)
+            credentials = grpc.ssl_channel_credentials(certs.peer_ca.read_bytes(), pem, pem)
+            options = [("grpc.ssl_target_name_override", impostor.name_of(2))]
+            async with grpc.aio.secure_channel(peer.address, credentials, options) as channel:
+                call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{INTRODUCE}")
+                with pytest.raises(grpc.aio.AioRpcError) as refused:
+                    await call(b"", metadata=(("ottla-source", "1"), ("ottla-target", "2")))
+                assert refused.value.code() is grpc.StatusCode.UNAVAILABLE
+
+    asyncio.run(run())
+
+
+def test_a_renewal_cannot_change_the_node_or_the_cluster(certs: CertificateFolder) -> None:
+    async def run() -> None:
+        tls = tls_of(certs, 1)
+        for name in ("node-2.ottla.ottla.internal", "node-1.other.ottla.internal"):
+            certs.peer_file(1).write_bytes(signed_by_the_peer_ca(certs, name))
+            await tls.renew_certificates()
+        assert (tls.counters.reloads, tls.counters.failed_reloads) == (0, 2)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("first", "second"), [(0, 1), (1, 0), (1, 1), (1, 2), (2, 1), (2, 3), (3, 2)])
+def test_nodes_in_adjacent_steps_of_the_migration_talk(certs: CertificateFolder, first: int, second: int) -> None:
+    def step(number: int, node_id: int) -> PeerTls | None:
+        return tls_of(certs, node_id, listens=number >= 2, migrates=number < 3) if number else None
+
+    async def run() -> None:
+        async with pair(step(first, 1), step(second, 2)) as (network, peer, _):
+            await talks(network, peer)
+
+    asyncio.run(run())

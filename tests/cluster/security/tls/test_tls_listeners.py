@@ -1,0 +1,381 @@
+"""Kafka, HTTP and gRPC listeners with TLS, over real sockets: principals, renewal, and the limits of handshakes."""
+
+import asyncio
+import random
+import socket
+import ssl
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import grpc
+import grpc.aio
+import pytest
+import trustme
+import uvloop
+from grpc.experimental.session_cache import ssl_session_cache_lru
+
+from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.certificates.errors import CertificateError
+from ottla.cluster.listeners.grpc.caller import caller_of
+from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
+from ottla.cluster.listeners.grpc.server import GrpcListener
+from ottla.cluster.listeners.http.router import HttpResponse
+from ottla.cluster.listeners.http.server import HttpListener
+from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
+from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.node.node_security import NodeSecurity
+from ottla.cluster.security.tls import handshakes, listener_tls
+from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.node_config import SettingsSources, load
+from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc
+from ottla.wire.headers import RequestHeader
+from tests.certificates import certificate_in, client_context, new_certificates
+from tests.timeouts import LIMIT_S
+
+HOST = "127.0.0.1"
+REQUIRED = "ssl.client.auth=required"
+LOOPS = pytest.mark.parametrize("loop", [asyncio, uvloop], ids=["asyncio", "uvloop"])
+
+
+def settings_of(certs: CertificateFolder, name: str, *more: str) -> list[str]:
+    usual = [f"{key}={value}" for key, value in certs.node_settings(1).items()]
+    return [*usual, f"listener.security.protocol.map={name}:SSL", *more]
+
+
+def secured(certs: CertificateFolder, name: str, *more: str) -> ListenerSecurity:
+    return NodeSecurity(load(None, {}, settings_of(certs, name, *more))).listeners[name]
+
+
+async def until(condition: Callable[[], object]) -> None:
+    for _ in range(int(LIMIT_S * 200)):
+        if condition():
+            return
+        await asyncio.sleep(0.005)
+    raise AssertionError("the condition never held")
+
+
+@asynccontextmanager
+async def kafka(security: ListenerSecurity) -> AsyncIterator[KafkaListener]:
+    """A listener that answers `?` with the principal, `!` with 30 MB, and everything else with the request."""
+
+    async def serve(client: Any, _header: object, frame: memoryview, _mute: object) -> list[Any]:
+        if len(frame) == 1:
+            return [client.caller.principal.encode()] if bytes(frame) == b"?" else 30 * [bytes(1_000_000)]
+        return [frame[:3], frame[3:]]
+
+    dispatcher: Any = SimpleNamespace(
+        header=lambda _: RequestHeader(12, 3, 1, "", 0), serve=serve, broke=lambda _: None
+    )
+    listener = KafkaListener(Endpoint("KAFKA", HOST, 0), KafkaLimits(), security=security)
+    async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
+        serving = tasks.create_task(listener.run_listener(dispatcher))
+        await listener.opened.wait()
+        yield listener
+        await until(lambda: not listener.connections)
+        serving.cancel()
+
+
+@asynccontextmanager
+async def connection(
+    port: int, context: ssl.SSLContext | None
+) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+    reader, writer = await asyncio.open_connection(HOST, port, ssl=context)
+    try:
+        yield reader, writer
+    finally:
+        writer.transport.abort()
+
+
+def framed(data: bytes) -> bytes:
+    return len(data).to_bytes(4) + data
+
+
+async def frame_from(reader: asyncio.StreamReader) -> bytes:
+    return await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
+
+
+async def principal(port: int, context: ssl.SSLContext) -> str:
+    """Return who the listener takes the client for, or why it refuses it."""
+    try:
+        async with connection(port, context) as (reader, writer):
+            writer.write(framed(b"?"))
+            return (await frame_from(reader)).decode()
+    except (OSError, EOFError) as error:
+        return f"refused: {getattr(error, 'reason', '')}"
+
+
+async def served_certificate(port: int, context: ssl.SSLContext) -> object:
+    async with connection(port, context) as (_, writer):
+        return writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
+
+
+@LOOPS
+def test_pipelined_requests_of_all_sizes_arrive_intact(certs: CertificateFolder, loop: Any) -> None:
+    rng = random.Random(1)
+    requests = [rng.randbytes(rng.choice((4, 100, 16_380, 70_000, 262_140, 900_000))) for _ in range(60)]
+
+    async def run() -> None:
+        async with (
+            kafka(secured(certs, "KAFKA")) as listener,
+            connection(listener.port, client_context(certs.ca)) as (reader, writer),
+        ):
+            writer.write(b"".join(map(framed, requests)))
+            for request in requests:
+                assert await frame_from(reader) == request
+
+    loop.run(run())
+
+
+@LOOPS
+def test_a_response_that_is_not_read_counts_as_unsent(certs: CertificateFolder, loop: Any) -> None:
+    async def run() -> None:
+        async with kafka(secured(certs, "KAFKA")) as listener:
+            counted: list[int] = []
+            listener.unsent = SimpleNamespace(update=lambda _, size: counted.append(size))  # type: ignore[assignment]
+            async with connection(listener.port, client_context(certs.ca)) as (reader, writer):
+                writer.write(framed(b"!"))
+                await until(lambda: counted)
+                assert counted[0] > 15_000_000
+                assert len(await frame_from(reader)) == 30_000_000
+                await until(lambda: counted[-1] == 0)
+
+    loop.run(run())
+
+
+@LOOPS
+def test_the_certificate_gives_the_principal(certs: CertificateFolder, tmp_path: Path, loop: Any) -> None:
+    stranger = new_certificates(tmp_path / "other").create_client("anna")
+
+    async def run() -> None:
+        async with kafka(secured(certs, "KAFKA", REQUIRED)) as listener:
+            for own, expected in (
+                (certs.create_client("anna"), "User:anna"),
+                (None, "refused: TLSV13_ALERT_CERTIFICATE_REQUIRED"),
+                (stranger, "refused: TLSV1_ALERT_UNKNOWN_CA"),
+                (certs.create_client("broker"), "refused"),
+                (certs.node_file(1), "refused"),
+                (certs.peer_file(1), "refused"),
+            ):
+                assert (await principal(listener.port, client_context(certs.ca, own))).startswith(expected)
+        async with kafka(secured(certs, "KAFKA", "ssl.client.auth=requested")) as listener:
+            assert await principal(listener.port, client_context(certs.ca)) == "User:ANONYMOUS"
+
+    loop.run(run())
+
+
+def test_versions_and_cipher_suites_are_enforced(certs: CertificateFolder) -> None:
+    old = client_context(certs.ca)
+    old.maximum_version = ssl.TLSVersion.TLSv1_2
+
+    async def run() -> None:
+        async with kafka(secured(certs, "KAFKA", "ssl.enabled.protocols=TLSv1.3")) as listener:
+            assert await principal(listener.port, old) == "refused: TLSV1_ALERT_PROTOCOL_VERSION"
+        suite = "ssl.cipher.suites=TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256"
+        async with (
+            kafka(secured(certs, "KAFKA", suite)) as listener,
+            connection(listener.port, client_context(certs.ca)) as (_, writer),
+        ):
+            assert writer.get_extra_info("cipher")[:2] == ("ECDHE-ECDSA-CHACHA20-POLY1305", "TLSv1.2")
+
+    asyncio.run(run())
+
+
+@LOOPS
+def test_http_callers_have_principals_and_plain_http_is_told_to_use_tls(certs: CertificateFolder, loop: Any) -> None:
+    async def answer(_request: object, sender: Any) -> HttpResponse:
+        return HttpResponse(200, "text/plain", [bytes(3_000_000), sender.caller.principal.encode()])
+
+    async def get(port: int, context: ssl.SSLContext | None) -> bytes:
+        async with connection(port, context) as (reader, writer):
+            writer.write(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+            return await reader.read()
+
+    async def run() -> None:
+        listener = HttpListener(Endpoint("HTTP", HOST, 0), secured(certs, "HTTP", REQUIRED))
+        site: Any = SimpleNamespace(answer=answer)
+        async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
+            serving = tasks.create_task(listener.run_listener(site))
+            await listener.opened.wait()
+            page = await get(listener.port, client_context(certs.ca, certs.create_client("anna")))
+            assert page.endswith(bytes(3_000_000) + b"User:anna")
+            assert b"use https://" in await get(listener.port, None)
+            serving.cancel()
+
+    loop.run(run())
+
+
+def test_an_invalid_pair_leaves_the_listener_working_and_a_valid_one_applies(certs: CertificateFolder) -> None:
+    async def run() -> None:
+        security = secured(certs, "KAFKA")
+        tls, context, file = security.tls, client_context(certs.ca), certs.node_file(1)
+        assert tls is not None
+        first, good = certificate_in(file), certs.node_file(2).read_text(encoding="ascii")
+        mismatched = (certs.folder / "ca.key").read_text(encoding="ascii") + good[good.index(ssl.PEM_HEADER) :]
+        async with kafka(security) as listener, connection(listener.port, context) as (reader, writer):
+            for broken in (mismatched, good[:-40], ""):
+                file.write_text(broken, encoding="ascii")
+                await tls.renew_certificates()
+                await tls.renew_certificates()
+                assert await served_certificate(listener.port, context) == first
+            assert (tls.counters.failed_reloads, tls.counters.is_outdated) == (3, True)
+            file.write_text(good, encoding="ascii")
+            await tls.renew_certificates()
+            await tls.renew_certificates()
+            assert await served_certificate(listener.port, context) == certificate_in(file)
+            assert (tls.counters.reloads, tls.counters.is_outdated) == (1, False)
+            writer.write(framed(b"still open"))
+            assert await frame_from(reader) == b"still open"
+
+    asyncio.run(run())
+
+
+def test_a_reload_applies_new_settings(certs: CertificateFolder) -> None:
+    async def run() -> None:
+        node = NodeSecurity(load(None, {}, settings_of(certs, "KAFKA", REQUIRED)))
+        counters, context = node.tls_counters["KAFKA"], client_context(certs.ca, certs.create_client("anna"))
+        async with kafka(node.listeners["KAFKA"]) as listener, asyncio.TaskGroup() as tasks:
+            renewing = tasks.create_task(node.run_renewals())
+            assert await principal(listener.port, context) == "User:anna"
+            node.reload_soon(SettingsSources(None, {}, ["nonsense=1"]))
+            await until(lambda: counters.failed_reloads == 1)
+            node.reload_soon(SettingsSources(None, {}, settings_of(certs, "KAFKA")))
+            await until(lambda: counters.failed_reloads == 2)
+            assert (await principal(listener.port, client_context(certs.ca))).startswith("refused")
+            changed = settings_of(certs, "KAFKA", REQUIRED, "ssl.principal.mapping.rules=DEFAULT")
+            node.reload_soon(SettingsSources(None, {}, changed))
+            await until(lambda: counters.reloads)
+            assert await principal(listener.port, context) == "User:CN=anna"
+            renewing.cancel()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+def test_a_removed_ca_is_refused_also_with_an_earlier_session(
+    certs: CertificateFolder, version: ssl.TLSVersion
+) -> None:
+    other, context = trustme.CA(), client_context(certs.ca)
+    other.issue_cert(common_name="bob").configure_cert(context)
+    context.maximum_version = version
+    trusted = certs.folder / "trusted.pem"
+    trusted.write_bytes(certs.ca.read_bytes() + other.cert_pem.bytes())
+
+    def ask(port: int, session: ssl.SSLSession | None) -> tuple[bytes, ssl.SSLSession | None]:
+        with (
+            suppress(OSError),
+            socket.create_connection((HOST, port), LIMIT_S) as plain,
+            context.wrap_socket(plain, server_hostname=HOST, session=session) as opened,
+        ):
+            opened.sendall(framed(b"?"))
+            return opened.recv(1000), opened.session
+        return b"", None
+
+    async def run() -> None:
+        security = secured(certs, "KAFKA", REQUIRED, f"ssl.truststore.location={trusted}")
+        assert security.tls is not None
+        async with kafka(security) as listener:
+            said, session = await asyncio.to_thread(ask, listener.port, None)
+            assert b"User:CN=bob" in said
+            trusted.write_bytes(certs.ca.read_bytes())
+            await security.tls.renew_certificates()
+            assert (await asyncio.to_thread(ask, listener.port, session))[0] == b""
+
+    asyncio.run(run())
+
+
+def test_a_known_certificate_is_refused_once_it_has_expired(
+    certs: CertificateFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tls, anna = secured(certs, "KAFKA", REQUIRED).tls, certificate_in(certs.create_client("anna"))
+    assert tls is not None
+    expires_s = tls.client_of(anna).expires_s
+    monkeypatch.setattr(listener_tls, "real_time", SimpleNamespace(time=lambda: expires_s + 1))
+    with pytest.raises(CertificateError, match="User:anna has expired"):
+        tls.client_of(anna)
+
+
+def test_unfinished_handshakes_are_limited_in_number_and_time(
+    certs: CertificateFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def run() -> None:
+        async with kafka(secured(certs, "KAFKA")) as listener:
+            monkeypatch.setattr(handshakes, "PENDING_MAX", 3)
+            monkeypatch.setattr(handshakes, "HANDSHAKE_S", 2 * LIMIT_S)
+            patient = await asyncio.open_connection(HOST, listener.port, local_addr=("127.0.0.2", 0))
+            flood = [await asyncio.open_connection(HOST, listener.port) for _ in range(5)]
+            for reader, _ in flood[:3]:
+                assert await reader.read() == b""
+            assert await principal(listener.port, client_context(certs.ca)) == "User:ANONYMOUS"
+            assert not patient[0].at_eof()
+            monkeypatch.setattr(handshakes, "HANDSHAKE_S", 0.01)
+            async with connection(listener.port, None) as (reader, _):
+                assert await reader.read() == b""
+            for _, writer in (patient, *flood):
+                writer.close()
+
+    asyncio.run(run())
+
+
+def test_handshakes_pause_after_their_share_of_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    done: list[object] = []
+    monkeypatch.setattr(handshakes, "perf_counter", lambda: len(done) * handshakes.BURST_S * 0.4)
+
+    class Handshake:
+        def continue_handshake(self) -> None:
+            done.append(self)
+
+    async def run() -> None:
+        nobody: Any = None
+        acceptor = handshakes.TlsAcceptor(nobody)
+        asked: list[Any] = [Handshake() for _ in range(10)]
+        for each in asked:
+            acceptor.ask_turn(each)
+        assert done == asked[:3]
+        await until(lambda: done == asked)
+
+    asyncio.run(run())
+
+
+class _SaysPrincipal(admin_pb2_grpc.AdminServiceServicer):
+    async def DescribeCluster(self, _request: Any, context: Any) -> Any:  # noqa: N802
+        return admin_pb2.DescribeClusterResponse(cluster_id=caller_of(context, "GRPC").principal)
+
+
+def test_grpc_callers_have_principals_and_certificates_are_renewed(certs: CertificateFolder, tmp_path: Path) -> None:
+    other = new_certificates(tmp_path / "other")
+    trusted, sessions = certs.ca.read_bytes(), ssl_session_cache_lru(8)
+
+    async def ask(port: int, ca: bytes, own: Path | None) -> str:
+        pem = own.read_bytes() if own else None
+        credentials = grpc.ssl_channel_credentials(ca, pem, pem)
+        options = [("grpc.ssl_session_cache", sessions), ("grpc.use_local_subchannel_pool", 1)]
+        async with grpc.aio.secure_channel(f"{HOST}:{port}", credentials, options) as channel:
+            stub: Any = admin_pb2_grpc.AdminServiceStub(channel)
+            try:
+                return str((await stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), timeout=LIMIT_S)).cluster_id)
+            except grpc.aio.AioRpcError as error:
+                return error.code().name
+
+    async def run() -> None:
+        security = secured(certs, "GRPC", REQUIRED)
+        assert security.tls is not None
+        listener, anna = GrpcListener(Endpoint("GRPC", HOST, 0), security), certs.create_client("anna")
+        kinds: Any = (log_pb2_grpc.LogServiceServicer, _SaysPrincipal, groups_pb2_grpc.GroupServiceServicer)
+        nobody: Any = None
+        log, admin, groups = [kind() for kind in kinds]
+        await listener.start(log, admin, groups, GrpcMessaging("GRPC", nobody, nobody, nobody))
+        try:
+            assert await ask(listener.port, trusted, None) == "UNAVAILABLE"
+            assert await ask(listener.port, trusted, anna) == "User:anna"
+            certs.ca.write_bytes(other.ca.read_bytes())
+            certs.node_file(1).write_bytes(other.node_file(1).read_bytes())
+            await security.tls.renew_certificates()
+            assert await ask(listener.port, trusted + other.ca.read_bytes(), anna) == "UNAVAILABLE"
+            assert await ask(listener.port, other.ca.read_bytes(), other.create_client("bob")) == "User:bob"
+        finally:
+            await listener.close_listener()
+
+    asyncio.run(run())
