@@ -58,7 +58,6 @@ class ListenerTls:
         self.name = name
         self.counters = TlsCounters()
         self._is_grpc = is_grpc
-        self._settings = settings
         self._failure = ""
         self._given_to_grpc: LoadedTls | None = None
         try:
@@ -144,9 +143,8 @@ class ListenerTls:
 
         Do not call it concurrently.
         """
-        self._settings = settings or self._settings
         try:
-            loaded = await asyncio.to_thread(self._load_if_changed, self._settings)
+            loaded = await asyncio.to_thread(self._load_if_changed, settings or self._loaded.settings)
         except CertificateError as error:
             self._renewal_failed(str(error))
             return

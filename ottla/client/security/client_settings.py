@@ -43,6 +43,7 @@ def checked_settings(given: Mapping[str, object], folder: Path) -> dict[str, Sec
             raise ClientConfigError(f"unknown key {key}" + (f"; did you mean {near[0]}?" if near else ""))
         if key in _CHOICES and (value := value.upper()) not in _CHOICES[key]:
             raise ClientConfigError(f"{key} = {value!r}: must be one of {', '.join(_CHOICES[key])}")
+        found.pop(key, None)
         if value:
             found[key] = Secret(str(folder / Path(value).expanduser()) if key.endswith(".location") else value)
     logins = [key for key in _LOGINS if key in found]

@@ -39,10 +39,10 @@ class SecuredChannel:
             return getattr(self._channel, kind)
 
         def method(*names: Any, **codecs: Any) -> Callable[..., Any]:
-            def start_call(*request: Any, **options: Any) -> Any:
+            def start_call(*request: Any, metadata: Any = (), **options: Any) -> Any:
                 channel = self._current()
                 call = getattr(channel, kind)(*names, **codecs)(
-                    *request, metadata=self._credentials.grpc_metadata(), **options
+                    *request, metadata=(*(metadata or ()), *self._credentials.grpc_metadata()), **options
                 )
                 # A channel closes itself when nothing refers to it any more, which must wait for its calls.
                 call.add_done_callback(lambda _: channel)

@@ -348,8 +348,7 @@ def test_grpc_callers_have_principals_and_certificates_are_renewed(certs: Certif
     other = new_certificates(tmp_path / "other")
     trusted, sessions = certs.ca.read_bytes(), ssl_session_cache_lru(8)
 
-    async def ask(port: int, ca: bytes, own: Path | None) -> str:
-        pem = own.read_bytes() if own else None
+    async def ask(port: int, ca: bytes, pem: bytes | None) -> str:
         credentials = grpc.ssl_channel_credentials(ca, pem, pem)
         options = [("grpc.ssl_session_cache", sessions), ("grpc.use_local_subchannel_pool", 1)]
         async with grpc.aio.secure_channel(f"{HOST}:{port}", credentials, options) as channel:
@@ -362,7 +361,7 @@ def test_grpc_callers_have_principals_and_certificates_are_renewed(certs: Certif
     async def run() -> None:
         security = secured(certs, "GRPC", REQUIRED)
         assert security.tls is not None
-        listener, anna = GrpcListener(Endpoint("GRPC", HOST, 0), security), certs.create_client("anna")
+        listener, anna = GrpcListener(Endpoint("GRPC", HOST, 0), security), certs.create_client("anna").read_bytes()
         kinds: Any = (log_pb2_grpc.LogServiceServicer, _SaysPrincipal, groups_pb2_grpc.GroupServiceServicer)
         nobody: Any = None
         log, admin, groups = [kind() for kind in kinds]
@@ -374,7 +373,9 @@ def test_grpc_callers_have_principals_and_certificates_are_renewed(certs: Certif
             certs.node_file(1).write_bytes(other.node_file(1).read_bytes())
             await security.tls.renew_certificates()
             assert await ask(listener.port, trusted + other.ca.read_bytes(), anna) == "UNAVAILABLE"
-            assert await ask(listener.port, other.ca.read_bytes(), other.create_client("bob")) == "User:bob"
+            assert (
+                await ask(listener.port, other.ca.read_bytes(), other.create_client("bob").read_bytes()) == "User:bob"
+            )
         finally:
             await listener.close_listener()
 
