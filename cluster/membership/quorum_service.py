@@ -13,8 +13,6 @@ from ottla.cluster.membership.admission import JoinQuorum, VoterError, next_chan
 from ottla.cluster.membership.introductions import request_introduction
 from ottla.cluster.peers.network import Peer, PeerNetwork, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
-from ottla.cluster.security.authorizer import CLUSTER, Authorizer, Operation
-from ottla.cluster.security.caller import Caller
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError, NotControllerError, Refusal
 from ottla.kraft.raft.membership import ChangeKind, Member, Membership, MembershipChange
@@ -113,13 +111,7 @@ class QuorumService:
     """Describes the metadata quorum and changes its voters."""
 
     def __init__(
-        self,
-        driver: ConsensusDriver,
-        network: PeerNetwork,
-        peers: PeerRpc,
-        controller: ControllerLocator,
-        clock: Clock,
-        authorizer: Authorizer,
+        self, driver: ConsensusDriver, network: PeerNetwork, peers: PeerRpc, controller: ControllerLocator, clock: Clock
     ) -> None:
         self._node_id = peers.node_id
         self._driver = driver
@@ -127,38 +119,33 @@ class QuorumService:
         self._controller = controller
         self._leaders = peers.register(ASK_QUORUM, self, controller)
         self._now_ms = clock.now_ms
-        self._authorizer = authorizer
 
     def leader_id(self) -> int:
         """Return the quorum's leader as known on this node, -1 for none."""
         leader = self._driver.status().leader_id
         return -1 if leader is None else leader
 
-    async def describe(self, caller: Caller) -> QuorumDescription:
-        """Return the leader's view of the quorum, or this node's if it does not answer. Raises AuthorizationError."""
-        self._authorizer.authorize(caller, Operation.DESCRIBE, CLUSTER)
+    async def describe(self) -> QuorumDescription:
+        """Return the leader's view of the quorum, or this node's if it does not answer."""
         try:
             answer = await self._leaders.ask_target(_Describe(), 1.0)
         except OttlaError:
             return self._description()
         return answer.description or self._description()
 
-    async def add(self, caller: Caller, node_id: int) -> None:
-        """Make a learner a voter once it has caught up. Raises AuthorizationError, VoterError, MembershipBusyError."""
-        self._authorizer.authorize(caller, Operation.ALTER, CLUSTER)
+    async def add(self, node_id: int) -> None:
+        """Make a learner a voter once it has caught up. Raises VoterError, MembershipBusyError."""
         await self._leaders.ask_target(_Add(node_id), CATCH_UP_TIMEOUT_S, CATCH_UP_TIMEOUT_S)
 
-    async def remove(self, caller: Caller, node_id: int) -> None:
-        """Remove a member. Raises AuthorizationError, VoterError and the Raft driver's refusals."""
-        self._authorizer.authorize(caller, Operation.ALTER, CLUSTER)
+    async def remove(self, node_id: int) -> None:
+        """Remove a member. Raises VoterError and the Raft driver's refusals."""
         await self._leaders.ask_target(_Remove(node_id), TIMEOUT_S, TIMEOUT_S)
 
-    async def transfer(self, caller: Caller, node_id: int) -> int:
+    async def transfer(self, node_id: int) -> int:
         """Move leadership to a voter (-1: the most advanced one) and return the new leader.
 
-        Raises AuthorizationError and the Raft driver's refusals.
+        Raises the Raft driver's refusals.
         """
-        self._authorizer.authorize(caller, Operation.ALTER, CLUSTER)
         return (await self._leaders.ask_target(_Transfer(node_id), TIMEOUT_S, TIMEOUT_S)).leader_id
 
     async def join(self, through: Mapping[int, str], request: JoinQuorum) -> Refusal | None:

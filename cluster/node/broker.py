@@ -52,7 +52,9 @@ from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.replica_manager import ReplicaManager
-from ottla.cluster.security.authorizer import AllowAll
+from ottla.cluster.security.authorization.authorizer import AllowAll, Authorizer
+from ottla.cluster.security.authorization.standard_authorizer import StandardAuthorizer
+from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService, ProducerIdManager
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.delete_records import DeleteRecordsService
@@ -60,6 +62,8 @@ from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.quota_buckets import ClientQuotas
+from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
 from ottla.cluster.settings.dynamic_config import DynamicConfig
@@ -117,7 +121,8 @@ class Broker:
         self.directory = directory
         self.clock = ClusterClock(environment.wall_clock)
         self.metadata = MetadataCache()
-        self.authorizer = AllowAll()
+        self.authorizer = self._make_authorizer()
+        self.quotas = ClientQuotas(self.metadata, self.clock)
         self.incarnation = Incarnation(config, advertised, directory, data_directory_id, self.metadata, environment.rng)
         self._make_quorum(store)
         self._make_controller()
@@ -159,6 +164,15 @@ class Broker:
         """Return the cluster lineage that this node presents to its peers."""
         return lineage(self.incarnation.cluster_id, self.driver.node.membership)
 
+    def _make_authorizer(self) -> Authorizer:
+        config = self.config
+        if not config.authorizer_class_name:
+            return AllowAll()
+        super_users = [each.strip() for each in config.super_users.split(";") if each.strip()]
+        return StandardAuthorizer(
+            self.metadata, self.clock, super_users, allow_if_no_acl=config.allow_everyone_if_no_acl_found
+        )
+
     def _make_quorum(self, store: RaftStore) -> None:
         """Create this node's Raft driver and its connections to other nodes."""
         config, environment = self.config, self.environment
@@ -184,7 +198,7 @@ class Broker:
         self.controller_location = ControllerLocator(self.driver, self.links)
         self.quorum_port = QuorumPort(self.driver, self.links)
         self.quorum = QuorumService(
-            self.quorum_port, environment.network, self.rpc, self.controller_location, self.clock, self.authorizer
+            self.quorum_port, environment.network, self.rpc, self.controller_location, self.clock
         )
 
     def _make_controller(self) -> None:
@@ -284,8 +298,10 @@ class Broker:
             self.config.static,
             self.follower,
             self.advertised_metadata,
-            self.authorizer,
+            self.quotas,
         )
+        self.acls = AclService(self.admin, self.authorizer)
+        self.users = ScramUserService(self.admin, self.authorizer)
         settings = TopicSettings(self.node_id, self.config.static)
         self.publish = PublishService(
             self.node_id, PublishLeader(self.produce), self.admin, self.rpc, self.authorizer, settings
@@ -301,7 +317,7 @@ class Broker:
             self.admin, self.advertised_metadata, self.leader_liveness, self.authorizer
         )
         self._make_deliveries()
-        self.producer_ids = ProducerIdManager(self.controller_client, self.incarnation, self.authorizer)
+        self.producer_ids = ProducerIdManager(self.controller_client, self.incarnation)
 
     def _make_deliveries(self) -> None:
         """Create the consumers for clients without an SDK, and the parts with which they reach other nodes."""
@@ -321,10 +337,11 @@ class Broker:
             ServiceEpoch(self.admin),
             CoarseTimers(),
             RepeatedLines(get_logger("deliveries"), LASTING_S),
+            self.authorizer,
         )
         self.deliveries = ConsumerRegistry(dependencies, memory_limit())
         self.pulls = PullService(
-            self.deliveries, self.coordinators, self.groups, self.group_location, self.admin, self.rpc
+            self.deliveries, self.coordinators, self.groups, self.group_location, self.admin, self.rpc, self.authorizer
         )
         self.member_notifier = MemberNotifier(self.coordinators, self.deliveries, self.rpc)
 

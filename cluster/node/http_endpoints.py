@@ -7,6 +7,7 @@ from ottla.cluster.counters import NodeCounters
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
+from ottla.cluster.listeners.http.guards import guarded_calls, guarded_pages
 from ottla.cluster.listeners.http.health import LivePage, ReadyPage, StartingPage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.origins import AllowedOrigins
@@ -56,22 +57,22 @@ class HttpEndpoints:
             return {each.endpoint.name: each.connections for each in kafka}
 
         node = NodeSurvey(broker, disk, self.counters, connections)
-        self._pages |= {
+        pages: dict[str, HttpPage] = {
             "/readyz": ReadyPage(broker.readiness),
             "/metrics": MetricsPage(NodeMetrics(node, self._config.metrics_names)),
             "/metrics/cluster": MetricsPage(ClusterMetrics(node, broker.survey)),
             "/metrics/targets": TargetsPage(broker.metadata),
             "/public_metrics": MetricsPage(RedpandaMetrics(node, broker.survey)),
         }
+        self._pages |= guarded_pages(pages, broker.authorizer)
         publish = GrpcPublish(broker.publish, broker.clock, self.counters.requests, broker.delays)
         pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer)
-        self._calls.open(
-            {
-                f"{MESSAGING}/Publish": UnaryCall(pb.PublishRequest, publish.one),
-                f"{MESSAGING}/Pull": UnaryCall(pb.PullRequest, pull.pull, pull.undelivered),
-                f"{MESSAGING}/Acknowledge": UnaryCall(pb.AcknowledgeRequest, pull.acknowledge),
-            }
-        )
+        calls = {
+            f"{MESSAGING}/Publish": UnaryCall(pb.PublishRequest, publish.one),
+            f"{MESSAGING}/Pull": UnaryCall(pb.PullRequest, pull.pull, pull.undelivered),
+            f"{MESSAGING}/Acknowledge": UnaryCall(pb.AcknowledgeRequest, pull.acknowledge),
+        }
+        self._calls.open(guarded_calls(calls, broker.authorizer, broker.quotas))
 
     async def end_http_calls(self) -> None:
         """End all calls, so that their clients move to other nodes. Pages are still served."""

@@ -75,6 +75,7 @@ class Lifecycle:
             await broker.metadata.applied(broker.incarnation.broker_epoch)
             await broker.directory.set_cluster_id(broker.image.cluster_id)
             self._tell_ignored_settings()
+            broker.authorizer.mark_loaded()
             broker.follower.start_following()
 
     def _tell_ignored_settings(self) -> None:

@@ -14,6 +14,7 @@ from ottla.cluster.listeners.grpc.admin import GrpcAdmin
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
+from ottla.cluster.listeners.grpc.guards.call_guard import guarded
 from ottla.cluster.listeners.grpc.log import GrpcLog
 from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
 from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
@@ -24,7 +25,6 @@ from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import GrpcListener
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
-from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.node.broker import Broker, BrokerEnvironment
 from ottla.cluster.node.http_endpoints import HttpEndpoints
@@ -227,7 +227,7 @@ class Node:
 def grpc_services(
     broker: Broker, listener: str, requests: RequestDurations, log_dir: LogDirService, memory: RequestMemory
 ) -> tuple[GrpcLog, GrpcAdmin, GrpcGroups, GrpcMessaging]:
-    """Create the gRPC services of a broker for one listener."""
+    """Create the gRPC services of a broker for one listener, behind their guards."""
     errors = PartitionErrors(broker.metadata, listener)
     log_service = GrpcLog(
         listener,
@@ -245,6 +245,8 @@ def grpc_services(
         broker.delete_records,
         ClientQuotaService(broker.admin),
         log_dir,
+        broker.acls,
+        broker.users,
     )
     groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.metadata)
     messaging = GrpcMessaging(
@@ -253,7 +255,8 @@ def grpc_services(
         GrpcPull(broker.pulls, broker.admin, broker.authorizer),
         GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, memory_limit()),
     )
-    return log_service, admin, groups, messaging
+    guards = listener, broker.authorizer, broker.quotas
+    return guarded(log_service, *guards), guarded(admin, *guards), guarded(groups, *guards), guarded(messaging, *guards)
 
 
 def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: dict[str, Endpoint]) -> KafkaServices:
@@ -277,13 +280,12 @@ def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: di
         config=broker.config,
         advertised=endpoints,
         log_dir=LogDirService(
-            broker.config.log_dir,
-            broker.replicas.partitions,
-            broker.replicas.stray_logs,
-            environment.disk,
-            broker.authorizer,
+            broker.config.log_dir, broker.replicas.partitions, broker.replicas.stray_logs, environment.disk
         ),
-        quotas=ClientQuotas(broker.metadata, broker.clock),
+        quotas=broker.quotas,
+        authorizer=broker.authorizer,
+        acls=broker.acls,
+        users=broker.users,
     )
 
 

@@ -9,16 +9,18 @@ from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.peers.incarnation import Incarnation
-from ottla.cluster.security.authorizer import CLUSTER, Authorizer, Operation
+from ottla.cluster.security.authorization.standard_authorizer import is_broker
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.security.rights import rights_for
+from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.request_splitting import merge_replies, split_request
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.assignments import MAX_PARTITIONS_PER_REQUEST
 from ottla.kraft.metadata.client_metrics import describe_client_metrics
 from ottla.kraft.metadata.effective_config import (
     ConfigLayers,
     EffectiveValue,
+    broker_value,
     config_layers,
     describe_broker,
     describe_topic,
@@ -30,7 +32,14 @@ from ottla.kraft.metadata.group_config import describe_group
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
-from ottla.kraft.metadata.requests import AllocateProducerIds, ControllerRequest, ReadIndex
+from ottla.kraft.metadata.requests import (
+    AllocateProducerIds,
+    ControllerRequest,
+    CreatePartitions,
+    CreateTopics,
+    DeleteTopics,
+    ReadIndex,
+)
 from ottla.kraft.metadata_cache import Metadata
 from ottla.retries.topic_names import takes_copies
 from ottla.storage.log_config import MAX_BATCH_BYTES
@@ -55,7 +64,7 @@ class AdminService:
         static: Mapping[str, str],
         follower: MetadataFollower,
         advertised_metadata: AdvertisedMetadata,
-        authorizer: Authorizer,
+        quotas: ClientQuotas | None = None,
     ) -> None:
         self._node_id = node_id
         self._controller = controller
@@ -63,7 +72,7 @@ class AdminService:
         self._follower = follower
         self._metadata = metadata
         self.advertised_metadata = advertised_metadata
-        self._authorizer = authorizer
+        self._quotas = quotas
 
     @property
     def image(self) -> MetadataImage:
@@ -99,16 +108,16 @@ class AdminService:
         return True
 
     async def change(self, caller: Caller, request: ControllerRequest, time_left_s: float | None) -> Reply:
-        """Return when the change is committed and visible on this node. Raises AuthorizationError for the first
-        operation that the caller may not perform, and the errors of the controller.
+        """Return when the change is committed and visible on this node. The listeners have authorized it.
+
+        Raises ThrottlingQuotaExceededError and the errors of the controller.
         """
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + _max_wait_s(time_left_s)
         done = []
         yield_budget = YieldBudget()
-        for operation, resource in rights_for(request):
-            self._authorizer.authorize(caller, operation, resource)
-            await yield_budget.pause()
+        if self._quotas is not None and not self._quotas.none and not is_broker(caller):
+            self._quotas.take_mutations(caller, self._mutations(request))
         for part in split_request(request):
             done.append(await self._controller.ask(part, max(ends_s - loop.time(), 0)))
             # A controller in this process may refuse a part without suspending.
@@ -116,6 +125,22 @@ class AdminService:
         reply = merge_replies(request, done)
         await yield_budget.pause()
         return reply
+
+    def _mutations(self, request: ControllerRequest) -> int:
+        """Return how many partitions a request would create or delete (KIP-599)."""
+        topics = self.image.topics_by_name
+        match request:
+            case CreateTopics(topics=wanted, validate_only=False):
+                usual = int(broker_value(self.own_settings_layers(), "num.partitions"))
+                sizes = (
+                    len(it.assignments) or max(it.partitions, 0) or usual for it in wanted if it.name not in topics
+                )
+                return min(sum(sizes), MAX_PARTITIONS_PER_REQUEST)
+            case CreatePartitions(topic=name, total_count=count, validate_only=False) if name in topics:
+                return min(max(count - len(topics[name].partitions), 0), MAX_PARTITIONS_PER_REQUEST)
+            case DeleteTopics(names=names):
+                return sum(len(topics[name].partitions) for name in set(names) if name in topics)
+        return 0
 
     def configs(self, resource: ConfigResource) -> list[EffectiveValue]:
         """Return every key of a resource with its value and source. Raises UnknownTopicError and similar errors.
@@ -188,15 +213,13 @@ def _max_wait_s(time_left_s: float | None) -> float:
 class ProducerIdManager:
     """Allocates producer ids from blocks that the controller assigns to this broker."""
 
-    def __init__(self, controller: ControllerClient, incarnation: Incarnation, authorizer: Authorizer) -> None:
+    def __init__(self, controller: ControllerClient, incarnation: Incarnation) -> None:
         self._controller = controller
         self._incarnation = incarnation
-        self._authorizer = authorizer
         self._next = self._end = 0
 
-    async def next(self, caller: Caller, time_left_s: float | None) -> int:
-        """Return a producer id that is unique forever. Raises AuthorizationError, ControllerUnavailableError."""
-        self._authorizer.authorize(caller, Operation.IDEMPOTENT_WRITE, CLUSTER)
+    async def next(self, time_left_s: float | None) -> int:
+        """Return a producer id that is unique forever. Raises ControllerUnavailableError."""
         while self._next >= self._end:
             reply = await self._controller.ask(
                 AllocateProducerIds(node_id=self._incarnation.node_id, broker_epoch=self._incarnation.broker_epoch),

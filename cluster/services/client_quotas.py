@@ -36,7 +36,7 @@ class QuotaFilter(NamedTuple):
 
 
 class ClientQuotaService:
-    """Describes and changes client quotas. They are stored in the metadata log; the Kafka listeners enforce them."""
+    """Describes and changes client quotas. They are stored in the metadata log; the listeners enforce them."""
 
     def __init__(self, admin: AdminService) -> None:
         self._admin = admin

@@ -5,7 +5,8 @@ from typing import Protocol
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
-from ottla.cluster.security.authorizer import Authorizer, Operation, Resource, ResourceKind
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.requirements import GROUP
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic import InternalTopic
@@ -49,7 +50,7 @@ class CoordinatorLocator:
 
     async def coordinator(self, caller: Caller, group_id: str) -> int:
         """Return the id of the group's coordinator. Raises AuthorizationError, CoordinatorNotAvailableError."""
-        self._authorizer.authorize(caller, Operation.DESCRIBE, Resource(ResourceKind.GROUP, group_id))
+        self._authorizer.authorize(caller, "FindCoordinator", GROUP, group_id)
         image = self._metadata.image
         topic = image.topics_by_name.get(OFFSETS_TOPIC)
         if topic is None:

@@ -2,7 +2,6 @@
 
 from typing import NamedTuple
 
-from ottla.cluster.security.authorizer import Operation
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.served_partitions import ServedPartitions
@@ -30,7 +29,7 @@ class DeleteRecordsService:
         """
         try:
             check_not_internal(topic)
-            partition = self._find(caller, Operation.DELETE, topic, index)
+            partition = self._find(caller, "DeleteRecords", topic, index)
             epoch = partition.leader().leader_epoch
             if not partition.log.config.deletes:
                 raise PolicyViolationError(
@@ -44,7 +43,7 @@ class DeleteRecordsService:
                 )
             if partition.log.advance_log_start(wanted):
                 await partition.log.checkpoint()
-                self._find(caller, Operation.DELETE, topic, index).leader_in(epoch)
+                self._find(caller, "DeleteRecords", topic, index).leader_in(epoch)
                 partition.high_watermark_moved()
         except OttlaError as error:
             return RecordDeletion(error)

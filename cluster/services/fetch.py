@@ -10,7 +10,6 @@ from ottla.cluster.errors import UnknownLeaderEpochError
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import nearest_replica
-from ottla.cluster.security.authorizer import Operation
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
@@ -82,7 +81,7 @@ class FetchService:
 
     def partition(self, caller: Caller, topic: str, index: int) -> Partition:
         """Return a partition that the caller may read. Raises the errors of ServedPartitions.find."""
-        return self._find(caller, Operation.READ, topic, index)
+        return self._find(caller, "Fetch", topic, index)
 
     def read(
         self,
@@ -97,7 +96,7 @@ class FetchService:
         Errors are returned, not raised.
         """
         try:
-            partition = self._find(caller, Operation.READ, request.topic, request.partition)
+            partition = self._find(caller, "Fetch", request.topic, request.partition)
             partition.check_epoch(request.leader_epoch)
             if not reader.any_replica:
                 partition.leader()

@@ -39,7 +39,8 @@ from ottla.cluster.groups.requests import (
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.groups.views import CONSUMER, ConsumerGroupView, GroupView, consumer_described, described, listed
-from ottla.cluster.security.authorizer import CLUSTER, Authorizer, Operation, Resource, ResourceKind
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.requirements import GROUP
 from ottla.cluster.security.caller import Caller
 from ottla.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
@@ -68,6 +69,9 @@ NO_OFFSET = CommittedOffset(-1, -1, "", -1)
 class GroupService:
     """Authorizes and checks requests, and passes them to the group's coordinator on this node.
 
+    It checks the right for the group again after the listeners, because streams and the members that other nodes host
+    call it at any time.
+
     Methods raise AuthorizationError, and CoordinatorError if the response has no field for the error.
     """
 
@@ -89,15 +93,15 @@ class GroupService:
 
     async def join(self, caller: Caller, request: JoinGroupRequest, client: MemberClient) -> JoinGroupResponse:
         """Add a member. This waits until the group has its next generation."""
-        return await self._shard(caller, request.group_id).ask(Join(request, client))
+        return await self._shard(caller, "JoinGroup", request.group_id).ask(Join(request, client))
 
     async def sync(self, caller: Caller, request: SyncGroupRequest) -> SyncGroupResponse:
         """Return the member's assignment. This waits until the group leader has assigned partitions."""
-        return await self._shard(caller, request.group_id).ask(Sync(request))
+        return await self._shard(caller, "SyncGroup", request.group_id).ask(Sync(request))
 
     async def heartbeat(self, caller: Caller, request: HeartbeatRequest) -> HeartbeatResponse:
         """Renew a member's session without waiting."""
-        return await self._shard(caller, request.group_id).ask(Heartbeat(request))
+        return await self._shard(caller, "Heartbeat", request.group_id).ask(Heartbeat(request))
 
     async def leave(self, caller: Caller, request: LeaveGroupRequest) -> LeaveGroupResponse:
         """Remove members, thousands of them in several steps."""
@@ -113,13 +117,13 @@ class GroupService:
         return LeaveGroupResponse(members=tuple(left))
 
     async def _leave(self, caller: Caller, request: LeaveGroupRequest) -> LeaveGroupResponse:
-        return await self._shard(caller, request.group_id).ask(Leave(request))
+        return await self._shard(caller, "LeaveGroup", request.group_id).ask(Leave(request))
 
     async def consumer_heartbeat(
         self, caller: Caller, request: ConsumerGroupHeartbeatRequest, client: MemberClient
     ) -> ConsumerGroupHeartbeatResponse:
         """Process a KIP-848 heartbeat. This returns when the changes that it caused are committed."""
-        self._authorize(caller, Operation.READ, request.group_id)
+        self._authorize(caller, "ConsumerGroupHeartbeat", request.group_id)
         answer = await self._coordinators.shard(request.group_id).ask(ConsumerHeartbeat(request, client))
         self._coordinators.heard(request.group_id, request.member_id)
         return answer
@@ -135,13 +139,14 @@ class GroupService:
         """Await `call` each time the member should send a heartbeat, until this node no longer coordinates the group.
         Raises InvalidGroupIdError, NotCoordinatorError.
         """
-        shard = self._shard(caller, group_id)
+        shard = self._shard(caller, "WatchMember", group_id)
         with self._coordinators.watching(group_id, member_id) as needs_heartbeat:
 
             async def call_member() -> None:
                 while True:
                     await needs_heartbeat.wait()
                     needs_heartbeat.clear()
+                    self._authorize(caller, "WatchMember", group_id)
                     await call()
 
             async def until_closed() -> None:
@@ -150,12 +155,12 @@ class GroupService:
             await run_until_first_ends(call_member(), until_closed())
         raise NotCoordinatorError(f"this node does not coordinate group {group_id} any more")
 
-    def _authorize(self, caller: Caller, operation: Operation, group_id: str) -> None:
-        self._authorizer.authorize(caller, operation, Resource(ResourceKind.GROUP, group_id))
+    def _authorize(self, caller: Caller, request: str, group_id: str) -> None:
+        self._authorizer.authorize(caller, request, GROUP, group_id)
 
-    def _shard(self, caller: Caller, group_id: str) -> CoordinatorShard[Coordinator]:
+    def _shard(self, caller: Caller, request: str, group_id: str) -> CoordinatorShard[Coordinator]:
         """Return the group's coordinator shard. Raises AuthorizationError, InvalidGroupIdError, NotCoordinatorError."""
-        self._authorize(caller, Operation.READ, group_id)
+        self._authorize(caller, request, group_id)
         if not group_id:
             raise InvalidGroupIdError("a group needs a name")
         return self._coordinators.shard(group_id)
@@ -219,7 +224,7 @@ class GroupService:
     async def _keep(
         self, caller: Caller, request: OffsetCommitRequest, wanted: dict[OffsetPartition, CommittedOffset]
     ) -> None:
-        self._authorize(caller, Operation.READ, request.group_id)
+        self._authorize(caller, "OffsetCommit", request.group_id)
         shard = self._coordinators.shard(request.group_id)
         try:
             async with asyncio.timeout(COMMIT_TIMEOUT_S):
@@ -246,7 +251,7 @@ class GroupService:
 
         member_id, member_epoch: the calling member, if known. Raises UnknownMemberIdError, StaleMemberEpochError.
         """
-        self._authorize(caller, Operation.DESCRIBE, group_id)
+        self._authorize(caller, "OffsetFetch", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
         coordinator.groups.check_fetch(group_id, member_id, member_epoch)
         known = coordinator.offsets.of(group_id)
@@ -256,7 +261,7 @@ class GroupService:
 
     def describe(self, caller: Caller, group_id: str) -> GroupView:
         """Return the state of a classic group. Raises GroupIdNotFoundError."""
-        self._authorize(caller, Operation.DESCRIBE, group_id)
+        self._authorize(caller, "DescribeGroups", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
         if not coordinator.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
@@ -267,14 +272,14 @@ class GroupService:
 
     def describe_any(self, caller: Caller, group_id: str) -> GroupView | ConsumerGroupView:
         """Return the state of a group of either type. Raises GroupIdNotFoundError."""
-        self._authorize(caller, Operation.DESCRIBE, group_id)
+        self._authorize(caller, "DescribeGroups", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
         default = self._settings.current().consumer_assignors[0]
         return consumer_described(coordinator, group_id, default) or self.describe(caller, group_id)
 
     def describe_consumer(self, caller: Caller, group_id: str) -> ConsumerGroupView:
         """Return the state of a KIP-848 group. Raises GroupIdNotFoundError."""
-        self._authorize(caller, Operation.DESCRIBE, group_id)
+        self._authorize(caller, "DescribeGroups", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
         default = self._settings.current().consumer_assignors[0]
         found = consumer_described(coordinator, group_id, default)
@@ -282,9 +287,8 @@ class GroupService:
             raise GroupIdNotFoundError(f"Group {group_id} is not a consumer group.")
         return found
 
-    def list_all(self, caller: Caller) -> list[GroupView]:
+    def list_all(self) -> list[GroupView]:
         """Return every group that this broker coordinates. Raises CoordinatorLoadInProgressError."""
-        self._authorizer.authorize(caller, Operation.DESCRIBE, CLUSTER)
         found: list[GroupView] = []
         for shard in self._coordinators.shards():
             # If a shard has just ended, another broker lists its groups.
@@ -294,14 +298,14 @@ class GroupService:
 
     async def delete(self, caller: Caller, group_id: str) -> None:
         """Delete a group and its offsets. Raises NonEmptyGroupError, GroupIdNotFoundError."""
-        self._authorize(caller, Operation.DELETE, group_id)
+        self._authorize(caller, "DeleteGroups", group_id)
         await self._coordinators.shard(group_id).ask(Delete(group_id))
 
     async def delete_offsets(
         self, caller: Caller, group_id: str, partitions: Sequence[OffsetPartition]
     ) -> dict[OffsetPartition, OttlaError | None]:
         """Delete offsets of partitions that the group does not use. Raises GroupIdNotFoundError, NonEmptyGroupError."""
-        self._authorize(caller, Operation.DELETE, group_id)
+        self._authorize(caller, "OffsetDelete", group_id)
         shard = self._coordinators.shard(group_id)
         coordinator = shard.require_loaded()
         coordinator.check_delete_offsets(group_id)

@@ -3,8 +3,6 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
-from ottla.cluster.security.authorizer import CLUSTER, Authorizer, Operation
-from ottla.cluster.security.caller import Caller
 from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.storage.stray_logs import StrayLog, StrayLogs
@@ -16,16 +14,10 @@ class LogDirService:
     """Describes the only log directory of this broker. path: its name; `replicas`: this broker's replicas."""
 
     def __init__(
-        self,
-        path: str,
-        replicas: Mapping[TopicIdPartition, Partition],
-        stray_logs: StrayLogs,
-        disk: Disk,
-        authorizer: Authorizer,
+        self, path: str, replicas: Mapping[TopicIdPartition, Partition], stray_logs: StrayLogs, disk: Disk
     ) -> None:
         self.path = path
         self._stray_logs = stray_logs
-        self._authorizer = authorizer
         self._replicas = replicas
         self._disk = disk
 
@@ -49,14 +41,12 @@ class LogDirService:
         """Return the logs on disk that do not belong to any replica in the metadata."""
         return await self._stray_logs.all()
 
-    async def read_stray_log(self, caller: Caller, folder: str, offset: int) -> bytes:
-        """Return record batches of a stray log. Raises AuthorizationError and the errors of `StrayLogs.read`."""
-        self._authorizer.authorize(caller, Operation.ALTER, CLUSTER)
+    async def read_stray_log(self, folder: str, offset: int) -> bytes:
+        """Return record batches of a stray log. Raises the errors of `StrayLogs.read`."""
         return await self._stray_logs.read(folder, offset)
 
-    async def delete_stray_log(self, caller: Caller, folder: str) -> None:
-        """Delete a stray log with its records. Raises AuthorizationError, NoStrayLogError, LogOfflineError."""
-        self._authorizer.authorize(caller, Operation.ALTER, CLUSTER)
+    async def delete_stray_log(self, folder: str) -> None:
+        """Delete a stray log with its records. Raises NoStrayLogError, LogOfflineError."""
         found = await self._stray_logs.delete(folder)
         log.info("stray log deleted", folder=folder, records=found.end_offset - found.start_offset)
 

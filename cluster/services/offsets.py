@@ -4,7 +4,6 @@ from enum import Enum
 from typing import NamedTuple
 
 from ottla.cluster.errors import OffsetNotAvailableError
-from ottla.cluster.security.authorizer import Operation
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
@@ -44,7 +43,7 @@ class OffsetService:
         try:
             if spec is None:
                 raise InvalidRequestError(f"{topic}-{index}: unknown offset spec: this release does not support it")
-            partition = self._find(caller, Operation.DESCRIBE, topic, index)
+            partition = self._find(caller, "ListOffsets", topic, index)
             state = partition.leader()
             epoch = state.leader_epoch
             log, committed = partition.log, partition.high_watermark
@@ -62,7 +61,7 @@ class OffsetService:
             else:
                 found = await log.offset_for_timestamp(timestamp_ms, end_offset=committed)
             # A new leader may have other records at these offsets by now.
-            self._find(caller, Operation.DESCRIBE, topic, index).leader_in(epoch)
+            self._find(caller, "ListOffsets", topic, index).leader_in(epoch)
         except OttlaError as error:
             return OffsetFound(error)
         return OffsetFound(None, *found) if found is not None else OffsetFound(None, leader_epoch=epoch)

@@ -17,7 +17,6 @@ from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import InvalidRequiredAcksError, ReplicasTimedOutError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.replication.partition import Appended, Partition
-from ottla.cluster.security.authorizer import Operation
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.served_partitions import ServedPartitions
@@ -148,7 +147,7 @@ class ProduceService:
     def partition(self, caller: Caller, request: PartitionBatches) -> Partition:
         """Return the partition to append to. Raises the error for the client."""
         check_not_internal(request.topic)
-        return self._find(caller, Operation.WRITE, request.topic, request.partition)
+        return self._find(caller, "Produce", request.topic, request.partition)
 
     def _refused(self, produced: Produced, error: OttlaError) -> Produced:
         produced.error = error

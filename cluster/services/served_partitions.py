@@ -4,7 +4,8 @@ from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownTopicOrPartiti
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
-from ottla.cluster.security.authorizer import Authorizer, Operation, Resource, ResourceKind
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata_cache import Metadata
 
@@ -27,11 +28,14 @@ class ServedPartitions:
         """Make the appended records durable with the next group commit."""
         self._replicas.request_flush(partition)
 
-    def find(self, caller: Caller, operation: Operation, topic: str, index: int) -> Partition:
+    def find(self, caller: Caller, request: str, topic: str, index: int) -> Partition:
         """Return a partition for a client. Raises AuthorizationError first and then the errors of `serve`: a client
         without the right must not learn whether the topic exists.
+
+        request: its row in the table of required rights. Long polls and streams come here for every read and write, so
+        they always meet the newest ACLs.
         """
-        self._authorizer.authorize(caller, operation, Resource(ResourceKind.TOPIC, topic))
+        self._authorizer.authorize(caller, request, TOPIC, topic)
         return self.serve(topic, index)
 
     def serve(self, topic: str, index: int) -> Partition:

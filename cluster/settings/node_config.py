@@ -193,6 +193,25 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
             "anyone who can open such a page can publish and consume. None by default.",
         ),
     ] = ""
+    authorizer_class_name: Annotated[
+        str,
+        Meta(
+            pattern=r"^(|standard|org\.apache\.kafka\.metadata\.authorizer\.StandardAuthorizer)$",
+            description="`standard`, or the name of Kafka's StandardAuthorizer: requests need the rights that "
+            "[ACLs](authorization.md) give. Empty: every client may do everything. Use the same value on all nodes.",
+        ),
+    ] = ""
+    super_users: Annotated[
+        str,
+        Meta(
+            pattern=r"^( *User:[^;]+(;|$))* *$",
+            description="Principals that may do everything, whatever the ACLs say, separated by semicolons: "
+            "`User:admin;User:CN=ops,O=Shop`.",
+        ),
+    ] = ""
+    allow_everyone_if_no_acl_found: Annotated[
+        bool, Meta(description="Whether every client may use a resource to which no ACL of any principal applies.")
+    ] = False
     metrics_names: Annotated[
         str,
         Meta(

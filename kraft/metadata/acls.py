@@ -138,6 +138,13 @@ class AclFields(NamedTuple):
         if self.pattern_type not in (ANY, MATCH):
             _one(PatternType, self.pattern_type)
 
+    def candidates(self, acls: Acls) -> Acls:
+        """Return the ACLs that this valid filter must be compared with: those of one pattern, if it names one."""
+        if self.name is None or self.kind == ANY or self.pattern_type in (ANY, MATCH):
+            return acls
+        pattern = ResourcePattern(ResourceKind(self.kind), PatternType(self.pattern_type), self.name)
+        return {pattern: acls.get(pattern, {})}
+
     def matches(self, acl: Acl) -> bool:
         """Return whether this filter selects an ACL."""
         pattern, entry = acl

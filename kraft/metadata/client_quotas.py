@@ -15,16 +15,20 @@ from ottla.kraft.metadata.requests import AlterClientQuotas, QuotaAlteration
 
 USER, CLIENT_ID, IP = "user", "client-id", "ip"
 PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE = "producer_byte_rate", "consumer_byte_rate"
-ENFORCED = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE)
-NOT_ENFORCED = ("request_percentage", "controller_mutation_rate", "connection_creation_rate")
+REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE = "request_percentage", "controller_mutation_rate"
+ENFORCED = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE)
+NOT_ENFORCED = ("connection_creation_rate",)
+FRACTION_MIN = 0.001
+"""The smallest value of the quotas that need not be whole numbers."""
 RATE_MAX = 2**53
 """The largest rate that a float represents exactly."""
 
 
 class Quota(NamedTuple):
-    """The byte rate of a group of clients.
+    """The limit of a group of clients.
 
-    rate: bytes per second. user, client_id: the clients that share it; "" means all of them.
+    rate: bytes or partitions per second, or a percentage. user, client_id: the clients that share it; "" means
+    all of them.
     """
 
     rate: float
@@ -104,7 +108,10 @@ def _check(key: str, rate: float | None) -> None:
         )
     if key not in ENFORCED:
         raise InvalidRequestError(f"unknown quota {key!r}: supported are {', '.join(ENFORCED)}")
-    if rate is not None and not (1 <= rate <= RATE_MAX and rate == int(rate)):
+    if key in (REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE):
+        if rate is not None and not FRACTION_MIN <= rate <= RATE_MAX:
+            raise InvalidRequestError(f"{key}={rate}: must be a number of at least {FRACTION_MIN}")
+    elif rate is not None and not (1 <= rate <= RATE_MAX and rate == int(rate)):
         raise InvalidRequestError(f"{key}={rate}: must be a whole number of bytes per second, at least 1")
 
 

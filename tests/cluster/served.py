@@ -3,7 +3,6 @@
 from collections.abc import Callable
 
 from ottla.cluster.replication.partition import Partition
-from ottla.cluster.security.authorizer import Operation
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.served_partitions import ServedPartitions
 
@@ -15,7 +14,7 @@ class Served(ServedPartitions):
         self._found = found
         self.flushed: list[Partition] = []
 
-    def find(self, caller: Caller, operation: Operation, topic: str, index: int) -> Partition:
+    def find(self, caller: Caller, request: str, topic: str, index: int) -> Partition:
         return self.serve(topic, index)
 
     def serve(self, topic: str, index: int) -> Partition:

@@ -30,12 +30,12 @@ from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
 from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
-from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client, api
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import decode, encode

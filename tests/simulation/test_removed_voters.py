@@ -41,7 +41,7 @@ async def _removed(cluster: SimCluster, node_id: int) -> Broker:
     while True:
         broker = await _at_leader(cluster)
         try:
-            await broker.quorum.remove(ANYBODY, node_id)
+            await broker.quorum.remove(node_id)
         except OttlaError:
             await asyncio.sleep(0.05)
             continue
@@ -78,7 +78,7 @@ async def _come_back(seed: int, *, leader_goes: bool, behind_a_snapshot: bool) -
 
         cluster.node(gone).start()
         await until(lambda: gone in leader.driver.node.membership.learners, 20, "back, as a learner")
-        await leader.quorum.add(ANYBODY, gone)
+        await leader.quorum.add(gone)
         await until(lambda: _voters(leader) == {1, 2, 3}, 10, "three voters")
         assert leader.driver.node.term == term, "the node that came back disturbed the others"
         await peace(cluster, 1)
@@ -108,7 +108,7 @@ def test_a_voter_removed_alive_stays_out_until_it_is_started_again() -> None:
         await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
         leader = await _at_leader(cluster)
         out = leader.node_id % 3 + 1
-        await leader.quorum.remove(ANYBODY, out)
+        await leader.quorum.remove(out)
         await asyncio.sleep(10)
         assert leader.driver.node.membership.find(out) is None
         await cluster.node(out).leave()

@@ -2,15 +2,18 @@
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.grpc import metadata as grpc_metadata
-from ottla.cluster.listeners.grpc.configs import Context, GrpcConfigs
+from ottla.cluster.listeners.grpc.access import GrpcAccess
+from ottla.cluster.listeners.grpc.configs import Context
 from ottla.cluster.listeners.grpc.errors import abort, of_refusal, or_abort, to_proto
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.log_dirs import LogDirService, offset_lag
+from ottla.cluster.services.scram_users import ScramUserService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import replies, requests
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -20,7 +23,7 @@ from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import common_pb2
 
 
-class GrpcAdmin(GrpcConfigs):
+class GrpcAdmin(GrpcAccess):
     """Serves AdminService on one listener."""
 
     def __init__(
@@ -32,8 +35,10 @@ class GrpcAdmin(GrpcConfigs):
         delete_records: DeleteRecordsService,
         quotas: ClientQuotaService,
         log_dir: LogDirService,
+        acls: AclService,
+        users: ScramUserService,
     ) -> None:
-        super().__init__(listener, admin, quotas)
+        super().__init__(listener, admin, quotas, acls, users)
         self._log_dir = log_dir
         self._node_id = node_id
         self._quorum = quorum
@@ -178,14 +183,12 @@ class GrpcAdmin(GrpcConfigs):
 
     async def ReadStrayLog(self, request: pb.ReadStrayLogRequest, context: Context) -> pb.ReadStrayLogResponse:
         """Return record batches of a stray log."""
-        caller = self._caller(context)
-        reading = self._log_dir.read_stray_log(caller, request.folder, request.offset)
+        reading = self._log_dir.read_stray_log(request.folder, request.offset)
         return pb.ReadStrayLogResponse(batches=await or_abort(reading, context))
 
     async def DeleteStrayLog(self, request: pb.DeleteStrayLogRequest, context: Context) -> pb.DeleteStrayLogResponse:
         """Delete a stray log with its records."""
-        caller = self._caller(context)
-        await or_abort(self._log_dir.delete_stray_log(caller, request.folder), context)
+        await or_abort(self._log_dir.delete_stray_log(request.folder), context)
         return pb.DeleteStrayLogResponse()
 
     async def UnregisterBroker(
@@ -198,7 +201,7 @@ class GrpcAdmin(GrpcConfigs):
 
     async def DescribeQuorum(self, _request: pb.DescribeQuorumRequest, context: Context) -> pb.DescribeQuorumResponse:
         """Return the quorum's state from its leader, or from this node if there is no leader."""
-        found = await or_abort(self._quorum.describe(self._caller(context)), context)
+        found = await or_abort(self._quorum.describe(), context)
         return pb.DescribeQuorumResponse(
             leader_id=found.leader_id,
             term=found.term,
@@ -224,19 +227,19 @@ class GrpcAdmin(GrpcConfigs):
 
     async def AddVoter(self, request: pb.AddVoterRequest, context: Context) -> pb.AddVoterResponse:
         """Add a node to the quorum's voters."""
-        await or_abort(self._quorum.add(self._caller(context), request.node_id), context)
+        await or_abort(self._quorum.add(request.node_id), context)
         return pb.AddVoterResponse()
 
     async def RemoveVoter(self, request: pb.RemoveVoterRequest, context: Context) -> pb.RemoveVoterResponse:
         """Remove a node from the quorum's voters."""
-        await or_abort(self._quorum.remove(self._caller(context), request.node_id), context)
+        await or_abort(self._quorum.remove(request.node_id), context)
         return pb.RemoveVoterResponse()
 
     async def TransferLeadership(
         self, request: pb.TransferLeadershipRequest, context: Context
     ) -> pb.TransferLeadershipResponse:
         """Transfer the quorum's leadership to another voter."""
-        leader = await or_abort(self._quorum.transfer(self._caller(context), request.node_id), context)
+        leader = await or_abort(self._quorum.transfer(request.node_id), context)
         return pb.TransferLeadershipResponse(leader_id=leader)
 
     async def UpdateMetadataLevel(

@@ -13,11 +13,12 @@ from ottla.cluster.listeners.grpc.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
+from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
 from ottla.cluster.messaging.consumers.record_too_large import RecordExceedsResponseError, record_exceeds_response
-from ottla.cluster.security.authorizer import Authorizer, Operation, Resource, ResourceKind
+from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
@@ -108,10 +109,8 @@ class GrpcConsume:
         if bool(topics) is bool(wanted.topic_pattern):
             raise InvalidRequestError("a subscription needs either topics or a topic_pattern")
         check_group(wanted.group)
-        self._authorizer.authorize(caller, Operation.READ, Resource(ResourceKind.GROUP, wanted.group))
-        for topic in topics:
-            self._authorizer.authorize(caller, Operation.READ, Resource(ResourceKind.TOPIC, topic))
-        await check_topics(self._admin, topics, wanted.topic_pattern)
+        rights = ConsumerRights(self._authorizer, self._admin, caller, "Consume", wanted.group)
+        await check_topics(self._admin, rights, topics, wanted.topic_pattern)
         return ConsumerOptions(
             GroupSubscription(wanted.group, topics, wanted.topic_pattern, wanted.instance_id or None, REBALANCE_MS),
             latest=wanted.start == pb.START_POSITION_LATEST,
@@ -162,7 +161,7 @@ class _ConsumeSession:
             self._has_requests = True
             try:
                 self._apply_request(message)
-            except InvalidRequestError as error:
+            except (InvalidRequestError, AuthorizationError) as error:
                 self.refusal = error
                 consumer.changed.set()
                 return
@@ -185,6 +184,7 @@ class _ConsumeSession:
                 "only the first message may have subscribe: open another stream for another subscription"
             )
         consumer = self._consumer
+        consumer.check_rights()
         if message.ack:
             consumer.records.acknowledge(message.ack)
         if message.ack_through:
@@ -201,6 +201,11 @@ class _ConsumeSession:
         consumer = self._consumer
         while self.refusal is None and consumer.refusal is None and not consumer.has_ended:
             consumer.changed.clear()
+            try:
+                consumer.check_rights()
+            except AuthorizationError as error:
+                self.refusal = error
+                break
             response = self._response()
             if response is None and self._keepalive_due:
                 response = pb.ConsumeResponse()

@@ -39,6 +39,8 @@ _STATUS = {
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: grpc.StatusCode.PERMISSION_DENIED,
     ErrorCode.GROUP_AUTHORIZATION_FAILED: grpc.StatusCode.PERMISSION_DENIED,
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: grpc.StatusCode.PERMISSION_DENIED,
+    ErrorCode.SECURITY_DISABLED: grpc.StatusCode.FAILED_PRECONDITION,
+    ErrorCode.THROTTLING_QUOTA_EXCEEDED: grpc.StatusCode.RESOURCE_EXHAUSTED,
     ErrorCode.KAFKA_STORAGE_ERROR: grpc.StatusCode.UNAVAILABLE,
 }
 
@@ -96,6 +98,7 @@ _RETRIABLE_CODES = frozenset(
 )
 _SENTENCES = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no such partition",
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: "no ACL allows this for the group",
     ErrorCode.OFFSET_METADATA_TOO_LARGE: "the offset's metadata is longer than offset.metadata.max.bytes",
     ErrorCode.MESSAGE_TOO_LARGE: "the group's state exceeds the maximum batch size",
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS: "the coordinator is still loading its state: try again",

@@ -165,10 +165,10 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             return pb.DeleteOffsetsResponse(error=to_proto(error))
         return pb.DeleteOffsetsResponse(offsets=await map_in_pieces(outcome.items(), _deleted))
 
-    async def ListGroups(self, request: pb.ListGroupsRequest, context: Context) -> pb.ListGroupsResponse:
+    async def ListGroups(self, request: pb.ListGroupsRequest, _context: Context) -> pb.ListGroupsResponse:
         """List the groups that this node coordinates, filtered by state and type."""
         try:
-            found = self._groups.list_all(self._caller(context))
+            found = self._groups.list_all()
         except OttlaError as error:
             return pb.ListGroupsResponse(error=to_proto(error))
         states = {each.lower() for each in request.states}

@@ -91,7 +91,7 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
     async def InitProducerId(self, _request: pb.InitProducerIdRequest, context: Context) -> pb.InitProducerIdResponse:
         """Allocate a unique producer id."""
         try:
-            producer_id = await self._producer_ids.next(self._caller(context), context.time_remaining())
+            producer_id = await self._producer_ids.next(context.time_remaining())
         except OttlaError as error:
             await abort(context, error)
         return pb.InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)

@@ -3,9 +3,10 @@
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.grpc.received import put
 from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
+from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.pull_service import Acknowledge, NegativeAck, PullService, Receive, ReturnRecords
 from ottla.cluster.messaging.consumers.pulled_group import TooManyPullsError
-from ottla.cluster.security.authorizer import Authorizer, Operation, Resource, ResourceKind
+from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -51,11 +52,10 @@ class GrpcPull:
             self._waiting -= 1
 
     async def _pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
-        self._check(caller, request.group)
+        check_group(request.group)
         if request.topics:
-            for topic in request.topics:
-                self._authorizer.authorize(caller, Operation.READ, Resource(ResourceKind.TOPIC, topic))
-            await check_topics(self._admin, request.topics, "")
+            rights = ConsumerRights(self._authorizer, self._admin, caller, "Pull", request.group)
+            await check_topics(self._admin, rights, request.topics, "")
         wait_ms = _within("max_wait_ms", request.max_wait_ms, USUAL_WAIT_MS, WAIT_MS_MAX)
         deadline_ms = _within("ack_deadline_ms", request.ack_deadline_ms, USUAL_DEADLINE_MS, DEADLINE_MS_MAX)
         take = Receive(
@@ -84,7 +84,7 @@ class GrpcPull:
         self, caller: Caller, request: pb.AcknowledgeRequest, time_left_s: float | None
     ) -> pb.AcknowledgeResponse:
         """Process acknowledgements; this returns when they are durable. Raises the same errors as `pull`."""
-        self._check(caller, request.group)
+        check_group(request.group)
         for each in request.nack:
             check_delay(each.delay_ms)
         settle = Acknowledge(
@@ -96,10 +96,6 @@ class GrpcPull:
         )
         lost = await self._pulls.settle(settle, _max_wait_s(SETTLE_S, time_left_s))
         return pb.AcknowledgeResponse(ack_lost=lost)
-
-    def _check(self, caller: Caller, group: str) -> None:
-        check_group(group)
-        self._authorizer.authorize(caller, Operation.READ, Resource(ResourceKind.GROUP, group))
 
 
 def _within(name: str, value: int, usual: int, most: int) -> int:

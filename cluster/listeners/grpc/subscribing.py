@@ -3,7 +3,9 @@
 from collections.abc import Sequence
 
 from ottla.cluster.errors import NotCaughtUpError
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.topics import compiled
+from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
@@ -22,19 +24,23 @@ def check_group(group: str) -> None:
         )
 
 
-async def check_topics(admin: AdminService, topics: Sequence[str], pattern: str) -> None:
-    """Check that the topics exist: with a mistyped name a client would wait forever.
+async def check_topics(admin: AdminService, rights: ConsumerRights, topics: Sequence[str], pattern: str) -> None:
+    """Check that the client may consume the topics, and that they exist: with a mistyped name it would wait forever.
 
-    Raises InternalTopicError, UnknownTopicError, InvalidRegularExpressionError, NotCaughtUpError.
+    Raises AuthorizationError, InternalTopicError, UnknownTopicError, InvalidRegularExpressionError, NotCaughtUpError.
     """
+    rights.require_topics(())
+    yield_budget = YieldBudget()
     for topic in topics:
+        await yield_budget.pause()
+        rights.require_topics((topic,))
         check_not_internal(topic)
     certain = await admin.look_for(topics)
     known = admin.image.topics_by_name
     missing = [topic for topic in topics if topic not in known]
     if pattern:
         found = compiled(pattern)
-        if not any(found.fullmatch(name) for name in known):
+        if not any(found.fullmatch(name) and rights.may_consume(name) for name in known):
             raise UnknownTopicError(
                 f"no topic matches {pattern[:100]!r}: the pattern must match the whole name; create a topic first"
             )

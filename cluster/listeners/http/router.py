@@ -7,6 +7,7 @@ import msgspec
 
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.origins import AllowedOrigins
+from ottla.cluster.security.caller import Caller
 
 if TYPE_CHECKING:
     from ottla.cluster.listeners.http.peer import HttpPeer
@@ -18,7 +19,7 @@ JSON = "application/json; charset=utf-8"
 
 class HttpRequest(NamedTuple):
     """A request. headers: by lower-case name; a repeated header has its last value. listener: the name of the listener
-    that received it.
+    that received it. caller: the client; the router sets it for pages.
     """
 
     method: str
@@ -26,6 +27,7 @@ class HttpRequest(NamedTuple):
     query: str
     headers: Mapping[str, str]
     listener: str
+    caller: Caller | None = None
 
 
 class HttpResponse(NamedTuple):
@@ -97,7 +99,7 @@ class HttpRouter:
             return refusal(404, f"there is no such page; the pages are {', '.join(sorted(self._pages))}")
         if request.method not in ("GET", "HEAD"):
             return refusal(405, f"{request.method} is not allowed here: use GET or HEAD")
-        return await page.get(request)
+        return await page.get(request._replace(caller=sender.caller))
 
 
 def json(status: int, value: Any) -> HttpResponse:

@@ -67,8 +67,9 @@ class SentPartition(NamedTuple):
 class FetchSession:
     """One session with its partitions. Those that have returned records most recently are at the end."""
 
-    def __init__(self, session_id: int) -> None:
+    def __init__(self, session_id: int, principal: str = "") -> None:
         self.session_id = session_id
+        self.principal = principal
         self.epoch = 1
         self.used_ms = 0
         self.wanted: OrderedDict[PartitionKey, WantedPartition] = OrderedDict()
@@ -103,7 +104,9 @@ class FetchSessions:
         self._sessions: OrderedDict[int, FetchSession] = OrderedDict()
         self._partitions = 0
 
-    def create_session(self, partitions: Sequence[tuple[PartitionKey, WantedPartition]]) -> FetchSession | None:
+    def create_session(
+        self, partitions: Sequence[tuple[PartitionKey, WantedPartition]], principal: str = ""
+    ) -> FetchSession | None:
         """Begin a session with at most PARTITIONS_MAX partitions. Returns None if there is no place for it."""
         while len(self._sessions) >= SESSIONS_MAX or self._partitions + len(partitions) > PARTITIONS_MAX:
             oldest = next(iter(self._sessions.values()), None)
@@ -113,9 +116,14 @@ class FetchSessions:
         session_id = self._rng.randrange(1, 2**31)
         while session_id in self._sessions:
             session_id = self._rng.randrange(1, 2**31)
-        session = self._sessions[session_id] = FetchSession(session_id)
+        session = self._sessions[session_id] = FetchSession(session_id, principal)
         self._update(session, partitions, ())
         return session
+
+    def own_id(self, session_id: int, principal: str) -> int:
+        """Return the id, or NO_SESSION if the session is another principal's, whose topics must stay hidden."""
+        session = self._sessions.get(session_id)
+        return session_id if session is None or session.principal == principal else NO_SESSION
 
     def has(self, session: FetchSession) -> bool:
         """Whether a session still exists."""

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from uuid import UUID
 
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
+from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies, NodeDueClock
 from ottla.cluster.messaging.consumers.group_topics import GroupDeadLetterTopic
 from ottla.cluster.messaging.consumers.member_protocol import MemberPartition
@@ -29,6 +30,7 @@ class AssignedPartitions:
         self,
         node: ConsumerDependencies,
         options: ConsumerOptions,
+        rights: ConsumerRights,
         member_id: str,
         commits: OffsetCommitter,
         records: OutstandingRecords,
@@ -36,6 +38,7 @@ class AssignedPartitions:
     ) -> None:
         self._node = node
         self._options = options
+        self._rights = rights
         self._member_id = member_id
         self._commits = commits
         self._records = records
@@ -90,9 +93,11 @@ class AssignedPartitions:
         self._consumer_changed.set()
 
     def start_reading(self, partitions: Iterable[MemberPartition]) -> None:
-        """Start a worker for each newly assigned partition."""
+        """Start a worker for each newly assigned partition, unless the client lacks the rights for its topic."""
         for each in partitions:
             source = SourcePartition(self._options.subscription.group, self._topic(each.topic_id), each.partition)
+            if not self._rights.may_consume(source.topic):
+                continue
             owner = NodePartitionOwner(
                 source,
                 self._member_id,

@@ -16,6 +16,7 @@ from ottla.cluster.messaging.consumers.partition_leader_client import PartitionL
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.peers.incarnation import Incarnation
+from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.fetch import FetchService
 from ottla.retries.core.key_scheduler import NEVER_MS
@@ -38,6 +39,7 @@ class ConsumerDependencies(NamedTuple):
     service_epoch: ServiceEpoch
     timetable: CoarseTimers
     lines: RepeatedLines
+    authorizer: Authorizer
 
 
 class NodeDueClock:

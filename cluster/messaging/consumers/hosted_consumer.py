@@ -2,10 +2,12 @@
 
 import asyncio
 from contextlib import suppress
+from itertools import chain
 
 from ottla.cluster.groups.consumer.host import HostNode
 from ottla.cluster.messaging.consumers.assigned_partitions import AssignedPartitions
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
+from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit, RecordMemory
@@ -47,7 +49,10 @@ class HostedConsumer:
         self.commits = OffsetCommitter(node.groups, caller, options.subscription.group, self._member, self.changed)
         limit = InFlightLimit(options.max_records, options.max_bytes)
         self.records = OutstandingRecords(f"{node_id}-{name}", limit, memory, self.commits, self.changed)
-        self.partitions = AssignedPartitions(node, options, self.member_id, self.commits, self.records, self.changed)
+        self._rights = ConsumerRights(node.authorizer, node.admin, caller, "Consume", options.subscription.group)
+        self.partitions = AssignedPartitions(
+            node, options, self._rights, self.member_id, self.commits, self.records, self.changed
+        )
 
     @property
     def refusal(self) -> OttlaError | None:
@@ -118,6 +123,12 @@ class HostedConsumer:
         """Confirm the membership because the node has a lease again. Without partitions this is not urgent."""
         if self.partitions:
             self._member.wake()
+
+    def check_rights(self) -> None:
+        """Raise AuthorizationError if the client has lost a right for its group, its topics or its partitions."""
+        if self._node.authorizer.enabled:
+            assigned = (worker.source.topic for worker in self.partitions.workers)
+            self._rights.require_again(chain(self._options.subscription.topics, assigned), self.partitions.changes)
 
     def take_records(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
         """Return the next records, or none while the partitions may have been reassigned."""

@@ -16,16 +16,18 @@ from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry, NotServingError
+from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
 from ottla.cluster.messaging.consumers.pulled_group import PulledGroup
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
-from ottla.cluster.security.caller import Caller
+from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
+from ottla.cluster.security.caller import THIS_BROKER, Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService
-from ottla.errors import OttlaError
+from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.node_log import get_logger
@@ -112,7 +114,9 @@ class PullService:
         location: CoordinatorLocator,
         admin: AdminService,
         peers: PeerRpc,
+        authorizer: Authorizer,
     ) -> None:
+        self._authorizer = authorizer
         self._deliveries = deliveries
         self._coordinators = coordinators
         self._handler = groups
@@ -216,6 +220,7 @@ class PullService:
             return PullReply()
         if found_group is None:
             return PullReply(lost=question.ack_ids())
+        self._check_rights(question, found_group.topics)
         for each in question.refuse:
             found_group.refuse(each.ack_id, each.after_ms, reject=each.reject)
         lost = found_group.extend(question.extend)
@@ -232,9 +237,27 @@ class PullService:
                     await before.closed.wait()
             if not before.closed.is_set():
                 return []
-        return await self._group(asked).pull(
+        group = self._group(asked)
+        records = await group.pull(
             asked.pull_id, asked.max_records, asked.max_bytes, ends_s - loop.time(), asked.deadline_ms / 1000
         )
+        try:
+            # The client may have lost a right while it waited.
+            self._check_rights(asked, group.topics)
+        except AuthorizationError:
+            group.return_unprocessed(asked.pull_id)
+            raise
+        return records
+
+    def _check_rights(self, asked: Receive | Acknowledge, topics: Sequence[str]) -> None:
+        """Raise AuthorizationError unless the client may consume all topics of the group."""
+        request = "Pull" if isinstance(asked, Receive) else "Acknowledge"
+        try:
+            ConsumerRights(self._authorizer, self._admin, asked.caller, request, asked.group).require_topics(topics)
+        except AuthorizationError as error:
+            if error.code is ErrorCode.GROUP_AUTHORIZATION_FAILED:
+                raise
+            raise AuthorizationError.of_group_topic(asked.caller, asked.group) from None
 
     def _group(self, asked: Receive) -> PulledGroup:
         """Return the group, and create it if necessary.
@@ -245,15 +268,19 @@ class PullService:
         self._coordinators.shard(asked.group)
         found = self._groups.get(asked.group)
         if found is not None and not found.is_over:
+            self._check_rights(asked, found.topics)
             if asked.topics and set(asked.topics) != set(found.topics):
                 raise InvalidRequestError(
                     f"group {asked.group} reads {', '.join(found.topics)}: leave topics out, or use another group"
                 )
             return found
         topics = asked.topics or self._topics_of(asked)
+        self._check_rights(asked, topics)
         wanted = GroupSubscription(asked.group, topics, "", None, REBALANCE_MS)
         terms = ConsumerOptions(wanted, False, True, OUT_MAX, OUT_BYTES_MAX, 0)
-        consumer = self._deliveries.open(asked.caller, terms)
+        # All clients of the group share this member, so it must not depend on the rights of the first one.
+        member = THIS_BROKER._replace(host=asked.caller.host, client_id=asked.caller.client_id)
+        consumer = self._deliveries.open(member, terms)
         group = self._groups[asked.group] = PulledGroup(consumer, topics)
         self._deliveries.supervise(self._run(asked.group, group), asked.group)
         return group

@@ -17,7 +17,8 @@ from ottla.cluster.messaging.publishing.grouped_appends import GroupedAppends
 from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
 from ottla.cluster.peers.network import PeerGoneError, PeerRequestTooLargeError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
-from ottla.cluster.security.authorizer import Authorizer, Operation, Resource, ResourceKind
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topics import check_not_internal
@@ -174,7 +175,7 @@ class PublishService:
         Raises InternalTopicError, AuthorizationError, UnknownTopicError, NotCaughtUpError.
         """
         check_not_internal(topic)
-        self._authorizer.authorize(caller, Operation.WRITE, Resource(ResourceKind.TOPIC, topic))
+        self._authorizer.authorize(caller, "Publish", TOPIC, topic)
         certain = await self._admin.look_for((topic,))
         found = self._admin.image.topics_by_name.get(topic)
         if found is not None:

@@ -49,7 +49,7 @@ def test_a_change_without_a_majority_says_what_is_missing() -> None:
         with pytest.raises(ControllerUnavailableError, match="nodes 2 and 3 do not answer"):
             await left.admin.change(ANYBODY, DeleteTopics(names=("t",)), 1.0)
         with pytest.raises(PeerGoneError, match="nodes 2 and 3 do not answer"):
-            await left.quorum.remove(ANYBODY, 2)
+            await left.quorum.remove(2)
         await cluster.stop()
 
     simulate(run())

@@ -2,10 +2,11 @@
 
 import pytest
 
-from ottla.cluster.listeners.kafka import quotas as module
-from ottla.cluster.listeners.kafka.quotas import BURST_S, ClientQuotas, throttle_ms
+from ottla.cluster.services import quota_buckets as module
+from ottla.cluster.services.quota_buckets import BURST_S, ClientQuotas, throttle_ms
 from ottla.kraft.metadata.client_quotas import CLIENT_ID, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.image import MetadataImage
+from tests.callers import ANYBODY
 from tests.clocks import SetClock
 
 RATE = 100.0
@@ -23,7 +24,7 @@ class Harness:
         return MetadataImage(quotas=self.rates)
 
     def take(self, count: int, client: str = "c", key: str = PRODUCER_BYTE_RATE) -> float:
-        return self.quotas.charge_quota(client, key, count)
+        return self.quotas.charge_quota(ANYBODY._replace(client_id=client), key, count)
 
 
 def of_client(name: str | None, rate: float = RATE) -> Harness:
@@ -129,9 +130,9 @@ def test_the_quota_state_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_fetch_is_limited_to_the_burst_size() -> None:
     harness = of_client("c")
-    assert harness.quotas.most("c", PRODUCER_BYTE_RATE, 10**9) == FREE
-    assert harness.quotas.most("c", PRODUCER_BYTE_RATE, 5) == 5
-    assert harness.quotas.most("x", PRODUCER_BYTE_RATE, 10**9) == 10**9
+    assert harness.quotas.most(ANYBODY._replace(client_id="c"), PRODUCER_BYTE_RATE, 10**9) == FREE
+    assert harness.quotas.most(ANYBODY._replace(client_id="c"), PRODUCER_BYTE_RATE, 5) == 5
+    assert harness.quotas.most(ANYBODY._replace(client_id="x"), PRODUCER_BYTE_RATE, 10**9) == 10**9
 
 
 def test_throttle_time_is_in_whole_milliseconds() -> None:

@@ -8,6 +8,7 @@ from typing import Any
 
 from ottla.cluster.event_loop.round_limiter import A_ROUND
 from ottla.cluster.listeners.grpc.consume import KEEPALIVE_S, KEEPALIVES_AT_ONCE, GrpcConsume
+from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.lab.loop import simulate
 from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
@@ -43,6 +44,9 @@ class Idle:
         self.records = SimpleNamespace(is_stopped=False)
         self.commits = SimpleNamespace(have_outcomes=False)
         self.partitions = SimpleNamespace(changes=0, claimed=0)
+
+    def check_rights(self) -> None:
+        pass
 
     def take_records(self, _max_bytes: int, _records: int) -> tuple[()]:
         return ()
@@ -91,8 +95,7 @@ def serve(*clients: Client, stirs: bool = True) -> list[Idle]:
     async def run() -> None:
         image = SimpleNamespace(topics_by_name={"t": None})
         node: Any = SimpleNamespace(open=open_one, image=image, look_for=look_for)
-        authorizer: Any = SimpleNamespace(authorize=lambda *_: None)
-        consume = GrpcConsume(node, node, authorizer)
+        consume = GrpcConsume(node, node, AllowAll())
 
         async def hold(client: Any) -> None:
             await consume.serve(ANYBODY, client)

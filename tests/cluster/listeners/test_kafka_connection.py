@@ -18,13 +18,13 @@ from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
-from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client, Connection, KafkaApi, api
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.client_quotas import CLIENT_ID, PRODUCER_BYTE_RATE, entity
 from ottla.kraft.metadata.image import MetadataImage

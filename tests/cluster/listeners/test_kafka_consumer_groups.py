@@ -16,7 +16,7 @@ from ottla.cluster.listeners.kafka.apis.group_offsets import KafkaGroupOffsets
 from ottla.cluster.listeners.kafka.apis.groups import KafkaGroups
 from ottla.cluster.listeners.kafka.features import features
 from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.security.authorizer import AllowAll
+from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.groups import GroupService
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage

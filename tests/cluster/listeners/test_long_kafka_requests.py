@@ -18,10 +18,10 @@ from ottla.cluster.listeners.kafka.apis.security import describe_credentials
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
-from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client, KafkaApi, serve
 from ottla.cluster.services.fetch import Fetched, FetchPosition
+from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache

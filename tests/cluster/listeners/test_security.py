@@ -3,23 +3,18 @@
 import asyncio
 from typing import Any
 
+from ottla.cluster.listeners.kafka.apis.acls import KafkaAcls
 from ottla.cluster.listeners.kafka.apis.group_admin import KafkaGroupAdmin
 from ottla.cluster.listeners.kafka.apis.producers import KafkaProducers, describe_transactions, list_transactions
-from ottla.cluster.listeners.kafka.apis.security import (
-    create_acls,
-    delete_acls,
-    describe_acls,
-    describe_credentials,
-    sasl_authenticate,
-    sasl_handshake,
-)
+from ottla.cluster.listeners.kafka.apis.security import sasl_authenticate, sasl_handshake
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.security.authorization.authorizer import AllowAll
+from ottla.cluster.services.acls import AclService
 from ottla.errors import ErrorCode
 from ottla.wire.messages.create_acls import AclCreation, CreateAclsRequest
 from ottla.wire.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from ottla.wire.messages.describe_acls import DescribeAclsRequest
 from ottla.wire.messages.describe_transactions import DescribeTransactionsRequest
-from ottla.wire.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest
 from ottla.wire.messages.init_producer_id import InitProducerIdRequest
 from ottla.wire.messages.list_transactions import ListTransactionsRequest
@@ -31,29 +26,26 @@ from tests.cluster.served import Served
 CLIENT = Client(ANYBODY, 0)
 
 
-def test_describing_scram_credentials_finds_no_users() -> None:
-    for users in (None, ()):
-        everybody = DescribeUserScramCredentialsRequest(users=users)
-        found = asyncio.run(describe_credentials(CLIENT, everybody))
-        assert (found.error_code, found.results) == (ErrorCode.NONE, ())
-    named = DescribeUserScramCredentialsRequest(users=(UserName(name="bob"),))
-    (bob,) = asyncio.run(describe_credentials(CLIENT, named)).results
-    assert (bob.user, bob.error_code) == ("bob", ErrorCode.RESOURCE_NOT_FOUND)
+def test_sasl_requests_on_a_listener_without_authentication_get_an_error() -> None:
+    async def run() -> None:
+        shaken = await sasl_handshake(CLIENT, SaslHandshakeRequest(mechanism="PLAIN"))
+        told = await sasl_authenticate(CLIENT, SaslAuthenticateRequest())
+        assert {shaken.error_code, told.error_code} == {ErrorCode.ILLEGAL_SASL_STATE}
+
+    asyncio.run(run())
 
 
 def test_acl_requests_report_that_security_is_disabled() -> None:
     """User interfaces list them before anything else, and say "broker too old" when nobody answers."""
 
     async def run() -> None:
-        refused = ErrorCode.SECURITY_DISABLED
-        assert (await describe_acls(CLIENT, DescribeAclsRequest())).error_code == refused
-        made = await create_acls(CLIENT, CreateAclsRequest(creations=(AclCreation(),) * 2))
+        nothing: Any = None
+        acls, refused = KafkaAcls(AclService(nothing, AllowAll())), ErrorCode.SECURITY_DISABLED
+        assert (await acls.describe_acls(CLIENT, DescribeAclsRequest())).error_code == refused
+        made = await acls.create_acls(CLIENT, CreateAclsRequest(creations=(AclCreation(),) * 2))
         assert [each.error_code for each in made.results] == [refused] * 2
-        gone = await delete_acls(CLIENT, DeleteAclsRequest(filters=(DeleteAclsFilter(),)))
+        gone = await acls.delete_acls(CLIENT, DeleteAclsRequest(filters=(DeleteAclsFilter(),)))
         assert [each.error_code for each in gone.filter_results] == [refused]
-        shaken = await sasl_handshake(CLIENT, SaslHandshakeRequest(mechanism="PLAIN"))
-        told = await sasl_authenticate(CLIENT, SaslAuthenticateRequest())
-        assert {shaken.error_code, told.error_code} == {ErrorCode.ILLEGAL_SASL_STATE}
 
     asyncio.run(run())
 

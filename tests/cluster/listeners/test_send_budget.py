@@ -7,9 +7,9 @@ from typing import Any
 from ottla.cluster.listeners.kafka.apis.fetch import MAX_RESPONSE_BYTES, KafkaFetch
 from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
-from ottla.cluster.listeners.kafka.quotas import ClientQuotas
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.wire.messages.fetch import FetchRequest
 from tests.callers import ANYBODY

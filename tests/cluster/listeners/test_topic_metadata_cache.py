@@ -38,7 +38,9 @@ def topic(name: str, *partitions: PartitionRegistration) -> TopicImage:
 def told(
     to: TopicMetadataCache, image: MetadataImage, name: str = "t", version: int = LAST, *, operations: bool = False
 ) -> MetadataResponseTopic:
-    found = to.topic(image, image.topics_by_name[name], version, with_operations=operations)
+    found = to.topic(
+        image, image.topics_by_name[name], version, topic_metadata_cache.TOPIC_OPERATIONS if operations else NOT_ASKED
+    )
     flexible = version >= MetadataResponse.FLEXIBLE
     answer = encode(MetadataResponse(topics=(found,)), version, flexible)
     (read,) = decode(MetadataResponse, version, flexible, memoryview(answer)).topics
@@ -57,10 +59,10 @@ def test_unchanged_metadata_is_encoded_once() -> None:
     image = image_of(topic("t", LED), topic("u", LED))
     to = TopicMetadataCache()
     found = image.topics_by_name["t"]
-    first = to.topic(image, found, LAST, with_operations=False)
-    to.topic(image, image.topics_by_name["u"], LAST, with_operations=False)
+    first = to.topic(image, found, LAST, NOT_ASKED)
+    to.topic(image, image.topics_by_name["u"], LAST, NOT_ASKED)
     other = replace(image, topics_by_name={**image.topics_by_name}, offset=9)
-    assert to.topic(other, found, LAST, with_operations=False) is first
+    assert to.topic(other, found, LAST, NOT_ASKED) is first
 
 
 def test_a_new_leader_is_reported() -> None:

@@ -9,11 +9,9 @@ import pytest
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.peers.rpc import PeerRpc
-from ottla.cluster.security.authorizer import AllowAll
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.raft.membership import ChangeKind, Member, MembershipChange
 from ottla.lab.loop import simulate
-from tests.callers import ANYBODY
 from tests.clocks import LoopSetClock
 
 
@@ -48,8 +46,8 @@ def remove(
         nobody: Any = None
         driver: Any = SimpleNamespace(node=Driver().status())
         locator = ControllerLocator(driver, nobody)
-        handler = QuorumService(Driver(), nobody, PeerRpc(1, nobody, nobody), locator, clock, AllowAll())
-        await handler.remove(ANYBODY, node)
+        handler = QuorumService(Driver(), nobody, PeerRpc(1, nobody, nobody), locator, clock)
+        await handler.remove(node)
 
     simulate(run())
     return proposed

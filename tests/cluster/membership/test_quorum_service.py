@@ -13,7 +13,6 @@ from ottla.cluster.membership.join_decision import NodeIntroduction
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.peers.network import INTRODUCE, Peer, PeerGoneError
 from ottla.cluster.peers.rpc import PeerRpc
-from ottla.cluster.security.authorizer import AllowAll
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.raft.membership import ChangeKind, Member, Membership, MembershipChange
 from ottla.kraft.raft.progress import ReplicationState
@@ -61,7 +60,7 @@ class Node:
         node: Any = self
         driver: Any = SimpleNamespace(node=status)
         locator = ControllerLocator(driver, node)
-        self.handler = QuorumService(self, node, PeerRpc(1, node, node), locator, SetClock(), AllowAll())
+        self.handler = QuorumService(self, node, PeerRpc(1, node, node), locator, SetClock())
 
     def find(self, node_id: int) -> Peer:
         return Peer(node_id, f"node{node_id}:9190")
@@ -126,14 +125,14 @@ def test_a_request_is_forwarded_once() -> None:
 def test_leadership_goes_to_voters_only(target: int) -> None:
     node = Node(LEADING)
     with pytest.raises(VoterError, match=f"node {target} is not a voter"):
-        simulate(node.handler.transfer(ANYBODY, target))
+        simulate(node.handler.transfer(target))
     assert node.transfers == []
 
 
 def test_leadership_goes_to_the_voter_furthest_ahead() -> None:
     node = Node(LEADING)
-    assert simulate(node.handler.transfer(ANYBODY, -1)) == 3
-    assert simulate(node.handler.transfer(ANYBODY, 1)) == 1
+    assert simulate(node.handler.transfer(-1)) == 3
+    assert simulate(node.handler.transfer(1)) == 1
     assert node.transfers == [3]
 
 
@@ -142,13 +141,13 @@ def test_only_members_become_voters_or_are_removed() -> None:
     for change in (node.handler.add, node.handler.remove):
         with pytest.raises(OttlaError, match="node 9 is not a member"):
             simulate(change(ANYBODY, 9))
-    simulate(node.handler.add(ANYBODY, 4))
-    simulate(node.handler.remove(ANYBODY, 3))
+    simulate(node.handler.add(4))
+    simulate(node.handler.remove(3))
     assert [(each.kind, each.node_id) for each in node.changes] == [(ChangeKind.PROMOTE, 4), (ChangeKind.REMOVE, 3)]
 
 
 def test_local_state_is_used_when_the_leader_is_silent() -> None:
     node = Node(replace(LEADING, role=Role.FOLLOWER, leader_id=2, followers=()))
-    described = simulate(node.handler.describe(ANYBODY))
+    described = simulate(node.handler.describe())
     assert (described.node_id, described.leader_id) == (1, 2)
     assert {each.node_id: each.match_index for each in described.replicas} == {1: 100, 2: -1, 3: -1, 4: -1}

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from ottla.cluster.errors import NotCaughtUpError
-from ottla.cluster.security.authorizer import AllowAll
 from ottla.cluster.services.admin import AdminService, ProducerIdManager
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -18,7 +17,6 @@ from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
 from ottla.kraft.metadata.requests import AllocateProducerIds
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.loop import simulate
-from tests.callers import ANYBODY
 
 COUNT = 3
 
@@ -40,7 +38,7 @@ class Controller:
 def test_a_starting_node_does_not_report_topics_as_missing() -> None:
     """I9: "no such topic" from an empty image makes clients give up."""
     follower = SimpleNamespace(begun=False)
-    admin = AdminService(1, None, MetadataCache(), {}, follower, None, AllowAll())  # type: ignore[arg-type]
+    admin = AdminService(1, None, MetadataCache(), {}, follower, None)  # type: ignore[arg-type]
     with pytest.raises(NotCaughtUpError) as raised:
         admin.current_image()
     assert raised.value.retriable
@@ -60,7 +58,7 @@ def test_config_resources_are_listed_by_name_and_unnamed_ones_are_rejected() -> 
     )
     begun: Any = SimpleNamespace(begun=True)
     nothing: Any = None
-    admin = AdminService(1, nothing, MetadataCache(image), {}, begun, nothing, AllowAll())
+    admin = AdminService(1, nothing, MetadataCache(image), {}, begun, nothing)
     assert [admin.config_resources(kind) for kind in kinds] == [["a", "b"], ["m"], []]
     values = {each.key: each.value for each in admin.configs(ConfigResource(ResourceType.GROUP, "a"))}
     assert values[SESSION] == "50001"
@@ -75,9 +73,9 @@ def test_concurrent_requests_get_unique_producer_ids() -> None:
     async def run() -> None:
         controller = Controller()
         me: Any = SimpleNamespace(node_id=1, broker_epoch=5)
-        ids = ProducerIdManager(controller, me, AllowAll())  # type: ignore[arg-type]
-        given = await asyncio.gather(*(ids.next(ANYBODY, None) for _ in range(4)))
-        given += [await ids.next(ANYBODY, None) for _ in range(20)]
+        ids = ProducerIdManager(controller, me)  # type: ignore[arg-type]
+        given = await asyncio.gather(*(ids.next(None) for _ in range(4)))
+        given += [await ids.next(None) for _ in range(20)]
         assert len(set(given)) == len(given)
         assert max(given) < controller.blocks * COUNT
 
@@ -88,5 +86,5 @@ def test_a_config_file_applies_to_its_own_node() -> None:
     """Row 33: `auto.create.topics.enable=false` had no effect there, and nobody was told."""
     key = "auto.create.topics.enable"
     for static, wanted in (({}, True), ({key: "false"}, False)):
-        admin = AdminService(1, None, MetadataCache(), static, None, None, AllowAll())  # type: ignore[arg-type]
+        admin = AdminService(1, None, MetadataCache(), static, None, None)  # type: ignore[arg-type]
         assert broker_value(admin.own_settings_layers(), key) is wanted

@@ -6,7 +6,7 @@ import pytest
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
-from ottla.cluster.security.authorizer import AllowAll
+from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
@@ -50,7 +50,7 @@ def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
 
     async def run() -> None:
         early = StartupTopicCreation(Controller(lab, comes_at), (1, 2, 3), lab)  # type: ignore[arg-type]
-        admin = AdminService(1, early, lab, {}, None, None, AllowAll())  # type: ignore[arg-type]
+        admin = AdminService(1, early, lab, {}, None, None)  # type: ignore[arg-type]
         with pytest.raises(CoordinatorNotAvailableError, match="being created"):
             await CoordinatorLocator(admin, lab, NobodyIsSuspected(), AllowAll()).coordinator(ANYBODY, "g")
 

@@ -8,7 +8,7 @@ from ottla.cluster.coordination.state_machine import CoordinatorRequest
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.offsets import OffsetPartition
 from ottla.cluster.groups.settings_source import GroupSettingsSource
-from ottla.cluster.security.authorizer import AllowAll
+from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.groups import GroupService
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.image import MetadataImage

@@ -122,7 +122,7 @@ def test_quotas_of_users_and_of_their_clients(ottla: Ottla, tool: str) -> None:
 @pytest.mark.parametrize(
     ("who", "rate", "words"),
     [
-        ("--client c", "request_percentage=50", "request_percentage is not enforced"),
+        ("--client c", "connection_creation_rate=50", "connection_creation_rate is not enforced"),
         ("--client c", "nonsense=5", "unknown quota 'nonsense'"),
         ("--client c", "producer_byte_rate=x", "Cannot parse quota configuration value for producer_byte_rate: x"),
         ("--client c", "producer_byte_rate=-5", "producer_byte_rate=-5.0: must be a whole number"),

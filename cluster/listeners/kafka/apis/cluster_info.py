@@ -4,10 +4,13 @@ from itertools import dropwhile
 
 from ottla.cluster.event_loop.yield_budget import map_in_pieces, sort_in_pieces
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
-from ottla.cluster.listeners.kafka.apis.metadata import CLUSTER_OPERATIONS
-from ottla.cluster.listeners.kafka.apis.topic_metadata_cache import offline
+from ottla.cluster.listeners.kafka.apis.metadata import cluster_operations
+from ottla.cluster.listeners.kafka.apis.topic_metadata_cache import TOPIC_OPERATIONS, offline
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.request_access import NOT_ASKED, RequestAccess
+from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.log_dirs import LogDirService, offset_lag
 from ottla.errors import ErrorCode, OttlaError
@@ -45,7 +48,10 @@ PARTITIONS_MAX = 2000
 class KafkaClusterInfo:
     """Answers the requests of Kafka's tools about the cluster."""
 
-    def __init__(self, admin: AdminService, quorum: QuorumService, log_dir: LogDirService) -> None:
+    def __init__(
+        self, admin: AdminService, quorum: QuorumService, log_dir: LogDirService, authorizer: Authorizer
+    ) -> None:
+        self._authorizer = authorizer
         self._admin = admin
         self._quorum = quorum
         self._log_dir = log_dir
@@ -74,9 +80,11 @@ class KafkaClusterInfo:
                 )
                 for each in node_endpoints(image, wanted, client.caller.listener)
             ),
-            cluster_authorized_operations=CLUSTER_OPERATIONS
+            cluster_authorized_operations=cluster_operations(
+                RequestAccess(self._authorizer, client.caller, "DescribeCluster")
+            )
             if request.include_cluster_authorized_operations
-            else -(2**31),
+            else NOT_ASKED,
         )
 
     async def unregister_broker(self, client: Client, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse:
@@ -87,10 +95,10 @@ class KafkaClusterInfo:
             return UnregisterBrokerResponse(error_code=error.code, error_message=str(error))
         return UnregisterBrokerResponse()
 
-    async def describe_quorum(self, client: Client, _request: DescribeQuorumRequest) -> DescribeQuorumResponse:
+    async def describe_quorum(self, _client: Client, _request: DescribeQuorumRequest) -> DescribeQuorumResponse:
         """Answer DescribeQuorum (KIP-595) with the state of the quorum's leader."""
         try:
-            found = await self._quorum.describe(client.caller)
+            found = await self._quorum.describe()
         except OttlaError as error:
             return DescribeQuorumResponse(error_code=error.code, error_message=str(error))
         states = [
@@ -107,12 +115,13 @@ class KafkaClusterInfo:
         return DescribeQuorumResponse(topics=(ResponseTopicData(topic_name=METADATA_TOPIC, partitions=(partition,)),))
 
     async def describe_topic_partitions(
-        self, _client: Client, request: DescribeTopicPartitionsRequest
+        self, client: Client, request: DescribeTopicPartitionsRequest
     ) -> DescribeTopicPartitionsResponse:
         """Answer DescribeTopicPartitions (KIP-966): page by page, sorted by topic name."""
         image = self._admin.advertised_metadata.image
         asked = set(await map_in_pieces(request.topics, lambda each: each.name))
-        names = await sort_in_pieces(asked or image.topics_by_name)
+        access = RequestAccess(self._authorizer, client.caller, "DescribeTopicPartitions")
+        names = await sort_in_pieces(asked or await access.visible_items(image.topics_by_name, lambda it: (TOPIC, it)))
         cursor = request.cursor
         if cursor is not None:
             names = dropwhile(cursor.topic_name.__gt__, names)
@@ -127,14 +136,15 @@ class KafkaClusterInfo:
                     topics=tuple(topics), next_cursor=ResponseCursor(topic_name=name, partition_index=first)
                 )
             found = image.topics_by_name.get(name)
-            if found is None:
-                topics.append(
-                    DescribeTopicPartitionsResponseTopic(name=name, error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-                )
+            denial = access.denial(TOPIC, name)
+            if found is None or denial is not None:
+                code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if denial is None else denial.code
+                topics.append(DescribeTopicPartitionsResponseTopic(name=name, error_code=code))
                 room -= 1
                 continue
             numbers = [each for each in sorted(found.partitions) if each >= first]
             topics.append(_topic(image, found, numbers[:room]))
+            topics[-1].topic_authorized_operations = access.operations(TOPIC, name, TOPIC_OPERATIONS)
             if len(numbers) > room:
                 return DescribeTopicPartitionsResponse(
                     topics=tuple(topics), next_cursor=ResponseCursor(topic_name=name, partition_index=numbers[room])

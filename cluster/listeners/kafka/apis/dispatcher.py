@@ -1,6 +1,7 @@
 """Finds the handler of each request."""
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from ottla.cluster.event_loop.yield_budget import clear_in_pieces
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
@@ -18,7 +19,9 @@ from ottla.cluster.listeners.kafka.request import (
     read,
     serve,
 )
+from ottla.cluster.services.quota_buckets import throttle_ms
 from ottla.errors import ErrorCode
+from ottla.kraft.metadata.client_quotas import CONTROLLER_MUTATION_RATE
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.buffer import Buffer
 from ottla.wire.api_keys import ApiKey
@@ -29,8 +32,10 @@ from ottla.wire.headers import RequestHeader, decode_request_header, key_and_ver
 from ottla.wire.messages.api_versions import ApiVersion, ApiVersionsRequest, ApiVersionsResponse
 from ottla.wire.messages.fetch import FetchRequest
 from ottla.wire.produce import FLEXIBLE as PRODUCE_FLEXIBLE
+from ottla.wire.schema import Request, Response
 
 _UNDERSTOOD = dict(MESSAGES)
+MUTATIONS = (ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS)
 
 
 class ApiDispatcher:
@@ -53,6 +58,7 @@ class ApiDispatcher:
         self.produce = produce
         self._fetch = fetch
         self.quiet = fetch.quiet
+        self._quotas = fetch.quotas
         self._apis = apis
         self._flexible = {key: entry.request.FLEXIBLE for key, entry in apis.items()}
         self._flexible[ApiKey.PRODUCE] = PRODUCE_FLEXIBLE
@@ -88,13 +94,32 @@ class ApiDispatcher:
             flexible = header.api_version >= FetchRequest.FLEXIBLE
             head = response_header(ApiKey.FETCH, header.correlation_id, flexible=flexible)
             asked = PollRequest(frame, header.body_at)
-            pieces = await self._fetch.answer(client, request, mute, asked)
+            work = self._fetch.answer(client, request, mute, asked)
+            pieces = await (work if self._quotas.none else self._quotas.timed(client.caller, work))
             if len(frame) > AT_ONCE_BYTES:
                 lists = [*long_lists(request)]
                 del request
                 await clear_in_pieces(*lists)
             return [head, *pieces]
-        return [await serve(self._apis[header.api_key], client, header, frame)]
+        api = self._apis[header.api_key]
+        if self._quotas.none:
+            return [await serve(api, client, header, frame)]
+        throttled = KafkaApi(api.request, partial(self._answer_throttled, api, mute))
+        return [await self._quotas.timed(client.caller, serve(throttled, client, header, frame))]
+
+    async def _answer_throttled(
+        self, api: KafkaApi, mute: Callable[[float], None], client: Client, request: Request
+    ) -> Response:
+        """Return the handler's response, and throttle a client that has used too much time or too many partitions."""
+        response = await api.answer(client, request)
+        throttle_s = self._quotas.request_throttle_s(client.caller)
+        if request.API_KEY in MUTATIONS:
+            throttle_s = max(throttle_s, self._quotas.throttle_s(client.caller, CONTROLLER_MUTATION_RATE))
+        if throttle_s:
+            mute(throttle_s)
+            if hasattr(response, "throttle_time_ms"):
+                response.throttle_time_ms = throttle_ms(throttle_s)
+        return response
 
     def api_versions(self, header: RequestHeader, frame: memoryview) -> tuple[Sequence[Buffer], ClientSoftware]:
         """Return the response, and the client's software name and version. Raises WireError."""

@@ -21,10 +21,10 @@ from ottla.cluster.listeners.kafka.fetch_sessions import (
     WantedPartition,
 )
 from ottla.cluster.listeners.kafka.idle_polls import MAX_WAIT_S, IdlePolls, PollRequest
-from ottla.cluster.listeners.kafka.quotas import ClientQuotas, throttle_ms
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService
+from ottla.cluster.services.quota_buckets import ClientQuotas, throttle_ms
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
@@ -59,7 +59,7 @@ class KafkaFetch:
         quotas: ClientQuotas,
         unsent: SendBudget,
     ) -> None:
-        self._quotas = quotas
+        self.quotas = quotas
         self._unsent = unsent
         self._racks = racks
         self._handler = handler
@@ -77,7 +77,7 @@ class KafkaFetch:
         if client.connection is not None:
             client.connection.quiet = None
         try:
-            session, partitions = await self._partitions(request)
+            session, partitions = await self._partitions(request, client.caller.principal)
         except OttlaError as error:
             return encode_fetched((), version, error_code=error.code)
         results, read = await self._read(partitions, request, client)
@@ -91,7 +91,8 @@ class KafkaFetch:
         yield_budget = YieldBudget()
         found = sum(len(each.records) for _, each in results)
         await yield_budget.pause()
-        throttle_s = self._quotas.charge_quota(client.caller.client_id, CONSUMER_BYTE_RATE, found)
+        throttle_s = self.quotas.charge_quota(client.caller, CONSUMER_BYTE_RATE, found)
+        throttle_s = max(throttle_s, self.quotas.request_throttle_s(client.caller))
         if throttle_s:
             mute(throttle_s)
         leaders = {each.leader_id for _, each in results if each.leader_id >= 0}
@@ -118,19 +119,20 @@ class KafkaFetch:
         return pieces
 
     async def _partitions(
-        self, request: FetchRequest
+        self, request: FetchRequest, principal: str
     ) -> tuple[FetchSession | None, Sequence[tuple[PartitionKey, WantedPartition]]]:
         """Return the partitions to read and their session. Raises session errors and WireError."""
         wanted = await collect_in_pieces(_wanted(request.topics))
         if len(wanted) > PARTITIONS_MAX:
             raise WireError(f"a Fetch of {len(wanted)} partitions; the maximum is {PARTITIONS_MAX}")
+        session_id = self._sessions.own_id(request.session_id, principal)
         if request.session_epoch in (INITIAL_EPOCH, FINAL_EPOCH):
-            self._sessions.end(request.session_id)
+            self._sessions.end(session_id)
             if request.session_epoch == FINAL_EPOCH:
                 return None, wanted
-            return self._sessions.create_session(wanted), wanted
+            return self._sessions.create_session(wanted, principal), wanted
         forgotten = _forgotten(request.forgotten_topics_data)
-        session = self._sessions.continue_session(request.session_id, request.session_epoch, wanted, forgotten)
+        session = self._sessions.continue_session(session_id, request.session_epoch, wanted, forgotten)
         return session, list(session.wanted.items())
 
     async def _read(
@@ -158,7 +160,7 @@ class KafkaFetch:
         asked = await collect_in_pieces((each for _, each in known), yield_budget)
         wait_s = 0.0 if results else min(max(request.max_wait_ms, 0) / 1000, MAX_WAIT_S)
         most = min(max(request.max_bytes, 0), MAX_RESPONSE_BYTES, self._unsent.room_bytes)
-        most = self._quotas.most(client.caller.client_id, CONSUMER_BYTE_RATE, most)
+        most = self.quotas.most(client.caller, CONSUMER_BYTE_RATE, most)
         found = await self._handler.fetch(
             client.caller,
             asked,

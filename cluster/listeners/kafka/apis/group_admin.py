@@ -98,10 +98,10 @@ class KafkaGroupAdmin:
             groups.append(found)
         return DescribeGroupsResponse(groups=tuple(groups))
 
-    async def list_all(self, client: Client, request: ListGroupsRequest) -> ListGroupsResponse:
+    async def list_all(self, _client: Client, request: ListGroupsRequest) -> ListGroupsResponse:
         """Answer ListGroups with the groups that this broker coordinates."""
         try:
-            found = self._groups.list_all(client.caller)
+            found = self._groups.list_all()
         except OttlaError as error:
             return ListGroupsResponse(error_code=error.code)
         states = {each.lower() for each in request.states_filter}

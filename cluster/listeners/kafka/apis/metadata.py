@@ -1,19 +1,23 @@
 """Metadata: lists brokers, topics and leaders, and creates missing topics if that is enabled."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 from itertools import islice
 
-from ottla.cluster.event_loop.yield_budget import collect_in_pieces, map_in_pieces, sort_in_pieces
+from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces, map_in_pieces, sort_in_pieces
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
-from ottla.cluster.listeners.kafka.apis.topic_metadata_cache import TopicMetadataCache
+from ottla.cluster.listeners.kafka.apis.topic_metadata_cache import TOPIC_OPERATIONS, TopicMetadataCache
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.request_access import NOT_ASKED, THE_CLUSTER, RequestAccess
+from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.acls import Operation
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.errors import InvalidTopicNameError
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
@@ -35,7 +39,6 @@ AUTO_CREATE_MAX = 100
 """Maximum number of topics that one request may create."""
 # Bit n stands for Kafka's AclOperation n: every operation that exists for clusters.
 CLUSTER_OPERATIONS = sum(1 << bit for bit in (5, 7, 8, 9, 10, 11, 12))
-NOT_ASKED = -(2**31)
 
 
 class KafkaMetadata:
@@ -50,7 +53,9 @@ class KafkaMetadata:
         quorum: QuorumService,
         leader_liveness: LeaderLiveness,
         recently_fenced: RecentlyFenced,
+        authorizer: Authorizer,
     ) -> None:
+        self._authorizer = authorizer
         self._recently_fenced = recently_fenced
         self._admin = admin
         self._quorum = quorum
@@ -60,6 +65,11 @@ class KafkaMetadata:
 
     async def answer(self, client: Client, request: MetadataRequest) -> MetadataResponse:
         """Answer Metadata for all topics or for those in the request."""
+        access = RequestAccess(self._authorizer, client.caller, "Metadata")
+        everything = request.topics is None or (client.api_version == 0 and not request.topics)
+        refused: Sequence[MetadataResponseTopic] = ()
+        if self._authorizer.enabled and request.topics:
+            request.topics, refused = await _authorized(access, self._admin.image, request.topics)
         await self._leader_liveness.settled(lambda image: self._leaders(image, request))
         wanted = request.topics
         if not request.allow_auto_topic_creation:
@@ -69,18 +79,17 @@ class KafkaMetadata:
         # Use the image from before the creation: a new topic is included in the next response, as with Kafka. Its
         # leaders may need a moment to learn that they lead, and a producer with acks=0 would lose records until then.
         image = self._admin.advertised_metadata.image
+        denied: Collection[str] = ()
         if wanted is not None and request.allow_auto_topic_creation:
-            await self._create_missing(client.caller, image, wanted)
-        everything = wanted is None or (client.api_version == 0 and not wanted)
-        found = (
-            list(image.topics_by_name.values())
+            denied = await self._create_missing(access.as_request("CreateTopics"), image, wanted)
+        found: Sequence[TopicImage | MetadataResponseTopic] = (
+            await access.visible_items(image.topics_by_name.values(), lambda each: (TOPIC, each.name))
             if everything
-            else await map_in_pieces(wanted or (), partial(_topic_or_error, image))
+            else await map_in_pieces(wanted or (), partial(_topic_or_error, image, denied))
         )
+        supported = TOPIC_OPERATIONS if request.include_topic_authorized_operations else NOT_ASKED
         topics = await collect_in_pieces(
-            self._topic_cache.topic(
-                image, each, client.api_version, with_operations=request.include_topic_authorized_operations
-            )
+            self._topic_cache.topic(image, each, client.api_version, access.operations(TOPIC, each.name, supported))
             if isinstance(each, TopicImage)
             else each
             for each in found
@@ -93,8 +102,8 @@ class KafkaMetadata:
             ),
             cluster_id=image.cluster_id,
             controller_id=self._controller(alive),
-            topics=topics,
-            cluster_authorized_operations=CLUSTER_OPERATIONS
+            topics=(*topics, *refused),
+            cluster_authorized_operations=cluster_operations(access)
             if request.include_cluster_authorized_operations
             else NOT_ASKED,
         )
@@ -114,14 +123,24 @@ class KafkaMetadata:
         return found if found in alive else min(alive, default=-1)
 
     async def _create_missing(
-        self, caller: Caller, image: MetadataImage, wanted: Iterable[MetadataRequestTopic]
-    ) -> None:
-        """Create missing topics with the cluster's defaults if `auto.create.topics.enable` is set."""
+        self, access: RequestAccess, image: MetadataImage, wanted: Iterable[MetadataRequestTopic]
+    ) -> Collection[str]:
+        """Create missing topics with the cluster's defaults if `auto.create.topics.enable` is set.
+
+        Returns the names of those that the client may not create.
+        """
         known = image.topics_by_name
         unknown = await collect_in_pieces(each.name for each in wanted if each.name and each.name not in known)
         missing = list(islice(filter(_is_valid, await sort_in_pieces(set(unknown))), AUTO_CREATE_MAX))
         if not missing or not broker_value(self._admin.own_settings_layers(), "auto.create.topics.enable"):
-            return
+            return ()
+        may_create_all = access.has_right(*THE_CLUSTER)
+        denied = {name for name in missing if not may_create_all and access.denial(TOPIC, name) is not None}
+        if len(denied) < len(missing):
+            await self._create(access.caller, [name for name in missing if name not in denied])
+        return denied
+
+    async def _create(self, caller: Caller, missing: list[str]) -> None:
         request = CreateTopics(topics=tuple(NewTopic(name=name) for name in missing))
         try:
             await self._admin.change(caller, request, AUTO_CREATE_S)
@@ -134,6 +153,34 @@ class KafkaMetadata:
             self._not_created = []
 
 
+def cluster_operations(access: RequestAccess) -> int:
+    """Return the bits of the operations that a client may perform on the cluster: none without DESCRIBE."""
+    found = access.operations(*THE_CLUSTER, CLUSTER_OPERATIONS)
+    return found if found >> Operation.DESCRIBE & 1 else 0
+
+
+async def _authorized(
+    access: RequestAccess, image: MetadataImage, wanted: Iterable[MetadataRequestTopic]
+) -> tuple[tuple[MetadataRequestTopic, ...], list[MetadataResponseTopic]]:
+    """Return the topics that the client may describe, and the refusals of the others. A refusal contains only what the
+    client has sent, so that it shows neither whether a name exists nor which name an id has.
+    """
+    allowed, refused = [], []
+    yield_budget = YieldBudget()
+    for each in wanted:
+        await yield_budget.pause()
+        name, code = each.name or "", ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        if each.topic_id is not None:
+            found = image.topics_by_id.get(each.topic_id)
+            name, code = ("", ErrorCode.UNKNOWN_TOPIC_ID) if found is None else (found.name, code)
+        if code is ErrorCode.UNKNOWN_TOPIC_ID or access.denial(TOPIC, name) is not None:
+            shown = name if each.topic_id is None else each.name
+            refused.append(MetadataResponseTopic(error_code=code, topic_id=each.topic_id, name=shown))
+        else:
+            allowed.append(MetadataRequestTopic(topic_id=each.topic_id, name=name))
+    return tuple(allowed), refused
+
+
 def _is_valid(name: str) -> bool:
     try:
         check_topic_name(name)
@@ -142,12 +189,16 @@ def _is_valid(name: str) -> bool:
     return True
 
 
-def _topic_or_error(image: MetadataImage, wanted: MetadataRequestTopic) -> TopicImage | MetadataResponseTopic:
+def _topic_or_error(
+    image: MetadataImage, denied: Collection[str], wanted: MetadataRequestTopic
+) -> TopicImage | MetadataResponseTopic:
     found = image.topic(wanted.topic_id or wanted.name or "")
     if found is not None:
         return found
     if wanted.topic_id is not None:
         return MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, topic_id=wanted.topic_id, name=wanted.name)
     name = wanted.name or ""
+    if name in denied:
+        return MetadataResponseTopic(error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED, name=name)
     code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if _is_valid(name) else ErrorCode.INVALID_TOPIC_EXCEPTION
     return MetadataResponseTopic(error_code=code, name=name)

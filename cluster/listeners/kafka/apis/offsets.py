@@ -4,7 +4,6 @@ from functools import partial
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.security.authorizer import Operation
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
@@ -62,7 +61,7 @@ class KafkaOffsets:
     async def _find(self, client: Client, topic: str, wanted: ListOffsetsPartition) -> ListOffsetsPartitionResponse:
         index = wanted.partition_index
         try:
-            self._partition(client.caller, Operation.DESCRIBE, topic, index).check_epoch(wanted.current_leader_epoch)
+            self._partition(client.caller, "ListOffsets", topic, index).check_epoch(wanted.current_leader_epoch)
         except OttlaError as error:
             return ListOffsetsPartitionResponse(partition_index=index, error_code=error.code)
         if wanted.timestamp == NEVER_TIERED:
@@ -98,7 +97,7 @@ class KafkaOffsets:
 
     def _epoch_end(self, caller: Caller, topic: str, wanted: OffsetForLeaderPartition) -> EpochEndOffset:
         try:
-            partition = self._partition(caller, Operation.DESCRIBE, topic, wanted.partition)
+            partition = self._partition(caller, "OffsetForLeaderEpoch", topic, wanted.partition)
             partition.leader()
             partition.check_epoch(wanted.current_leader_epoch)
         except OttlaError as error:

@@ -3,10 +3,11 @@
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
+from ottla.clock import real_time
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
-from ottla.cluster.listeners.kafka.quotas import ClientQuotas, throttle_ms
 from ottla.cluster.listeners.kafka.request import Client, ResponseSlot
+from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.produce import (
     ACKS_NONE,
     PartitionBatches,
@@ -15,6 +16,7 @@ from ottla.cluster.services.produce import (
     call_when_replicated,
     merge_rejected,
 )
+from ottla.cluster.services.quota_buckets import ClientQuotas, throttle_ms
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import PRODUCER_BYTE_RATE
 from ottla.kraft.metadata_cache import Metadata
@@ -51,8 +53,9 @@ class KafkaProduce:
         connection: the protocol has no other way to report it. The returned coroutine must finish before the
         connection's next request begins. Raises WireError.
         """
+        began_s = None if self._quotas.none else real_time.perf_counter()
         request = decode_produce(frame[header.body_at :], header.api_version)
-        throttle_s = self._quotas.charge_quota(client.caller.client_id, PRODUCER_BYTE_RATE, len(frame))
+        throttle_s = 0.0 if began_s is None else self._throttle_s(client.caller, len(frame))
         if throttle_s:
             slot.mute(throttle_s)
 
@@ -78,11 +81,17 @@ class KafkaProduce:
 
         taken, refused = _single_batches(request.partitions, header.api_version)
         if self._service.takes_long(client.caller, taken):
-            return append_records_in_steps()
+            steps = append_records_in_steps()
+            return steps if began_s is None else self._quotas.timed(client.caller, steps)
         respond_when_replicated(
             merge_rejected(self._service.append_records(client.caller, taken, request.acks), refused)
         )
+        if began_s is not None:
+            self._quotas.charge_request_time(client.caller, real_time.perf_counter() - began_s)
         return None
+
+    def _throttle_s(self, caller: Caller, size: int) -> float:
+        return max(self._quotas.charge_quota(caller, PRODUCER_BYTE_RATE, size), self._quotas.request_throttle_s(caller))
 
     def _encode_response(self, client: Client, results: Sequence[Produced], throttle_s: float) -> bytearray:
         produced = [_produced(each) for each in results]

@@ -7,7 +7,6 @@ from functools import partial
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces, map_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.security.authorizer import Operation
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import ProducerIdManager
 from ottla.cluster.services.served_partitions import ServedPartitions
@@ -43,7 +42,7 @@ class KafkaProducers:
         self._ids = ids
         self._partition = partitions.find
 
-    async def init(self, client: Client, request: InitProducerIdRequest) -> InitProducerIdResponse:
+    async def init(self, _client: Client, request: InitProducerIdRequest) -> InitProducerIdResponse:
         """Return a new id, or the next epoch for an existing one (KIP-360). Any broker can answer: without
         transactions, producers have no coordinator.
         """
@@ -53,7 +52,7 @@ class KafkaProducers:
         if request.producer_id >= 0 and 0 <= request.producer_epoch < EPOCH_MAX:
             return InitProducerIdResponse(producer_id=request.producer_id, producer_epoch=request.producer_epoch + 1)
         try:
-            producer_id = await self._ids.next(client.caller, None)
+            producer_id = await self._ids.next(None)
         except OttlaError as error:
             return InitProducerIdResponse(error_code=error.code, producer_epoch=-1)
         return InitProducerIdResponse(producer_id=producer_id)
@@ -72,7 +71,7 @@ class KafkaProducers:
     def _producers(self, caller: Caller, topic: str, index: int) -> PartitionResponse:
         try:
             check_topic_name(topic)
-            partition = self._partition(caller, Operation.READ, topic, index)
+            partition = self._partition(caller, "DescribeProducers", topic, index)
         except OttlaError as error:
             return PartitionResponse(partition_index=index, error_code=error.code, error_message=str(error))
         return PartitionResponse(

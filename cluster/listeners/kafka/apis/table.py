@@ -7,6 +7,7 @@ from typing import NamedTuple
 from ottla.clock import Clock
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
+from ottla.cluster.listeners.kafka.apis.acls import KafkaAcls
 from ottla.cluster.listeners.kafka.apis.client_quotas import KafkaQuotas
 from ottla.cluster.listeners.kafka.apis.cluster_info import KafkaClusterInfo
 from ottla.cluster.listeners.kafka.apis.configs import KafkaConfigs
@@ -21,21 +22,17 @@ from ottla.cluster.listeners.kafka.apis.metadata import KafkaMetadata
 from ottla.cluster.listeners.kafka.apis.offsets import KafkaOffsets
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
 from ottla.cluster.listeners.kafka.apis.producers import KafkaProducers, describe_transactions, list_transactions
-from ottla.cluster.listeners.kafka.apis.security import (
-    create_acls,
-    delete_acls,
-    describe_acls,
-    describe_credentials,
-    sasl_authenticate,
-    sasl_handshake,
-)
+from ottla.cluster.listeners.kafka.apis.scram_users import KafkaScramUsers
+from ottla.cluster.listeners.kafka.apis.security import sasl_authenticate, sasl_handshake
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
-from ottla.cluster.listeners.kafka.quotas import ClientQuotas
+from ottla.cluster.listeners.kafka.guards.table import guarded_apis
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import KafkaApi, api
 from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService, ProducerIdManager
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
@@ -45,6 +42,8 @@ from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.quota_buckets import ClientQuotas
+from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
@@ -52,6 +51,7 @@ from ottla.kraft.metadata_cache import Metadata
 from ottla.wire.messages.alter_client_quotas import AlterClientQuotasRequest
 from ottla.wire.messages.alter_configs import AlterConfigsRequest
 from ottla.wire.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
+from ottla.wire.messages.alter_user_scram_credentials import AlterUserScramCredentialsRequest
 from ottla.wire.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from ottla.wire.messages.create_acls import CreateAclsRequest
@@ -117,6 +117,9 @@ class KafkaServices(NamedTuple):
     advertised: Mapping[str, Endpoint]
     log_dir: LogDirService
     quotas: ClientQuotas
+    authorizer: Authorizer
+    acls: AclService
+    users: ScramUserService
 
 
 def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
@@ -127,17 +130,21 @@ def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
         services.fetch, FetchSessions(services.rng, services.clock), services.metadata, racks, services.quotas, unsent
     )
     groups = KafkaGroups(services.groups, services.clock)
-    return ApiDispatcher(produce, fetch, _apis(services, groups), services.metadata, groups)
+    apis = guarded_apis(_apis(services, groups), services.authorizer, services.metadata)
+    return ApiDispatcher(produce, fetch, apis, services.metadata, groups)
 
 
 def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi]:
-    metadata = KafkaMetadata(services.admin, services.quorum, services.leader_liveness, services.recently_fenced)
+    metadata = KafkaMetadata(
+        services.admin, services.quorum, services.leader_liveness, services.recently_fenced, services.authorizer
+    )
     offsets = KafkaOffsets(services.offsets, services.delete_records, services.partitions)
     topics = KafkaTopics(services.admin)
     producers = KafkaProducers(services.producer_ids, services.partitions)
     configs = KafkaConfigs(services.admin, services.config.node_id, _own_config(services))
     leadership = KafkaLeadership(services.admin)
-    info = KafkaClusterInfo(services.admin, services.quorum, services.log_dir)
+    info = KafkaClusterInfo(services.admin, services.quorum, services.log_dir, services.authorizer)
+    acls, users = KafkaAcls(services.acls), KafkaScramUsers(services.users)
     quotas = KafkaQuotas(ClientQuotaService(services.admin))
     consumer_describe = KafkaConsumerGroupDescribe(services.groups, services.metadata)
     group_offsets = KafkaGroupOffsets(services.groups, services.metadata)
@@ -172,14 +179,15 @@ def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi
             api(ListConfigResourcesRequest, configs.list_resources),
             api(DescribeClientQuotasRequest, quotas.describe),
             api(AlterClientQuotasRequest, quotas.alter),
-            api(DescribeUserScramCredentialsRequest, describe_credentials),
+            api(DescribeUserScramCredentialsRequest, users.describe_users),
+            api(AlterUserScramCredentialsRequest, users.alter_users),
             api(SaslHandshakeRequest, sasl_handshake),
             api(SaslAuthenticateRequest, sasl_authenticate),
             api(ListTransactionsRequest, list_transactions),
             api(DescribeTransactionsRequest, describe_transactions),
-            api(DescribeAclsRequest, describe_acls),
-            api(DeleteAclsRequest, delete_acls),
-            api(CreateAclsRequest, create_acls),
+            api(DescribeAclsRequest, acls.describe_acls),
+            api(DeleteAclsRequest, acls.delete_acls),
+            api(CreateAclsRequest, acls.create_acls),
             api(ElectLeadersRequest, leadership.elect),
             api(AlterPartitionReassignmentsRequest, leadership.reassign),
             api(ListPartitionReassignmentsRequest, leadership.list_reassignments),
@@ -206,4 +214,5 @@ def _own_config(services: KafkaServices) -> Mapping[str, str]:
         "listeners": config.listeners,
         "advertised.listeners": advertised,
         "log.dirs": config.log_dir,
+        **({"authorizer.class.name": config.authorizer_class_name} if config.authorizer_class_name else {}),
     }

@@ -8,7 +8,7 @@ from ottla.kraft.metadata.image import BrokerRegistration, MetadataImage, Partit
 from ottla.wire.codec import encoded
 from ottla.wire.messages.metadata import MetadataResponse, MetadataResponsePartition, MetadataResponseTopic
 
-# Bit n stands for Kafka's AclOperation n: every operation that exists for topics, since none is refused.
+# Bit n stands for Kafka's AclOperation n: every operation that exists for topics.
 TOPIC_OPERATIONS = sum(1 << bit for bit in (3, 4, 5, 6, 7, 8, 10, 11))
 KEPT_MAX = 20_000
 """Maximum number of entries. A topic has one for each protocol version in use."""
@@ -17,7 +17,7 @@ KEPT_MAX = 20_000
 class _MetadataForm(NamedTuple):
     name: str
     version: int
-    with_operations: bool
+    operations: int
 
 
 class TopicMetadataCache:
@@ -29,19 +29,17 @@ class TopicMetadataCache:
         self._leaders_of: Mapping[str, TopicImage] = {}
         self._leaders: frozenset[int] = frozenset()
 
-    def topic(
-        self, image: MetadataImage, topic: TopicImage, version: int, *, with_operations: bool
-    ) -> MetadataResponseTopic:
-        """Return a topic, encoded for a protocol version."""
+    def topic(self, image: MetadataImage, topic: TopicImage, version: int, operations: int) -> MetadataResponseTopic:
+        """Return a topic, encoded for a protocol version. operations: the bits of those that the client may perform."""
         if self._brokers is not image.brokers or len(self._kept) >= KEPT_MAX:
             # The partitions list their offline replicas, so they depend on the brokers.
             self._brokers = image.brokers
             self._kept.clear()
-        form = _MetadataForm(topic.name, version, with_operations)
+        form = _MetadataForm(topic.name, version, operations)
         kept = self._kept.get(form)
         if kept is not None and kept[0] is topic:
             return kept[1]
-        whole = _topic(image, topic, with_operations=with_operations)
+        whole = _topic(image, topic, operations)
         entry = encoded(whole, version, version >= MetadataResponse.FLEXIBLE)
         self._kept[form] = topic, entry
         return entry
@@ -56,16 +54,14 @@ class TopicMetadataCache:
         return self._leaders
 
 
-def _topic(image: MetadataImage, topic: TopicImage, *, with_operations: bool) -> MetadataResponseTopic:
-    entry = MetadataResponseTopic(
+def _topic(image: MetadataImage, topic: TopicImage, operations: int) -> MetadataResponseTopic:
+    return MetadataResponseTopic(
         name=topic.name,
         topic_id=topic.topic_id,
         is_internal=topic.name.startswith("__"),
         partitions=tuple(_partition(image, number, topic.partitions[number]) for number in sorted(topic.partitions)),
+        topic_authorized_operations=operations,
     )
-    if with_operations:
-        entry.topic_authorized_operations = TOPIC_OPERATIONS
-    return entry
 
 
 def _partition(image: MetadataImage, number: int, found: PartitionRegistration) -> MetadataResponsePartition:

@@ -1,0 +1,246 @@
+"""The guards of ottla.v1. A call with a result for each item is refused item by item; denied items come last."""
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any
+
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.groups.views import CONSUMER
+from ottla.cluster.listeners.grpc.errors import to_proto
+from ottla.cluster.security.authorization.authorizer import AuthorizationError
+from ottla.cluster.security.authorization.request_access import THE_CLUSTER, RequestAccess, Resource
+from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
+from ottla.v1 import admin_pb2, groups_pb2, messaging_pb2
+from ottla.wire.consumer_protocol import VERSION, ConsumerProtocolAssignment, read, write
+
+CallHandler = Callable[[Any], Awaitable[Any]]
+"""Answers a request, which must contain only what the caller may do."""
+GrpcGuard = Callable[[RequestAccess, Any, CallHandler], Awaitable[Any]]
+"""Answers a call: it refuses what the caller may not do, and passes on the rest. Raises AuthorizationError."""
+
+CONFIGURED = {admin_pb2.RESOURCE_TYPE_TOPIC: TOPIC, admin_pb2.RESOURCE_TYPE_GROUP: GROUP}
+
+
+async def whole_cluster(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    """Guard a call that needs only a right for the cluster."""
+    access.require(*THE_CLUSTER)
+    return await handler(request)
+
+
+async def _one_topic(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    access.require(TOPIC, request.topic)
+    return await handler(request)
+
+
+async def _received(
+    access: RequestAccess, request: messaging_pb2.PullRequest | messaging_pb2.AcknowledgeRequest, handler: CallHandler
+) -> Any:
+    """Check the group. Its coordinator checks the topics, which a request need not name."""
+    access.require(GROUP, request.group)
+    return await handler(request)
+
+
+async def _init_producer_id(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    error = access.producer_id_denial()
+    if error is not None:
+        raise error
+    return await handler(request)
+
+
+def _keep(repeated: Any, items: Iterable[Any]) -> None:
+    """Replace the items of a repeated field with some of them. Removed messages stay valid."""
+    kept = list(items)
+    if len(kept) < len(repeated):
+        del repeated[:]
+        repeated.extend(kept)
+
+
+async def _take_denied(
+    access: RequestAccess, repeated: Any, resource_of: Callable[[Any], Resource]
+) -> list[tuple[Any, AuthorizationError]]:
+    """Remove the denied items from a repeated field, and return them with their errors."""
+    allowed, denied = await access.split_items(repeated, resource_of)
+    _keep(repeated, allowed)
+    return denied
+
+
+async def _add_denied(
+    results: Any, denied: Iterable[tuple[Any, AuthorizationError]], fields_of: Callable[[Any], Mapping[str, Any]]
+) -> None:
+    """Add a result for each denied item. fields_of: returns the fields that identify it."""
+    yield_budget = YieldBudget()
+    for item, error in denied:
+        await yield_budget.pause()
+        results.add(error=to_proto(error), **fields_of(item))
+
+
+def _each_item(
+    items: str, resource_of: Callable[[Any], Resource], results: str, fields_of: Callable[[Any], Mapping[str, Any]]
+) -> GrpcGuard:
+    """Return a guard for a call with a list. items, results: the fields of the request and of the response."""
+
+    async def guard(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+        denied = await _take_denied(access, getattr(request, items), resource_of)
+        response = await handler(request)
+        await _add_denied(getattr(response, results), denied, fields_of)
+        return response
+
+    return guard
+
+
+def _configured(resource: admin_pb2.ConfigResource) -> Resource:
+    kind = CONFIGURED.get(resource.type)
+    return THE_CLUSTER if kind is None else (kind, resource.name)
+
+
+def _topic_of(item: Any) -> Resource:
+    return TOPIC, item.topic
+
+
+def _partition_of(item: Any) -> Mapping[str, Any]:
+    return {"topic": item.topic, "partition": item.partition}
+
+
+def _each_group(results: str, **fields: Any) -> GrpcGuard:
+    return _each_item("group_ids", lambda name: (GROUP, name), results, lambda name: {"group_id": name, **fields})
+
+
+_each_new_topic = _each_item("topics", lambda each: (TOPIC, each.name), "topics", lambda each: {"name": each.name})
+
+
+async def _create_topics(access: RequestAccess, request: admin_pb2.CreateTopicsRequest, handler: CallHandler) -> Any:
+    return await (handler(request) if access.has_right(*THE_CLUSTER) else _each_new_topic(access, request, handler))
+
+
+async def _get_metadata(access: RequestAccess, request: admin_pb2.GetMetadataRequest, handler: CallHandler) -> Any:
+    # The empty name stands for no topic, and an empty list for all.
+    names = filter(None, dict.fromkeys(request.topics))
+    allowed, denied = await access.split_items(names, lambda name: (TOPIC, name))
+    if denied:
+        request = admin_pb2.GetMetadataRequest(topics=["", *allowed])
+    response: admin_pb2.GetMetadataResponse = await handler(request)
+    if not request.topics:
+        _keep(response.topics, await access.visible_items(response.topics, lambda each: (TOPIC, each.name)))
+    configs, yield_budget = access.as_request("DescribeConfigs"), YieldBudget()
+    for topic in response.topics:
+        await yield_budget.pause()
+        if topic.configs and not configs.has_right(TOPIC, topic.name):
+            topic.ClearField("configs")
+    await _add_denied(response.topics, denied, lambda name: {"name": name})
+    return response
+
+
+def _in_group(response_type: Any, guard: GrpcGuard) -> GrpcGuard:
+    """Return a guard that first checks the request's group, for a response with a field `error`."""
+
+    async def group_guard(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+        error = access.denial(GROUP, request.group_id)
+        return await guard(access, request, handler) if error is None else response_type(error=to_proto(error))
+
+    return group_guard
+
+
+async def _nothing_else(_access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    return await handler(request)
+
+
+async def _heartbeat(
+    access: RequestAccess, request: groups_pb2.ConsumerGroupHeartbeatRequest, handler: CallHandler
+) -> Any:
+    error = await access.first_denial(TOPIC, request.topics)
+    if error is not None:
+        return groups_pb2.ConsumerGroupHeartbeatResponse(error=to_proto(error))
+    response: groups_pb2.ConsumerGroupHeartbeatResponse = await handler(request)
+    _keep(response.assignment, await access.visible_items(response.assignment, _topic_of))
+    return response
+
+
+_each_commit = _each_item("offsets", _topic_of, "offsets", _partition_of)
+
+
+async def _commit_offsets(access: RequestAccess, request: groups_pb2.CommitOffsetsRequest, handler: CallHandler) -> Any:
+    error = access.denial(GROUP, request.group_id)
+    if error is None:
+        return await _each_commit(access, request, handler)
+    response = groups_pb2.CommitOffsetsResponse()
+    await _add_denied(response.offsets, ((each, error) for each in request.offsets), _partition_of)
+    return response
+
+
+async def _fetch_offsets(access: RequestAccess, request: groups_pb2.FetchOffsetsRequest, handler: CallHandler) -> Any:
+    """Refuse the whole call for a denied topic: an offset has no field for an error."""
+    named = () if request.all else (each.topic for each in request.partitions)
+    error = await access.first_denial(TOPIC, named)
+    if error is not None:
+        return groups_pb2.FetchOffsetsResponse(error=to_proto(error))
+    response: groups_pb2.FetchOffsetsResponse = await handler(request)
+    if request.all:
+        _keep(response.offsets, await access.visible_items(response.offsets, _topic_of))
+    return response
+
+
+async def _list_groups(access: RequestAccess, request: groups_pb2.ListGroupsRequest, handler: CallHandler) -> Any:
+    sees_all = access.has_right(*THE_CLUSTER)
+    response: groups_pb2.ListGroupsResponse = await handler(request)
+    if not sees_all:
+        _keep(response.groups, await access.visible_items(response.groups, lambda each: (GROUP, each.group_id)))
+    return response
+
+
+_each_description = _each_group("groups")
+
+
+async def _describe_groups(
+    access: RequestAccess, request: groups_pb2.DescribeGroupsRequest, handler: CallHandler
+) -> Any:
+    response: groups_pb2.DescribeGroupsResponse = await _each_description(access, request, handler)
+    yield_budget = YieldBudget()
+    for group in response.groups:
+        await yield_budget.pause()
+        if group.type == CONSUMER:
+            await _hide_topics(access.as_request("ConsumerGroupDescribe"), group, yield_budget)
+    return response
+
+
+async def _hide_topics(access: RequestAccess, group: groups_pb2.DescribedGroup, yield_budget: YieldBudget) -> None:
+    """Refuse a group that subscribes to a hidden topic by name. Leave out hidden topics of a regular expression."""
+    for member in group.members:
+        await yield_budget.pause()
+        if await access.first_denial(TOPIC, member.subscribed_topics) is not None:
+            error = AuthorizationError.of_group_topic(access.caller, group.group_id)
+            group.CopyFrom(groups_pb2.DescribedGroup(group_id=group.group_id, error=to_proto(error)))
+            return
+        member.assignment = await _visible_assignment(access, member.assignment)
+        member.target_assignment = await _visible_assignment(access, member.target_assignment)
+
+
+async def _visible_assignment(access: RequestAccess, encoded: bytes) -> bytes:
+    assignment = read(ConsumerProtocolAssignment, encoded)
+    assignment.assigned_partitions = await access.visible_items(assignment.assigned_partitions, _topic_of)
+    return write(assignment, VERSION)
+
+
+GUARDS: Mapping[str, GrpcGuard] = {
+    "InitProducerId": _init_producer_id,
+    "Publish": _one_topic,
+    "Pull": _received,
+    "Acknowledge": _received,
+    "GetMetadata": _get_metadata,
+    "CreateTopics": _create_topics,
+    "DeleteTopics": _each_item("names", lambda name: (TOPIC, name), "topics", lambda name: {"name": name}),
+    "CreatePartitions": _one_topic,
+    "DescribeConfigs": _each_item("resources", _configured, "resources", lambda each: {"resource": each}),
+    "AlterConfigs": _each_item(
+        "changes", lambda each: _configured(each.resource), "resources", lambda each: {"resource": each.resource}
+    ),
+    "FindCoordinator": _each_group("coordinators", node_id=-1),
+    "ConsumerGroupHeartbeat": _in_group(groups_pb2.ConsumerGroupHeartbeatResponse, _heartbeat),
+    "LeaveGroup": _in_group(groups_pb2.LeaveGroupResponse, _nothing_else),
+    "CommitOffsets": _commit_offsets,
+    "FetchOffsets": _in_group(groups_pb2.FetchOffsetsResponse, _fetch_offsets),
+    "DeleteOffsets": _in_group(
+        groups_pb2.DeleteOffsetsResponse, _each_item("partitions", _topic_of, "offsets", _partition_of)
+    ),
+    "ListGroups": _list_groups,
+    "DescribeGroups": _describe_groups,
+    "DeleteGroups": _each_group("groups"),
+}

@@ -1,0 +1,97 @@
+"""Applies quotas to the calls of ottla.v1. These have no field for a throttle time, so the node delays them."""
+
+import asyncio
+import math
+from collections.abc import Awaitable, Coroutine
+from typing import Any
+
+from google.protobuf.message import Message
+
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.quota_buckets import ClientQuotas, ThrottlingQuotaExceededError
+from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE
+
+BYTE_QUOTAS = {
+    **dict.fromkeys(("Produce", "StreamProduce", "Publish", "StreamPublish"), PRODUCER_BYTE_RATE),
+    **dict.fromkeys(("Fetch", "StreamFetch", "Pull", "Consume"), CONSUMER_BYTE_RATE),
+}
+DELAY_MAX_S = 10.0
+"""A unary call that would wait longer is refused: its request uses memory that all clients share."""
+PAUSE_MIN_S, PAUSE_MAX_S = 0.001, 1.0
+"""The limits of one pause. A waiting call notices after a second that its quota was raised."""
+
+
+class CallThrottle:
+    """Delays one call while its client is above a quota. A call is charged only after its delay, so that a client is
+    not charged for calls that it gives up.
+    """
+
+    def __init__(self, quotas: ClientQuotas, caller: Caller, call: str) -> None:
+        self._quotas = quotas
+        self._caller = caller
+        self._key = BYTE_QUOTAS.get(call)
+
+    async def wait_for_quota(self, max_wait_s: float = math.inf) -> None:
+        """Wait until the client is within its quotas. Raises ThrottlingQuotaExceededError."""
+        keys = (REQUEST_PERCENTAGE,) if self._key is None else (REQUEST_PERCENTAGE, self._key)
+        while True:
+            wait_s, key = max((self._quotas.throttle_s(self._caller, key), key) for key in keys)
+            if not wait_s:
+                return
+            if wait_s > max_wait_s:
+                raise ThrottlingQuotaExceededError(self._caller, key, wait_s)
+            pause_s = min(max(wait_s, PAUSE_MIN_S), PAUSE_MAX_S)
+            max_wait_s -= pause_s
+            await asyncio.sleep(pause_s)
+
+    def charge_message(self, key: str, message: object) -> None:
+        """Count a message for the quota `key`, if that is the quota of this call."""
+        if key == self._key and isinstance(message, Message):
+            self._quotas.charge_quota(self._caller, key, message.ByteSize())
+
+    async def answer_unary(self, request: object, work: Coroutine[Any, Any, Any]) -> Any:
+        """Return the response of `work`, and charge the client for the call."""
+        self.charge_message(PRODUCER_BYTE_RATE, request)
+        response = await self._quotas.timed(self._caller, work)
+        self.charge_message(CONSUMER_BYTE_RATE, response)
+        return response
+
+
+class ThrottledContext:
+    """A stream's context that pauses while the client is above its byte rate. Without quotas it adds no coroutine."""
+
+    def __init__(self, context: Any, quotas: ClientQuotas, caller: Caller, call: str) -> None:
+        self._context = context
+        self._quotas = quotas
+        self._throttle = CallThrottle(quotas, caller, call)
+        self._produces = BYTE_QUOTAS[call] == PRODUCER_BYTE_RATE
+        self._has_read = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._context, name)
+
+    def read(self) -> Awaitable[object]:
+        """Return the next request. A consumer waits only for its first one, so that acknowledgements are not late."""
+        waits, self._has_read = self._produces or not self._has_read, True
+        if self._quotas.none or not waits:
+            reading: Awaitable[object] = self._context.read()
+            return reading
+        return self._read_within_quota()
+
+    async def _read_within_quota(self) -> object:
+        await self._throttle.wait_for_quota()
+        message: object = await self._context.read()
+        self._throttle.charge_message(PRODUCER_BYTE_RATE, message)
+        return message
+
+    def write(self, message: object) -> Awaitable[None]:
+        """Send a response. The pause follows it, so that the next response is built with the newest ACLs."""
+        if self._quotas.none or self._produces:
+            writing: Awaitable[None] = self._context.write(message)
+            return writing
+        return self._write_within_quota(message)
+
+    async def _write_within_quota(self, message: object) -> None:
+        self._throttle.charge_message(CONSUMER_BYTE_RATE, message)
+        await self._context.write(message)
+        await self._throttle.wait_for_quota()

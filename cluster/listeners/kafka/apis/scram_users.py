@@ -1,0 +1,64 @@
+"""DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554)."""
+
+from ottla.cluster.event_loop.yield_budget import collect_in_pieces, map_in_pieces
+from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.services.scram_users import DescribedUser, ScramUserService, WantedCredential
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.errors import Refusal
+from ottla.wire.codec import encoded
+from ottla.wire.messages import alter_user_scram_credentials as alter
+from ottla.wire.messages import describe_user_scram_credentials as describe
+
+
+class KafkaScramUsers:
+    """Translates the requests for SCRAM credentials of the Kafka protocol for the service."""
+
+    def __init__(self, users: ScramUserService) -> None:
+        self._users = users
+
+    async def describe_users(
+        self, client: Client, request: describe.DescribeUserScramCredentialsRequest
+    ) -> describe.DescribeUserScramCredentialsResponse:
+        """Answer DescribeUserScramCredentials. There may be thousands of users, so they are encoded in pieces."""
+        try:
+            found = await self._users.describe_users([each.name for each in request.users or ()])
+        except OttlaError as error:
+            return describe.DescribeUserScramCredentialsResponse(error_code=error.code, error_message=str(error))
+        results = (encoded(_described(each), client.api_version, True) for each in found)
+        return describe.DescribeUserScramCredentialsResponse(results=await collect_in_pieces(results))
+
+    async def alter_users(
+        self, client: Client, request: alter.AlterUserScramCredentialsRequest
+    ) -> alter.AlterUserScramCredentialsResponse:
+        """Answer AlterUserScramCredentials with one result for each user."""
+        wanted = await map_in_pieces(request.deletions, lambda each: WantedCredential(each.name, each.mechanism))
+        wanted += await map_in_pieces(
+            request.upsertions,
+            lambda each: WantedCredential(each.name, each.mechanism, each.iterations, each.salt, each.salted_password),
+        )
+        try:
+            outcomes = await self._users.alter_users(client.caller, wanted, None)
+        except OttlaError as error:
+            outcomes = dict.fromkeys((each.user for each in wanted), Refusal.of(error))
+        return alter.AlterUserScramCredentialsResponse(
+            results=await collect_in_pieces(
+                alter.AlterUserScramCredentialsResult(
+                    user=user,
+                    error_code=ErrorCode.NONE if refusal is None else refusal.code,
+                    error_message=None if refusal is None else refusal.message,
+                )
+                for user, refusal in outcomes.items()
+            )
+        )
+
+
+def _described(user: DescribedUser) -> describe.DescribeUserScramCredentialsResult:
+    return describe.DescribeUserScramCredentialsResult(
+        user=user.name,
+        error_code=ErrorCode.NONE if user.error is None else user.error.code,
+        error_message=None if user.error is None else str(user.error),
+        credential_infos=tuple(
+            describe.CredentialInfo(mechanism=mechanism, iterations=iterations)
+            for mechanism, iterations in user.iterations.items()
+        ),
+    )

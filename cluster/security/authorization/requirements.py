@@ -1,0 +1,137 @@
+"""The rights that each request needs, by its name in Kafka's protocol and in ottla.v1, or by the path of its page.
+
+This table is the only place that names the operation for a request: checks ask the authorizer with the name of a row.
+The listeners refuse to serve a request without a row, and docs/authorization.md is generated from it.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ottla.kraft.metadata.acls import Operation, ResourceKind
+
+TOPIC, GROUP, CLUSTER = ResourceKind.TOPIC, ResourceKind.GROUP, ResourceKind.CLUSTER
+TRANSACTIONAL_ID = ResourceKind.TRANSACTIONAL_ID
+
+
+class Requirement(NamedTuple):
+    """The rights for one request: an operation for each resource of these types that it concerns.
+
+    A request without rights is free. note: details, for the documentation.
+    """
+
+    rights: Mapping[ResourceKind, Operation]
+    note: str = ""
+
+
+FREE = Requirement({})
+_WRITE = Requirement({TOPIC: Operation.WRITE})
+_READ = Requirement({TOPIC: Operation.READ})
+_DESCRIBE = Requirement({TOPIC: Operation.DESCRIBE})
+_DELETE = Requirement({TOPIC: Operation.DELETE})
+_LIST_TOPICS = Requirement({TOPIC: Operation.DESCRIBE}, "A list of all topics leaves out the others.")
+_MEMBER = Requirement({GROUP: Operation.READ})
+_COMMIT = Requirement({GROUP: Operation.READ, TOPIC: Operation.READ})
+_RECEIVE = _COMMIT._replace(note="It also needs rights for the group's retry logs and dead-letter topic.")
+_READ_OFFSETS = Requirement(
+    {GROUP: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "A list of all offsets leaves out the other topics."
+)
+_DELETE_OFFSETS = Requirement({GROUP: Operation.DELETE, TOPIC: Operation.READ})
+_BY_RESOURCE = "Brokers and client metrics belong to the cluster."
+_ALTER_CONFIGS = Requirement(dict.fromkeys((TOPIC, GROUP, CLUSTER), Operation.ALTER_CONFIGS), _BY_RESOURCE)
+_DESCRIBE_CLUSTER = Requirement({CLUSTER: Operation.DESCRIBE})
+_ALTER_CLUSTER = Requirement({CLUSTER: Operation.ALTER})
+_METRICS = _DESCRIBE_CLUSTER._replace(note="Metrics name all topics and groups.")
+
+REQUIRED: Mapping[str, Requirement] = {
+    "Produce": _WRITE,
+    "StreamProduce": _WRITE,
+    "Publish": _WRITE,
+    "StreamPublish": _WRITE,
+    "InitProducerId": Requirement(
+        {CLUSTER: Operation.IDEMPOTENT_WRITE, TOPIC: Operation.WRITE, TRANSACTIONAL_ID: Operation.WRITE},
+        "The right for the cluster or for any one topic suffices (KIP-679).",
+    ),
+    "Fetch": _READ,
+    "StreamFetch": _READ,
+    "DescribeProducers": _READ,
+    "Consume": _RECEIVE,
+    "Pull": _RECEIVE,
+    "Acknowledge": _RECEIVE,
+    "ListOffsets": _DESCRIBE,
+    "OffsetForLeaderEpoch": _DESCRIBE,
+    "Metadata": Requirement(
+        {TOPIC: Operation.DESCRIBE}, f"{_LIST_TOPICS.note} Automatic creation needs the rights of CreateTopics."
+    ),
+    "GetMetadata": Requirement(
+        {TOPIC: Operation.DESCRIBE}, f"{_LIST_TOPICS.note} Settings are shown with the rights of DescribeConfigs."
+    ),
+    "DescribeTopicPartitions": _LIST_TOPICS,
+    "CreateTopics": Requirement(
+        {TOPIC: Operation.CREATE, CLUSTER: Operation.CREATE}, "The right for the topic or for the cluster suffices."
+    ),
+    "DeleteTopics": _DELETE,
+    "DeleteRecords": _DELETE,
+    "CreatePartitions": Requirement({TOPIC: Operation.ALTER}),
+    "DescribeConfigs": Requirement(dict.fromkeys((TOPIC, GROUP, CLUSTER), Operation.DESCRIBE_CONFIGS), _BY_RESOURCE),
+    "AlterConfigs": _ALTER_CONFIGS,
+    "IncrementalAlterConfigs": _ALTER_CONFIGS,
+    "ListConfigResources": Requirement({CLUSTER: Operation.DESCRIBE_CONFIGS}),
+    "DescribeClientQuotas": Requirement({CLUSTER: Operation.DESCRIBE_CONFIGS}),
+    "AlterClientQuotas": Requirement({CLUSTER: Operation.ALTER_CONFIGS}),
+    "FindCoordinator": Requirement({GROUP: Operation.DESCRIBE, TRANSACTIONAL_ID: Operation.DESCRIBE}),
+    "JoinGroup": _MEMBER,
+    "SyncGroup": _MEMBER,
+    "Heartbeat": _MEMBER,
+    "WatchMember": _MEMBER,
+    "LeaveGroup": _MEMBER,
+    "ConsumerGroupHeartbeat": Requirement(
+        {GROUP: Operation.READ, TOPIC: Operation.DESCRIBE}, "A regular expression leaves out the other topics."
+    ),
+    "OffsetCommit": _COMMIT,
+    "CommitOffsets": _COMMIT,
+    "OffsetFetch": _READ_OFFSETS,
+    "FetchOffsets": _READ_OFFSETS,
+    "OffsetDelete": _DELETE_OFFSETS,
+    "DeleteOffsets": _DELETE_OFFSETS,
+    "DescribeGroups": Requirement(
+        {GROUP: Operation.DESCRIBE}, "Over gRPC, a KIP-848 group needs the rights of ConsumerGroupDescribe."
+    ),
+    "ConsumerGroupDescribe": Requirement(
+        {GROUP: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "The topics are those that its members subscribe to."
+    ),
+    "ListGroups": Requirement(
+        {GROUP: Operation.DESCRIBE, CLUSTER: Operation.DESCRIBE},
+        "The right for the cluster lists all groups; otherwise the list leaves out the other groups.",
+    ),
+    "DeleteGroups": Requirement({GROUP: Operation.DELETE}),
+    "DescribeTransactions": Requirement({TRANSACTIONAL_ID: Operation.DESCRIBE}),
+    "ListTransactions": Requirement({TRANSACTIONAL_ID: Operation.DESCRIBE}, "The list leaves out the others."),
+    "DescribeAcls": _DESCRIBE_CLUSTER,
+    "ExplainAccess": _DESCRIBE_CLUSTER,
+    "CreateAcls": _ALTER_CLUSTER,
+    "DeleteAcls": _ALTER_CLUSTER,
+    "DescribeUserScramCredentials": _DESCRIBE_CLUSTER,
+    "AlterUserScramCredentials": _ALTER_CLUSTER._replace(note="Only a super user may change those of a super user."),
+    "DescribeLogDirs": _DESCRIBE_CLUSTER,
+    "ReadStrayLog": _ALTER_CLUSTER,
+    "DeleteStrayLog": _ALTER_CLUSTER,
+    "ElectLeaders": _ALTER_CLUSTER,
+    "AlterPartitionReassignments": _ALTER_CLUSTER,
+    "ListPartitionReassignments": _DESCRIBE_CLUSTER,
+    "DescribeQuorum": _DESCRIBE_CLUSTER,
+    "UnregisterBroker": _ALTER_CLUSTER,
+    "AddVoter": _ALTER_CLUSTER,
+    "RemoveVoter": _ALTER_CLUSTER,
+    "TransferLeadership": _ALTER_CLUSTER,
+    "UpdateMetadataLevel": _ALTER_CLUSTER,
+    "/metrics": _METRICS,
+    "/metrics/cluster": _METRICS,
+    "/public_metrics": _METRICS,
+    "/metrics/targets": _DESCRIBE_CLUSTER,
+    "DescribeCluster": FREE,
+    "ApiVersions": FREE,
+    "SaslHandshake": FREE,
+    "SaslAuthenticate": FREE,
+    "/livez": FREE,
+    "/readyz": FREE,
+}

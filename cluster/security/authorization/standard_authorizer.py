@@ -1,0 +1,155 @@
+"""The authorizer for `authorizer.class.name=standard`: super users, then the ACLs of this node's newest image. Pure."""
+
+from collections.abc import Collection
+from itertools import islice
+from typing import NamedTuple
+
+from ottla.callbacks import Callbacks
+from ottla.clock import Clock
+from ottla.cluster.errors import NotCaughtUpError
+from ottla.cluster.security.authorization.acl_rules import AccessDecision, AccessQuestion, AclRules
+from ottla.cluster.security.authorization.authorizer import AuthorizationError
+from ottla.cluster.security.authorization.requirements import REQUIRED
+from ottla.cluster.security.caller import THIS_BROKER, Caller
+from ottla.kraft.metadata.acls import EVERY_USER, Acl, Operation, ResourceKind
+from ottla.kraft.metadata_cache import Metadata
+
+CACHED_MAX = 50_000
+"""The number of answers in the cache, which is emptied when it is full and when the ACLs change."""
+CACHED_NAME_MAX = 255
+"""Answers for longer names are not cached, because a client chooses the name."""
+REPEATED_S = 1.0
+"""A denial that repeats the last one is not reported for this time: one request may name thousands of partitions."""
+RELATED_MAX = 100
+
+SUPER_USER = AccessDecision(True, "the principal is in super.users")
+ONLY_SUPER_USERS = AccessDecision(False, "only a super user may change a super user")
+
+
+class Denial(NamedTuple):
+    """A denied request, for the audit log. request: its row in the table of required rights."""
+
+    caller: Caller
+    request: str
+    question: AccessQuestion
+    decision: AccessDecision
+
+
+class AccessExplanation(NamedTuple):
+    """A decision for an administrator. related: the principal's other ACLs for the resource."""
+
+    decision: AccessDecision
+    related: tuple[Acl, ...]
+
+
+def is_broker(caller: Caller) -> bool:
+    """Return whether a node acts for itself. A client may have the same principal, but it always has a listener."""
+    return not caller.listener and caller.principal == THIS_BROKER.principal
+
+
+class StandardAuthorizer:
+    """Implements `Authorizer` with the rules of Kafka's class of this name. `on_denial` runs for denied requests."""
+
+    enabled = True
+
+    def __init__(
+        self, metadata: Metadata, clock: Clock, super_users: Collection[str], *, allow_if_no_acl: bool = False
+    ) -> None:
+        self.on_denial: Callbacks[Denial] = Callbacks()
+        self._metadata = metadata
+        self._now_s = clock.now_s
+        self._super_users = frozenset(super_users)
+        self._allow_if_no_acl = allow_if_no_acl
+        self._loaded = False
+        self._rules = AclRules(metadata.image.acls, allow_if_no_acl=allow_if_no_acl)
+        self._answers: dict[tuple[str, str, Operation, ResourceKind, str | None], bool] = {}
+        self._reported: AccessQuestion | None = None
+        self._reported_s = 0.0
+
+    @property
+    def revision(self) -> object:
+        """The ACLs of the newest image."""
+        return self._metadata.image.acls
+
+    def mark_loaded(self) -> None:
+        """Begin to answer. Until now the image may have had ACLs that were deleted while this node was down."""
+        self._loaded = True
+
+    def may_act_as(self, caller: Caller, request: str, principal: str) -> bool:
+        """Return whether a caller may control a principal's login: only super users may do so for a super user.
+
+        A denial is reported.
+        """
+        if principal not in self._super_users or caller.principal in self._super_users or is_broker(caller):
+            return True
+        question = AccessQuestion(caller.principal, caller.host, Operation.ALTER, ResourceKind.USER, principal)
+        self.on_denial.run(Denial(caller, request, question, ONLY_SUPER_USERS))
+        return False
+
+    def authorize(self, caller: Caller, request: str, kind: ResourceKind, name: str) -> None:
+        """Raise AuthorizationError, and report the denial, if the caller lacks the right."""
+        operation = REQUIRED[request].rights[kind]
+        if not self._is_allowed(caller, operation, kind, name):
+            self._report(caller, request, AccessQuestion(caller.principal, caller.host, operation, kind, name))
+            raise AuthorizationError.of_operation(caller, operation, kind, name)
+
+    def allows(self, caller: Caller, request: str, kind: ResourceKind, name: str) -> bool:
+        """Return whether the caller has the right. Nothing is reported."""
+        return self._is_allowed(caller, REQUIRED[request].rights[kind], kind, name)
+
+    def allows_any(self, caller: Caller, request: str, kind: ResourceKind) -> bool:
+        """Return whether the caller has the right for at least one possible resource of a type."""
+        return self._is_allowed(caller, REQUIRED[request].rights[kind], kind, None)
+
+    def permitted_operations(self, caller: Caller, kind: ResourceKind, name: str, operations: int) -> int:
+        """Return those of the operations that the caller may perform, as bits."""
+        wanted = (each for each in Operation if operations >> each & 1)
+        return sum(1 << each for each in wanted if self._is_allowed(caller, each, kind, name))
+
+    def explain_access(self, question: AccessQuestion) -> AccessExplanation:
+        """Return a decision with its reason. Raises NotCaughtUpError."""
+        if question.principal in self._super_users:
+            return AccessExplanation(SUPER_USER, ())
+        rules = self._newest_rules()
+        decision = rules.decide_access(question)
+        related = (
+            Acl(pattern, entry)
+            for pattern in rules.patterns_for(question.kind, question.name)
+            for entry in rules.acls[pattern]
+            if entry.principal in (question.principal, EVERY_USER) and Acl(pattern, entry) != decision.acl
+        )
+        return AccessExplanation(decision, tuple(islice(related, RELATED_MAX)))
+
+    def _is_allowed(self, caller: Caller, operation: Operation, kind: ResourceKind, name: str | None) -> bool:
+        """name: None for any resource of the type."""
+        principal = caller.principal
+        if principal in self._super_users or (not caller.listener and is_broker(caller)):
+            return True
+        key = (principal, caller.host, operation, kind, name)
+        allowed = self._answers.get(key) if self._rules.acls is self._metadata.image.acls else None
+        if allowed is not None:
+            return allowed
+        rules = self._newest_rules()
+        question = AccessQuestion(principal, caller.host, operation, kind, name or "")
+        allowed = rules.allows_some_name(question) if name is None else rules.decide_access(question).allowed
+        if len(question.name) <= CACHED_NAME_MAX:
+            if len(self._answers) >= CACHED_MAX:
+                self._answers.clear()
+            self._answers[key] = allowed
+        return allowed
+
+    def _newest_rules(self) -> AclRules:
+        if not self._loaded:
+            raise NotCaughtUpError("this node has just started and does not know the ACLs yet: try again")
+        acls = self._metadata.image.acls
+        if self._rules.acls is not acls:
+            self._rules = AclRules(acls, allow_if_no_acl=self._allow_if_no_acl)
+            self._answers.clear()
+        return self._rules
+
+    def _report(self, caller: Caller, request: str, question: AccessQuestion) -> None:
+        now_s = self._now_s()
+        if question == self._reported and now_s - self._reported_s < REPEATED_S:
+            return
+        self._reported, self._reported_s = question, now_s
+        self.on_denial.run(Denial(caller, request, question, self._rules.decide_access(question)))
