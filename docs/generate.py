@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 
 from docs import messages
+from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.cluster.settings.node_config import ENVIRONMENT_PREFIX, NOT_KEYS, NodeConfig
 from ottla.kraft.metadata.config_definitions import (
     BROKER_KEYS,
@@ -23,6 +24,8 @@ from ottla.wire.api_versions import ADVERTISED
 
 TARGET = Path(__file__).parent / "CONFIGURATION.md"
 KAFKA = Path(__file__).parent / "kafka.md"
+AUTHORIZATION = Path(__file__).parent / "authorization.md"
+RIGHTS_BEGIN = "<!-- rights table -->"
 TABLE_BEGIN, TABLE_END = "<!-- api table -->", "<!-- end of the table -->"
 
 HEAD = """\
@@ -177,6 +180,17 @@ def kafka_page() -> str:
     return f"{before}{TABLE_BEGIN}\n\n{table}\n{TABLE_END}{after}"
 
 
+def authorization_page() -> str:
+    """Return docs/authorization.md with its table of rights updated. Requests with the same rights share a row."""
+    before, _, rest = AUTHORIZATION.read_text(encoding="utf-8").partition(RIGHTS_BEGIN)
+    requests: dict[tuple[str, str], list[str]] = {}
+    for name, (rights, note) in REQUIRED.items():
+        needed = ", ".join(f"{kind.name.lower().replace('_', ' ')} {each.name}" for kind, each in rights.items())
+        requests.setdefault((needed or "none", note), []).append(name)
+    table = _table(["request", "rights", "notes"], [(", ".join(names), *row) for row, names in requests.items()])
+    return f"{before}{RIGHTS_BEGIN}\n\n{table}\n{TABLE_END}{rest.partition(TABLE_END)[2]}"
+
+
 def messaging_page() -> str:
     """Return docs/messaging.md, which lists the calls and fields of MessagingService."""
     columns = {
@@ -194,5 +208,6 @@ def messaging_page() -> str:
 if __name__ == "__main__":
     TARGET.write_text(document(), encoding="utf-8")
     KAFKA.write_text(kafka_page(), encoding="utf-8")
+    AUTHORIZATION.write_text(authorization_page(), encoding="utf-8")
     messages.TARGET.write_text(messaging_page(), encoding="utf-8")
-    sys.stdout.write(f"wrote {TARGET}, {KAFKA} and {messages.TARGET}\n")
+    sys.stdout.write(f"wrote {TARGET}, {KAFKA}, {AUTHORIZATION} and {messages.TARGET}\n")

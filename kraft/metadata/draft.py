@@ -126,7 +126,7 @@ class Draft:
         if self.delta.metadata_level < level:
             raise UnsupportedMetadataLevelError(
                 f"{what} need the metadata level {level}, the cluster is at {self.delta.metadata_level}: upgrade all "
-                f"nodes, then raise the level"
+                f"nodes, then run `ottla cluster raise-level {level}`"
             )
 
     def known_broker(self, node_id: int) -> BrokerRegistration:

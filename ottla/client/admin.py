@@ -1,4 +1,4 @@
-"""The administration client: topics, settings, offsets, groups, the cluster and its quorum."""
+"""The administration client: topics, settings, offsets, groups, ACLs, users, the cluster and its quorum."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from types import TracebackType
@@ -10,7 +10,9 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.group_admin import GroupAdmin
 from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
+from ottla.client.security.acl_roles import acl_operation
 from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS, salted_credential, scram_mechanism
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc, common_pb2
 
@@ -136,7 +138,7 @@ class Admin(GroupAdmin):
     async def client_quotas(
         self, names: Mapping[str, str | None] | None = None, *, any_of: Sequence[str] = (), strict: bool = False
     ) -> list[pb.ClientQuota]:
-        """Return the quotas of matching entities, by default of all. Quotas apply to Kafka listeners.
+        """Return the quotas of matching entities, by default of all.
 
         names: `{"user": "ann"}` or `{"client-id": None}`; None is the default quota. any_of: kinds that match any name.
         strict: exclude entities that also have a kind that was not requested.
@@ -158,7 +160,7 @@ class Admin(GroupAdmin):
         """Set and unset quotas of `{"client-id": "loader"}` or `{"user": "ann", "client-id": None}`, atomically.
 
         None is the default for users or clients without their own quota. Keys: producer_byte_rate, consumer_byte_rate,
-        in bytes per second on each node.
+        in bytes per second on each node; request_percentage; controller_mutation_rate, in partitions per second.
         """
         change = pb.ClientQuotaChange(
             entity=[pb.ClientQuotaPart(kind=kind, name=name) for kind, name in entity.items()],
@@ -287,6 +289,65 @@ class Admin(GroupAdmin):
         request = pb.UpdateMetadataLevelRequest(level=level)
         reply = await self._ask(lambda stub, timeout: stub.UpdateMetadataLevel(request, timeout=timeout))
         return reply.level
+
+    async def acls(self, matching: pb.Acl | None = None) -> list[pb.Acl]:
+        """Return all ACLs, or those that match a filter, whose empty fields match every value."""
+        request = pb.DescribeAclsRequest(filter=matching)
+        return list((await self._ask(lambda stub, timeout: stub.DescribeAcls(request, timeout=timeout))).acls)
+
+    async def create_acls(self, acls: Sequence[pb.Acl]) -> None:
+        """Create ACLs; existing ones stay. `ottla.client.security.acl_roles` returns the usual ones."""
+        request = pb.CreateAclsRequest(acls=acls)
+        await self._ask(lambda stub, timeout: stub.CreateAcls(request, timeout=timeout))
+
+    async def delete_acls(self, filters: Sequence[pb.Acl]) -> list[pb.Acl]:
+        """Delete the ACLs that match any of the filters, and return them. A filter without fields matches all."""
+        request = pb.DeleteAclsRequest(filters=filters)
+        return list((await self._ask(lambda stub, timeout: stub.DeleteAcls(request, timeout=timeout))).acls)
+
+    async def explain_access(
+        self, principal: str, operation: str, kind: pb.AclResourceType.ValueType, name: str, *, host: str = ""
+    ) -> pb.ExplainAccessResponse:
+        """Return whether a principal may perform an operation, such as "read", and which ACL or setting decides.
+
+        Raises ValueError for an unknown operation.
+        """
+        request = pb.ExplainAccessRequest(
+            principal=principal, host=host, operation=acl_operation(operation), resource_type=kind, resource_name=name
+        )
+        return await self._ask(lambda stub, timeout: stub.ExplainAccess(request, timeout=timeout))
+
+    async def users(self, names: Sequence[str] = ()) -> list[pb.ScramUser]:
+        """Return the named users with their SCRAM mechanisms, or all. Raises BrokerError for a missing user."""
+        request = pb.DescribeUserScramCredentialsRequest(users=names)
+        reply = await self._ask(lambda stub, timeout: stub.DescribeUserScramCredentials(request, timeout=timeout))
+        for user in reply.users:
+            _raise(user)
+        return list(reply.users)
+
+    async def set_password(
+        self,
+        user: str,
+        password: str,
+        *,
+        mechanisms: Sequence[str] = tuple(MECHANISMS),
+        iterations: int = ITERATIONS_MIN,
+    ) -> None:
+        """Create a user, or replace its password for these mechanisms. Raises ValueError for invalid arguments."""
+        credentials = [salted_credential(user, password, each, iterations) for each in mechanisms]
+        await self._alter_user(pb.AlterUserScramCredentialsRequest(upsertions=credentials))
+
+    async def delete_user(self, user: str, *, mechanisms: Sequence[str] = ()) -> None:
+        """Delete a user's credentials for these mechanisms, by default all. Its ACLs stay."""
+        numbers = [scram_mechanism(each) for each in mechanisms]
+        numbers = numbers or [each.mechanism for each in (await self.users([user]))[0].credentials]
+        deletions = [pb.ScramCredentialDeletion(user=user, mechanism=each) for each in numbers]
+        await self._alter_user(pb.AlterUserScramCredentialsRequest(deletions=deletions))
+
+    async def _alter_user(self, request: pb.AlterUserScramCredentialsRequest) -> None:
+        reply = await self._ask(lambda stub, timeout: stub.AlterUserScramCredentials(request, timeout=timeout))
+        for user in reply.users:
+            _raise(user)
 
     async def _find(self, node_id: int) -> None:
         """Look up the address of a node. Raises NoBrokerError."""

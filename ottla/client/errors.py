@@ -10,6 +10,11 @@ from grpc_status.rpc_status import from_call
 from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import common_pb2
 
+DENIALS = frozenset(
+    (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+)
+"""The codes with which a node refuses a client that lacks a right."""
+
 
 class ClientError(OttlaError):
     """Base class of the SDK's exceptions."""

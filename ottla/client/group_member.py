@@ -7,7 +7,7 @@ from collections.abc import Callable
 from uuid import UUID
 
 from ottla.client.coordinator_link import CoordinatorLink, refused
-from ottla.client.errors import BrokerError, ClientError
+from ottla.client.errors import DENIALS, BrokerError, ClientError
 from ottla.client.membership_state import JOINING, MemberSettings, MembershipState
 from ottla.errors import ErrorCode
 from ottla.v1 import groups_pb2 as pb
@@ -128,6 +128,9 @@ class GroupMembership:
             return
         joins = request.member_epoch == JOINING
         if error.code == ErrorCode.FENCED_INSTANCE_ID or (joins and not error.retriable):
+            self.refusal = error
+        elif error.code in DENIALS:
+            # The coordinator will remove a member whose heartbeats it refuses.
             self.refusal = error
         elif joins or error.code not in _FENCED:
             return

@@ -16,7 +16,14 @@ from ottla.client.background import Background
 from ottla.client.batches import Batch, PartitionQueue
 from ottla.client.broker_link import BrokerLink, InFlightBatch, InFlightRequest
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import AuthenticationError, BrokerError, ClientError, DeliveryTimeoutError, NoBrokerError
+from ottla.client.errors import (
+    AuthenticationError,
+    BrokerError,
+    ClientError,
+    DeliveryTimeoutError,
+    NoBrokerError,
+    is_refusal,
+)
 from ottla.client.unreported_failures import UnreportedFailures
 from ottla.errors import ErrorCode
 from ottla.records.compression import Compression
@@ -127,7 +134,12 @@ class Sender:
     async def start(self) -> None:
         """Get a producer id, and start to send in the background."""
         if self._settings.idempotent:
-            self._identity = await self._new_identity()
+            try:
+                self._identity = await self._new_identity()
+            except grpc.aio.AioRpcError as error:
+                if not is_refusal(error):
+                    raise
+                raise BrokerError.of_call(error) from error
         self._background.spawn(self._send())
         self._background.spawn(self._refresh())
         self._background.spawn(self._tick())

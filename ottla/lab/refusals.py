@@ -13,6 +13,7 @@ import msgspec
 from ottla.errors import ErrorCode
 from ottla.lab.interception import spelled
 from ottla.wire.api_keys import ApiKey
+from ottla.wire.messages.alter_user_scram_credentials import AlterUserScramCredentialsRequest
 from ottla.wire.messages.fetch import FetchResponse
 from ottla.wire.messages.metadata import MetadataResponse
 from ottla.wire.schema import Field, KafkaMessage, Request, Response
@@ -26,7 +27,7 @@ OF_SESSIONS = (
 )
 NUMBERS = ("index", "partition", "partition_index", "resource_type")
 """Numeric fields that identify a part, as names and topic ids do."""
-ASKED_AS = {"partition_index": "partition"}
+ASKED_AS = {"partition_index": "partition", "user": "name"}
 """Fields of responses that have another name in requests."""
 INSTEAD = {
     "base_offset": -1,
@@ -97,6 +98,8 @@ def _present(kind: type[KafkaMessage], version: int) -> Sequence[Field]:
 
 def _parts(asked: KafkaMessage, version: int) -> Sequence[object]:
     """Return the items of the first array of a request. They are what the request is about."""
+    if isinstance(asked, AlterUserScramCredentialsRequest):
+        return (*asked.deletions, *asked.upsertions)
     first = next(each for each in _present(type(asked), version) if each.array)
     found: Sequence[object] | None = getattr(asked, first.name)
     return found or ()

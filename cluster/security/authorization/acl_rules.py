@@ -63,7 +63,7 @@ class AclRules:
             for entry in _entries(question, permission):
                 for pattern in patterns:
                     if entry in self.acls[pattern]:
-                        return AccessDecision(permission is Permission.ALLOW, reason, Acl(pattern, entry))
+                        return AccessDecision(permission is Permission.ALLOW, reason, Acl(pattern, AclEntry(*entry)))
         return NO_ACL_ALLOWS
 
     def allows_some_name(self, question: AccessQuestion) -> bool:
@@ -97,14 +97,14 @@ class AclRules:
         return sorted({len(each.name) for each in self.acls if each.pattern_type is PatternType.PREFIXED}, reverse=True)
 
 
-def _entries(question: AccessQuestion, permission: Permission) -> Iterator[AclEntry]:
-    """Yield every entry with this permission that would apply to the question."""
+def _entries(question: AccessQuestion, permission: Permission) -> Iterator[tuple[str, str, Operation, Permission]]:
+    """Yield every entry with this permission that would apply to the question, as a plain tuple, which is faster."""
     implying = IMPLIED_BY.get(question.operation, ()) if permission is Permission.ALLOW else ()
     hosts = (WILDCARD, *_spellings(question.host))
     for principal in (question.principal, EVERY_USER):
         for operation in (question.operation, Operation.ALL, *implying):
             for host in hosts:
-                yield AclEntry(principal, host, operation, permission)
+                yield principal, host, operation, permission
 
 
 def _spellings(host: str) -> tuple[str, ...]:

@@ -62,7 +62,8 @@ class RequestAccess(NamedTuple):
         """Return the error if the caller has the right neither for the cluster nor for any topic (KIP-679)."""
         if self.has_right(*THE_CLUSTER) or self.authorizer.allows_any(self.caller, self.request, ResourceKind.TOPIC):
             return None
-        return self.denial(*THE_CLUSTER)
+        error = self.denial(*THE_CLUSTER)
+        return error and AuthorizationError(ResourceKind.CLUSTER, f"{error}, or for WRITE on a topic")
 
     async def split_items(
         self, items: Iterable[T], resource_of: Callable[[T], Resource]

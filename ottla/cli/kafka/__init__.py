@@ -1,5 +1,6 @@
 """Commands with the names and options of Kafka's tools, such as `ottla kafka-topics`, for existing scripts."""
 
+from ottla.cli.kafka.acls import kafka_acls
 from ottla.cli.kafka.api_versions import kafka_broker_api_versions
 from ottla.cli.kafka.configs import kafka_configs
 from ottla.cli.kafka.console_consumer import kafka_console_consumer
@@ -19,6 +20,7 @@ TOOLS = {
     "kafka-get-offsets": kafka_get_offsets,
     "kafka-consumer-groups": kafka_consumer_groups,
     "kafka-configs": kafka_configs,
+    "kafka-acls": kafka_acls,
     "kafka-delete-records": kafka_delete_records,
     "kafka-leader-election": kafka_leader_election,
     "kafka-reassign-partitions": kafka_reassign_partitions,

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from ottla.cli.kafka import quotas
+from ottla.cli.kafka import quotas, scram
 from ottla.cli.kafka.entities import BROKERS, CLIENT_METRICS, GROUPS, TOPICS, Entities, add_options, entities
 from ottla.cli.kafka.options import Parser, one_of, parser, perform
+from ottla.client.security.passwords import MECHANISMS
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
@@ -62,10 +63,14 @@ async def _work(listeners: str, wanted: Entities, asked: argparse.Namespace, add
 
     deleted = [each.strip() for each in (asked.delete_config or "").split(",") if each.strip()]
     async with Admin(listeners) as admin:
+        if not MECHANISMS.keys().isdisjoint((*added, *deleted)):
+            return await scram.alter(admin, wanted, added, deleted)
         if wanted.kind in quotas.KINDS:
             if asked.alter:
                 return await quotas.alter(admin, wanted, added, deleted)
-            return await quotas.describe(admin, wanted)
+            code = await quotas.describe(admin, wanted)
+            await scram.describe(admin, wanted)
+            return code
         if asked.alter:
             return await _alter(admin, wanted, added, deleted)
         return await _describe(admin, wanted, everything=asked.all)
@@ -130,8 +135,9 @@ def _added(made: Parser, text: str) -> dict[str, str]:
     for entry in _COMMA.split(text) if text else ():
         key, *values = _EQUALS.split(entry)
         if len(values) != 1:
+            shown = "with a password" if "password" in text else repr(entry)
             made.error(
-                f"Invalid entity config {entry!r}: all configs to be added must be in the format "
+                f"Invalid entity config {shown}: all configs to be added must be in the format "
                 '"key=val" or "key=[val1,val2]" to group values which contain commas.'
             )
         found[key.strip()] = re.sub(r"[\[\]]", "", values[0]).strip()

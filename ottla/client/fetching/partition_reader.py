@@ -12,6 +12,7 @@ import msgspec
 from ottla.client.background import Background
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import (
+    DENIALS,
     AuthenticationError,
     BrokerError,
     ClientError,
@@ -345,6 +346,9 @@ class PartitionReader:
         if position.next_offset < 0 and position.spec is None and not position.committed:
             # There is no start position; the next poll raises an error.
             return
+        refusal = self._view.errors.get(where.topic)
+        if refusal is not None and refusal.code in DENIALS:
+            self.fail(refusal)
         leader = self._view.leader(*where)
         if leader.node_id < 0 or position.next_offset < 0 or leader.node_id not in self._view.addresses:
             self._lost.set()

@@ -14,14 +14,16 @@ from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.group_admin import KafkaGroupAdmin
 from ottla.cluster.listeners.kafka.apis.group_offsets import KafkaGroupOffsets
 from ottla.cluster.listeners.kafka.apis.offsets import KafkaOffsets
-from ottla.cluster.listeners.kafka.apis.security import describe_credentials
+from ottla.cluster.listeners.kafka.apis.scram_users import KafkaScramUsers
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client, KafkaApi, serve
+from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.cluster.services.quota_buckets import ClientQuotas
+from ottla.cluster.services.scram_users import ScramUserService
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache
@@ -97,6 +99,12 @@ class Refuses:
     async def commit(self, _caller: object, _request: object) -> OffsetCommitResponse:
         return OffsetCommitResponse()
 
+    async def catch_up(self) -> bool:
+        return True
+
+    def current_image(self) -> MetadataImage:
+        return EMPTY_IMAGE
+
     @property
     def image(self) -> MetadataImage:
         return EMPTY_IMAGE
@@ -161,9 +169,11 @@ def _committing(handler: Any) -> Awaitable[object]:
     return KafkaGroupOffsets(handler, MetadataCache()).commit(client, OffsetCommitRequest(group_id="g", topics=topics))
 
 
-def _looking_for_users(_handler: Any) -> Awaitable[object]:
+def _looking_for_users(handler: Any) -> Awaitable[object]:
     users = tuple(UserName(name=f"u{each}") for each in range(MANY))
-    return describe_credentials(CLIENT, DescribeUserScramCredentialsRequest(users=users))
+    return KafkaScramUsers(ScramUserService(handler, AllowAll())).describe_users(
+        CLIENT, DescribeUserScramCredentialsRequest(users=users)
+    )
 
 
 @pytest.mark.parametrize(
@@ -177,7 +187,7 @@ def _looking_for_users(_handler: Any) -> Awaitable[object]:
         (_creating, 1),
         (_deleting_topics, 2),
         (_committing, 1),
-        (_looking_for_users, 1),
+        (_looking_for_users, 2),
     ],
 )
 def test_rejecting_many_items_yields_to_other_tasks(ask: Any, times: int, monkeypatch: pytest.MonkeyPatch) -> None:

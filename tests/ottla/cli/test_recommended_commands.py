@@ -50,6 +50,8 @@ COMMANDS = {
     "ottla quorum describe": Recommended("ottla quorum describe", f"{STATES}::_looks_at_a_quorum_without_a_majority"),
     "ottla quorum recover": Recommended("ottla quorum recover", OPERATIONS),
     "ottla quorum remove {}": Recommended("ottla quorum remove 3", REFUSALS),
+    "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 2", OPERATIONS),
+    "ottla acls list": Recommended("ottla acls list"),
     # Of topics.
     "ottla topics create {}": Recommended("ottla topics create orders", MISSING_TOPIC),
     "ottla topics create %s": Recommended("ottla topics create orders", MISSING_TOPIC),

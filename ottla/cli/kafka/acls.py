@@ -1,0 +1,148 @@
+"""`ottla kafka-acls`: adds, lists and removes ACLs."""
+
+import argparse
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+import typer
+
+from ottla.cli.kafka.options import Parser, one_of, parser, perform
+from ottla.client.security.acl_roles import CLUSTER_NAME, acl_operation
+from ottla.v1 import admin_pb2 as pb
+
+if TYPE_CHECKING:
+    from ottla.client.admin import Admin
+
+RESOURCES = {
+    "topic": pb.ACL_RESOURCE_TYPE_TOPIC,
+    "group": pb.ACL_RESOURCE_TYPE_GROUP,
+    "transactional-id": pb.ACL_RESOURCE_TYPE_TRANSACTIONAL_ID,
+    "delegation-token": pb.ACL_RESOURCE_TYPE_DELEGATION_TOKEN,
+    "user-principal": pb.ACL_RESOURCE_TYPE_USER,
+}
+PATTERNS = {
+    "literal": pb.ACL_PATTERN_TYPE_LITERAL,
+    "prefixed": pb.ACL_PATTERN_TYPE_PREFIXED,
+    "match": pb.ACL_PATTERN_TYPE_MATCH,
+    "any": pb.ACL_PATTERN_TYPE_UNSPECIFIED,
+}
+PRODUCER = {
+    pb.ACL_RESOURCE_TYPE_TOPIC: ("write", "describe", "create"),
+    pb.ACL_RESOURCE_TYPE_TRANSACTIONAL_ID: ("write", "describe"),
+    pb.ACL_RESOURCE_TYPE_CLUSTER: ("idempotent-write",),
+}
+CONSUMER = {pb.ACL_RESOURCE_TYPE_TOPIC: ("read", "describe"), pb.ACL_RESOURCE_TYPE_GROUP: ("read",)}
+
+
+def kafka_acls(context: typer.Context) -> None:
+    """Add, list and remove ACLs."""
+    made = parser("kafka-acls", "Add, list and remove ACLs.", old_names=())
+    one_of(made, "add", "remove", "list")
+    for name in (*RESOURCES, "operation", "principal", "allow-principal", "deny-principal", "allow-host", "deny-host"):
+        made.add_argument(f"--{name}", action="append", default=[], type=_not_empty)
+    for name in ("cluster", "producer", "consumer", "idempotent", "force"):
+        made.add_argument(f"--{name}", action="store_true")
+    made.add_argument("--resource-pattern-type", type=str.lower, choices=PATTERNS, default="literal")
+    asked = made.parse_args(context.args)
+    patterns = list(_patterns(asked))
+    _check(made, asked, patterns)
+    try:
+        acls = [acl for pattern in patterns for acl in _acls(asked, pattern)]
+    except ValueError as error:
+        made.error(str(error))
+    if asked.remove and not asked.force:
+        what = "the ACLs that match these options" if acls else "all ACLs of these resources"
+        if not typer.confirm(f"Are you sure you want to delete {what}?"):
+            return
+
+    async def work(listeners: str) -> int:
+        from ottla.client.admin import Admin
+
+        async with Admin(listeners) as admin:
+            if asked.add:
+                await admin.create_acls(acls)
+                _print("Adding ACLs", acls)
+            elif asked.remove:
+                await admin.delete_acls(acls or patterns)
+            else:
+                await _list(admin, patterns or [pb.Acl()], asked.principal)
+        return 0
+
+    perform(asked, work)
+
+
+def _not_empty(text: str) -> str:
+    """Refuse an empty value, which a filter would take for any."""
+    if not text.strip():
+        raise argparse.ArgumentTypeError("the value is empty")
+    return text.strip()
+
+
+def _patterns(asked: argparse.Namespace) -> Iterator[pb.Acl]:
+    for option, kind in RESOURCES.items():
+        for name in getattr(asked, option.replace("-", "_")):
+            yield pb.Acl(resource_type=kind, resource_name=name, pattern_type=PATTERNS[asked.resource_pattern_type])
+    if asked.cluster or asked.idempotent:
+        kind, literal = pb.ACL_RESOURCE_TYPE_CLUSTER, pb.ACL_PATTERN_TYPE_LITERAL
+        yield pb.Acl(resource_type=kind, resource_name=CLUSTER_NAME, pattern_type=literal)
+
+
+def _check(made: Parser, asked: argparse.Namespace, patterns: Sequence[pb.Acl]) -> None:
+    principals = asked.allow_principal or asked.deny_principal
+    has_role = asked.producer or asked.consumer
+    for is_wrong, reason in (
+        (not asked.list and not patterns, "You must provide at least one resource, such as --topic or --cluster"),
+        (asked.add and not principals, "You must specify one of: --allow-principal, --deny-principal"),
+        (asked.add and asked.resource_pattern_type in ("any", "match"), "--add needs the type literal or prefixed"),
+        (asked.principal and not asked.list, "--principal can only be used with --list"),
+        (asked.list and (principals or has_role or asked.operation), "--list takes only resources and --principal"),
+        ((asked.operation or has_role) and not principals, "An operation or a role needs a principal"),
+        (has_role and (asked.operation or asked.deny_principal), "A role takes no --operation or --deny-principal"),
+        (has_role and not asked.topic, "With --producer or --consumer you must specify a --topic"),
+        (asked.consumer and not asked.group, "With --consumer you must specify a --topic and a --group"),
+        (asked.idempotent and not asked.producer, "The --idempotent option is only available if --producer is set"),
+    ):
+        if is_wrong:
+            made.error(reason)
+
+
+def _acls(asked: argparse.Namespace, pattern: pb.Acl) -> Iterator[pb.Acl]:
+    operations = [
+        *(PRODUCER.get(pattern.resource_type, ()) if asked.producer else ()),
+        *(CONSUMER.get(pattern.resource_type, ()) if asked.consumer else ()),
+    ]
+    if not asked.producer and not asked.consumer:
+        operations = asked.operation or ["all"]
+    for principals, hosts, permission in (
+        (asked.allow_principal, asked.allow_host, pb.ACL_PERMISSION_ALLOW),
+        (asked.deny_principal, asked.deny_host, pb.ACL_PERMISSION_DENY),
+    ):
+        for principal in principals:
+            for operation in dict.fromkeys(map(acl_operation, operations)):
+                for host in hosts or ("*",):
+                    acl = pb.Acl(principal=principal, host=host, operation=operation, permission=permission)
+                    acl.MergeFrom(pattern)
+                    yield acl
+
+
+async def _list(admin: "Admin", patterns: Sequence[pb.Acl], principals: Sequence[str]) -> None:
+    found = [acl for pattern in patterns for acl in await admin.acls(pattern)]
+    if not principals:
+        _print("Current ACLs", found)
+    for principal in principals:
+        typer.echo(f"ACLs for principal `{principal}`")
+        _print("Current ACLs", [acl for acl in found if acl.principal == principal])
+
+
+def _print(title: str, acls: Sequence[pb.Acl]) -> None:
+    lines: dict[str, dict[str, None]] = {}
+    for acl in acls:
+        kind = pb.AclResourceType.Name(acl.resource_type).removeprefix("ACL_RESOURCE_TYPE_")
+        pattern = pb.AclPatternType.Name(acl.pattern_type).removeprefix("ACL_PATTERN_TYPE_")
+        operation = pb.AclOperation.Name(acl.operation).removeprefix("ACL_OPERATION_")
+        permission = pb.AclPermission.Name(acl.permission).removeprefix("ACL_PERMISSION_")
+        resource = f"ResourcePattern(resourceType={kind}, name={acl.resource_name}, patternType={pattern})"
+        entry = f"\t(principal={acl.principal}, host={acl.host}, operation={operation}, permissionType={permission})"
+        lines.setdefault(resource, {})[entry] = None
+    for resource, entries in lines.items():
+        typer.echo("\n".join((f"{title} for resource `{resource}`:", *entries, "")))

@@ -1,0 +1,58 @@
+"""The SCRAM credentials of `kafka-configs`: `--add-config 'SCRAM-SHA-512=[iterations=8192,password=...]'`."""
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+import typer
+
+from ottla.cli.kafka.entities import USERS, Entities
+from ottla.client.errors import BrokerError
+from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS, mechanism_name
+from ottla.errors import ErrorCode
+
+if TYPE_CHECKING:
+    from ottla.client.admin import Admin
+
+_CREDENTIAL = re.compile(r"(?:iterations=(\d{1,9}),)?password=(.+)", re.DOTALL)
+
+
+async def describe(admin: "Admin", wanted: Entities) -> None:
+    """Print one line for each of the named users that has credentials, as Kafka does."""
+    if wanted.kinds != (USERS,) or wanted.name == "":
+        return
+    try:
+        users = await admin.users([wanted.name] if wanted.name else [])
+    except BrokerError as error:
+        if error.code != ErrorCode.RESOURCE_NOT_FOUND:
+            raise
+        return
+    for user in users:
+        shown = ", ".join(f"{mechanism_name(it.mechanism)}=iterations={it.iterations}" for it in user.credentials)
+        typer.echo(f"SCRAM credential configs for user-principal '{user.name}' are {shown}")
+
+
+async def alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
+    """Set and delete credentials of one user, and return the exit code. No message shows a value."""
+    if wanted.kinds != (USERS,) or not wanted.name:
+        return _refuse("SCRAM credentials belong to one named user: use --entity-type users --entity-name NAME")
+    if not MECHANISMS.keys() >= {*added, *deleted}:
+        return _refuse("Cannot alter both quota and SCRAM credential configs simultaneously for users")
+    for mechanism, text in added.items():
+        found = _CREDENTIAL.fullmatch(text)
+        if found is None:
+            return _refuse(f"Invalid credential property: use {mechanism}=[iterations=N,password=PASSWORD]")
+        iterations = int(found[1] or ITERATIONS_MIN)
+        try:
+            await admin.set_password(wanted.name, found[2], mechanisms=[mechanism], iterations=iterations)
+        except ValueError as error:
+            return _refuse(str(error))
+    if deleted:
+        await admin.delete_user(wanted.name, mechanisms=deleted)
+    typer.echo(wanted.completed)
+    return 0
+
+
+def _refuse(message: str) -> int:
+    typer.echo(f"ottla: {message}", err=True)
+    return 1

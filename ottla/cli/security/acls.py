@@ -1,0 +1,193 @@
+"""`ottla acls`: adds, lists, removes and explains the rights of users."""
+
+import shlex
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Annotated, TypeVar
+
+import typer
+
+from ottla.cli import common
+from ottla.cli.security import acl_options as options
+from ottla.client.security.acl_roles import acl_operation
+from ottla.v1 import admin_pb2 as pb
+
+if TYPE_CHECKING:
+    from ottla.client.admin import Admin
+
+app = typer.Typer(no_args_is_help=True, help="Add, list, remove and explain the rights of users.")
+
+T = TypeVar("T")
+
+
+def ask_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
+    """Run a short request with an admin client."""
+    from ottla.client.admin import Admin
+
+    async def connected() -> T:
+        async with Admin(bootstrap) as admin:
+            return await work(admin)
+
+    return common.ask(connected())
+
+
+@app.command()
+def add(
+    allow: options.Allow = None,
+    deny: options.Deny = None,
+    operation: options.Operations = None,
+    producer: options.ProducerRole = False,
+    consumer: options.ConsumerRole = False,
+    handler: options.HandlerRole = False,
+    topic: options.Topics = None,
+    group: options.Groups = None,
+    transactional_id: options.TransactionalIds = None,
+    cluster: options.Cluster = False,
+    schedule: options.Schedules = None,
+    prefixed: options.Prefixed = False,
+    host: options.Hosts = None,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Allow or deny operations. Existing ACLs stay.
+
+    Examples: ottla acls add --allow User:anna --operation write --topic orders; ottla acls add --allow User:billing
+    --handler --topic orders --group billing
+    """
+    resources = options.named_resources(topic, group, transactional_id, cluster=cluster)
+    names = allow or (), deny or (), operation or (), resources, host or (), schedule or ()
+    acls = options.WantedAcls(*names, prefixed, producer, consumer, handler).to_acls()
+    ask_admin(bootstrap, lambda admin: admin.create_acls(acls))
+    options.print_acls(acls, json=json, done="added")
+
+
+@app.command()
+def remove(
+    allow: options.Allow = None,
+    deny: options.Deny = None,
+    operation: options.Operations = None,
+    producer: options.ProducerRole = False,
+    consumer: options.ConsumerRole = False,
+    handler: options.HandlerRole = False,
+    topic: options.Topics = None,
+    group: options.Groups = None,
+    transactional_id: options.TransactionalIds = None,
+    cluster: options.Cluster = False,
+    schedule: options.Schedules = None,
+    prefixed: options.Prefixed = False,
+    host: options.Hosts = None,
+    principal: Annotated[
+        str, typer.Option("--principal", metavar="User:NAME", help="Instead: remove all ACLs of this principal.")
+    ] = "",
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Remove the ACLs that `add` creates with the same options. Fails if none of them exists.
+
+    Examples: ottla acls remove --allow User:anna --operation write --topic orders; ottla acls remove --principal
+    User:anna
+    """
+    resources = options.named_resources(topic, group, transactional_id, cluster=cluster)
+    names = allow or (), deny or (), operation or (), resources, host or (), schedule or ()
+    wanted = options.WantedAcls(*names, prefixed, producer, consumer, handler)
+    if principal and any(wanted):
+        raise typer.BadParameter("--principal removes all ACLs of a principal: use --allow or --deny to remove some")
+    filters = [pb.Acl(principal=principal)] if principal else wanted.to_acls()
+    removed = ask_admin(bootstrap, lambda admin: admin.delete_acls(filters))
+    if not removed:
+        common.fail("there is no such ACL: `ottla acls list` shows all")
+    options.print_acls(removed, json=json, done="removed")
+
+
+@app.command("list")
+def list_acls(
+    principal: Annotated[str, typer.Option("--principal", metavar="User:NAME", help="Only this principal's.")] = "",
+    topic: options.Topics = None,
+    group: options.Groups = None,
+    transactional_id: options.TransactionalIds = None,
+    cluster: options.Cluster = False,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """List all ACLs, or those that apply to some resources, including prefixes and wildcards."""
+    filters = [
+        pb.Acl(principal=principal, resource_type=kind, resource_name=name, pattern_type=pb.ACL_PATTERN_TYPE_MATCH)
+        for kind, name in options.named_resources(topic, group, transactional_id, cluster=cluster)
+    ] or [pb.Acl(principal=principal)]
+
+    async def work(admin: "Admin") -> list[pb.Acl]:
+        return list({acl.SerializeToString(): acl for each in filters for acl in await admin.acls(each)}.values())
+
+    options.print_acls(ask_admin(bootstrap, work), json=json)
+
+
+@app.command()
+def explain(
+    principal: Annotated[str, typer.Option("--principal", metavar="User:NAME", help="The client's principal.")],
+    operation: Annotated[str, typer.Option("--operation", metavar="OPERATION", help="Such as read or write.")],
+    topic: options.Topics = None,
+    group: options.Groups = None,
+    transactional_id: options.TransactionalIds = None,
+    cluster: options.Cluster = False,
+    host: Annotated[
+        str, typer.Option("--host", metavar="ADDRESS", help="The client's IP address. Default: one that no ACL names.")
+    ] = "",
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Tell which ACL or setting allows or denies an operation, and what is missing. Exit code 1 if it is denied.
+
+    Example: ottla acls explain --principal User:anna --operation read --topic orders
+    """
+    resources = options.named_resources(topic, group, transactional_id, cluster=cluster)
+    if len(resources) != 1:
+        raise typer.BadParameter("name one resource with --topic, --group, --transactional-id or --cluster")
+    try:
+        wanted = pb.Acl(
+            principal=principal,
+            permission=pb.ACL_PERMISSION_ALLOW,
+            operation=acl_operation(operation),
+            resource_type=resources[0][0],
+            resource_name=resources[0][1],
+            host="*",
+        )
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint="--operation") from None
+    found = ask_admin(bootstrap, lambda admin: admin.explain_access(principal, operation, *resources[0], host=host))
+    _print_explanation(wanted, found, json=json)
+    if not found.allowed:
+        raise typer.Exit(1)
+
+
+def _print_explanation(wanted: pb.Acl, found: pb.ExplainAccessResponse, *, json: bool) -> None:
+    has_acl = found.HasField("acl")
+    remedy = ""
+    if not found.allowed:
+        remedy = f"ottla acls remove {_as_options(found.acl)}" if has_acl else f"ottla acls add {_as_options(wanted)}"
+    facts = {
+        "allowed": found.allowed,
+        "reason": found.reason,
+        "acl": options.acl_facts(found.acl) if has_acl else None,
+        "related": [options.acl_facts(each) for each in found.related],
+        "remedy": remedy,
+    }
+    lines = [f"{'allowed' if found.allowed else 'denied'}: {found.reason}"]
+    if has_acl:
+        lines.append(f"  {_as_options(found.acl)}")
+    if found.related:
+        lines += ["other ACLs of this principal for this resource:", *(f"  {_as_options(it)}" for it in found.related)]
+    if remedy:
+        lines += ["this removes the denial:" if has_acl else "this allows it:", f"  {remedy}"]
+    common.report(json, facts, *lines)
+
+
+def _as_options(acl: pb.Acl) -> str:
+    """Return the options with which `add` and `remove` name an ACL."""
+    facts = options.acl_facts(acl)
+    words = [f"--{facts['permission']}", acl.principal, "--operation", facts["operation"], f"--{facts['resource']}"]
+    if acl.resource_type != pb.ACL_RESOURCE_TYPE_CLUSTER:
+        words.append(acl.resource_name)
+    if acl.pattern_type == pb.ACL_PATTERN_TYPE_PREFIXED:
+        words.append("--prefixed")
+    if acl.host != "*":
+        words += ["--host", acl.host]
+    return shlex.join(words)

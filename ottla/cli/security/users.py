@@ -1,0 +1,146 @@
+"""`ottla users`: creates, lists and deletes users with passwords, and changes their passwords."""
+
+import secrets
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ottla.cli import common
+from ottla.cli.security.acls import ask_admin
+from ottla.client.errors import BrokerError
+from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
+from ottla.errors import ErrorCode
+
+if TYPE_CHECKING:
+    from ottla.client.admin import Admin
+
+app = typer.Typer(no_args_is_help=True, help="Create, list and delete users, and change their passwords.")
+
+PASSWORD_BYTES = 24
+
+UserName = Annotated[str, typer.Argument(metavar="NAME", help="In ACLs, its principal is User:NAME.")]
+PasswordFile = Annotated[
+    Path | None, typer.Option("--password-file", metavar="FILE", help="A file whose first line is the password.")
+]
+Generate = Annotated[bool, typer.Option("--generate", help="Generate a password, and print it.")]
+
+
+@app.command()
+def create(
+    name: UserName,
+    password_file: PasswordFile = None,
+    generate: Generate = False,
+    mechanism: Annotated[
+        str, typer.Option("--mechanism", metavar="MECHANISM", help="SCRAM-SHA-256 or SCRAM-SHA-512. Default: both.")
+    ] = "",
+    iterations: Annotated[
+        int, typer.Option("--iterations", min=ITERATIONS_MIN, max=ITERATIONS_MAX, help="Of the password's hash.")
+    ] = ITERATIONS_MIN,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Create a user. Without --password-file or --generate, this asks for the password, or reads standard input.
+
+    Example: ottla users create anna --generate
+    """
+    if name.startswith("User:"):
+        raise typer.BadParameter(f"a user's name is only what follows User:, here {name.removeprefix('User:')}")
+    try:
+        mechanisms = [mechanism_name(scram_mechanism(mechanism))] if mechanism else list(MECHANISMS)
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint="--mechanism") from None
+    password = read_password(password_file, generate=generate)
+
+    async def work(admin: "Admin") -> bool:
+        if await _exists(admin, name):
+            return False
+        await admin.set_password(name, password, mechanisms=mechanisms, iterations=iterations)
+        return True
+
+    if not ask_admin(bootstrap, work):
+        common.fail(f"user {name!r} exists already: use rotate to change its password")
+    _report(name, f"created user {name}", password if generate else None, json=json)
+
+
+@app.command()
+def rotate(
+    name: UserName,
+    password_file: PasswordFile = None,
+    generate: Generate = False,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Replace a user's password, which is read as for `create`. New logins need the new one at once."""
+    password = read_password(password_file, generate=generate)
+
+    async def work(admin: "Admin") -> None:
+        (user,) = await admin.users([name])
+        await admin.set_password(
+            name,
+            password,
+            mechanisms=[mechanism_name(each.mechanism) for each in user.credentials],
+            iterations=max(each.iterations for each in user.credentials),
+        )
+
+    ask_admin(bootstrap, work)
+    _report(name, f"changed the password of {name}", password if generate else None, json=json)
+
+
+@app.command()
+def delete(name: UserName, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+    """Delete a user's credentials. Its ACLs stay: remove them with `ottla acls remove --principal User:NAME`."""
+    ask_admin(bootstrap, lambda admin: admin.delete_user(name))
+    _report(name, f"deleted user {name}", None, json=json)
+
+
+@app.command("list")
+def list_users(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+    """List the users that have a password, with their mechanisms and iterations."""
+    users = {
+        user.name: {mechanism_name(each.mechanism): each.iterations for each in user.credentials}
+        for user in ask_admin(bootstrap, lambda admin: admin.users())
+    }
+    if json:
+        common.print_json([{"name": name, "iterations": found} for name, found in users.items()])
+    else:
+        rows = [(name, *(found.get(each) for each in MECHANISMS)) for name, found in users.items()]
+        common.print_table(["USER", *MECHANISMS], rows)
+
+
+def read_password(file: Path | None, *, generate: bool) -> str:
+    """Return the new password. No option takes it directly, because other users can see the options of a process."""
+    if generate:
+        if file is not None:
+            raise typer.BadParameter("use either --password-file or --generate")
+        return secrets.token_urlsafe(PASSWORD_BYTES)
+    if file is None and sys.stdin.isatty():
+        return str(typer.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
+    source = "standard input" if file is None else str(file)
+    try:
+        line = sys.stdin.readline() if file is None else file.read_text("utf-8").partition("\n")[0]
+        password = line.rstrip("\r\n")
+        password.encode()
+    except UnicodeError:
+        common.fail(f"the password in {source} is not UTF-8")
+    if not password:
+        common.fail(f"{source} has no password: write it into the first line, or use --generate")
+    return password
+
+
+async def _exists(admin: "Admin", name: str) -> bool:
+    try:
+        await admin.users([name])
+    except BrokerError as error:
+        if error.code != ErrorCode.RESOURCE_NOT_FOUND:
+            raise
+        return False
+    return True
+
+
+def _report(name: str, done: str, generated: str | None, *, json: bool) -> None:
+    if generated is None:
+        common.report(json, {"name": name}, done)
+    else:
+        common.report(json, {"name": name, "password": generated}, done, f"password: {generated}")

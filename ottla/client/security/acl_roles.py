@@ -1,0 +1,79 @@
+"""The ACLs that producers, consumers and handlers need, for `Admin.create_acls`."""
+
+from collections.abc import Iterable, Sequence
+
+from ottla.retries import topic_names
+from ottla.v1 import admin_pb2 as pb
+
+CLUSTER_NAME = "kafka-cluster"
+TOPIC, GROUP = pb.ACL_RESOURCE_TYPE_TOPIC, pb.ACL_RESOURCE_TYPE_GROUP
+OWN_LOG = ("read", "write", "create", "delete", "alter")
+"""Handlers create their retry logs and schedules, add partitions to them, and delete their finished records."""
+
+
+def allowing_acls(
+    principal: str,
+    operations: Iterable[str],
+    kind: "pb.AclResourceType.ValueType",
+    name: str,
+    *,
+    prefixed: bool = False,
+) -> list[pb.Acl]:
+    """Return ACLs that allow operations, such as "read", from all hosts. Raises ValueError for an unknown one."""
+    return [
+        pb.Acl(
+            resource_type=kind,
+            resource_name=name,
+            pattern_type=pb.ACL_PATTERN_TYPE_PREFIXED if prefixed else pb.ACL_PATTERN_TYPE_LITERAL,
+            principal=principal,
+            host="*",
+            operation=acl_operation(each),
+            permission=pb.ACL_PERMISSION_ALLOW,
+        )
+        for each in operations
+    ]
+
+
+def acl_operation(name: str) -> "pb.AclOperation.ValueType":
+    """Return an operation by its name: describe-configs, DESCRIBE_CONFIGS or DescribeConfigs. Raises ValueError."""
+    known = {each.removeprefix("ACL_OPERATION_").lower(): value for each, value in pb.AclOperation.items() if value}
+    for each, value in known.items():
+        if each.replace("_", "") == name.lower().replace("-", "").replace("_", ""):
+            return value
+    raise ValueError(f"there is no operation {name!r}: use one of {', '.join(known).replace('_', '-')}")
+
+
+def producer_acls(principal: str, topic: str, *, prefixed: bool = False) -> list[pb.Acl]:
+    """Return the ACLs of Kafka's `--producer`. They include the right to create the topic."""
+    return allowing_acls(principal, ("write", "describe", "create"), TOPIC, topic, prefixed=prefixed)
+
+
+def consumer_acls(principal: str, topic: str, group: str, *, prefixed: bool = False) -> list[pb.Acl]:
+    """Return the ACLs of Kafka's `--consumer`. prefixed: the topic and the group are prefixes."""
+    return [
+        *allowing_acls(principal, ("read", "describe"), TOPIC, topic, prefixed=prefixed),
+        *allowing_acls(principal, ("read",), GROUP, group, prefixed=prefixed),
+    ]
+
+
+def handler_acls(
+    principal: str, group: str, topics: Sequence[str], *, schedules: Sequence[str] = (), prefixed: bool = False
+) -> list[pb.Acl]:
+    """Return the ACLs for an `ottla.App`, and for Consume and Pull: a consumer's, and those for the group's own topics.
+
+    schedules: the names of the app's scheduled functions. prefixed: the topics are prefixes; the group never is.
+    """
+    acls = allowing_acls(principal, ("read",), GROUP, group)
+    acls += allowing_acls(principal, ("read", "write", "create"), TOPIC, topic_names.dead_letters(group))
+    acls += allowing_acls(principal, ("read", "create"), TOPIC, topic_names.replies(group))
+    for topic in topics:
+        acls += allowing_acls(principal, ("read", "describe"), TOPIC, topic, prefixed=prefixed)
+        retry_log, is_pattern = topic_names.retry_log(group, topic), prefixed or topic == "*"
+        if is_pattern:
+            retry_log = retry_log[: len(f"{group}.{topic if prefixed else ''}")]
+        acls += allowing_acls(principal, OWN_LOG, TOPIC, retry_log, prefixed=is_pattern)
+    for function in schedules:
+        schedule = topic_names.schedule(group, function)
+        acls += allowing_acls(principal, OWN_LOG, TOPIC, schedule)
+        acls += allowing_acls(principal, OWN_LOG, TOPIC, topic_names.retry_log(group, schedule))
+    return acls
