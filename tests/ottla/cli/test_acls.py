@@ -1,0 +1,113 @@
+"""`ottla acls`, `ottla users` and Kafka's commands for them, and the HTTP listener, on a real node."""
+
+import asyncio
+import json
+import random
+import shlex
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from ottla.local.cluster import LocalCluster
+from ottla.local.ports import free_base_port
+from tests.ottla.cli.conftest import Ottla
+
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
+
+PAGE = (Path(__file__).parents[3] / "docs" / "authorization.md").read_text(encoding="utf-8")
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    """One node. Its clients may administer it for as long as the cluster has no ACL."""
+    made = LocalCluster.init(
+        tmp_path_factory.mktemp("cluster"),
+        nodes=1,
+        base_port=free_base_port(1, random.Random()),
+        settings={"authorizer.class.name": "standard", "allow.everyone.if.no.acl.found": "true"},
+    )
+    try:
+        asyncio.run(made.up())
+        yield made
+    finally:
+        made.down()
+
+
+def test_the_commands_of_the_page_work(ottla: Ottla, cluster: LocalCluster, tmp_path: Path) -> None:
+    (tmp_path / "billing.txt").write_text("pencil\n", encoding="utf-8")
+    page = PAGE.replace("billing.txt", str(tmp_path / "billing.txt")).replace("127.0.0.1:19291", cluster.nodes[0].kafka)
+    commands = [shlex.split(line)[1:] for line in page.splitlines() if line.startswith("ottla ")]
+    assert len(commands) > 10
+    for words in commands:
+        done = ottla("", *words, stdin="pencil\n")
+        assert done.code == 0, (words, done)
+    for principal in ("shop", "reports", "*"):
+        assert ottla(f"acls remove --principal User:{principal}").code == 0
+    assert ottla("acls list --json").facts == []
+    ottla("acls add --allow User:anna --operation write --topic orders")
+    command, _, printed = PAGE.partition("$ ottla ")[2].partition("```")[0].partition("\n")
+    assert ottla(command)[:2] == (1, printed)
+    assert ottla(printed.splitlines()[-1].strip().removeprefix("ottla ")).code == 0
+    assert ottla(command).out.startswith("allowed: an ACL allows it\n  --allow User:anna --operation read")
+
+
+def test_users_are_created_once_and_a_generated_password_is_printed(ottla: Ottla, kafka: str) -> None:
+    assert len(ottla("users create carl --generate --mechanism SCRAM-SHA-512 --json").facts["password"]) == 32
+    assert "exists already" in ottla("users create carl", stdin="pencil\n").err
+    assert "has no password" in ottla("users rotate carl").err
+    assert "RESOURCE_NOT_FOUND" in ottla("users rotate nobody --generate").err
+    tool = f"kafka-configs {kafka} --user carl"
+    assert ottla(f"{tool} --alter --add-config SCRAM-SHA-256=[iterations=8192,password=pencil]").code == 0
+    assert "pencil" not in "".join(ottla(f"{tool} --alter --add-config SCRAM-SHA-256=password=pencil")[1:])
+    assert ottla(f"{tool} --alter --delete-config SCRAM-SHA-512").code == 0
+    described = "SCRAM credential configs for user-principal 'carl' are SCRAM-SHA-256=iterations=8192\n"
+    assert ottla(f"{tool} --describe").out == described
+    assert {"name": "carl", "iterations": {"SCRAM-SHA-256": 8192}} in ottla("users list --json").facts
+
+
+def test_kafka_acls_adds_lists_and_removes(ottla: Ottla, kafka: str) -> None:
+    tool = f"kafka-acls {kafka}"
+    assert ottla(f"{tool} --add --allow-principal User:dora --operation DescribeConfigs --topic bills").code == 0
+    assert ottla(f"{tool} --list --topic bills").out == (
+        "Current ACLs for resource `ResourcePattern(resourceType=TOPIC, name=bills, patternType=LITERAL)`:\n"
+        "\t(principal=User:dora, host=*, operation=DESCRIBE_CONFIGS, permissionType=ALLOW)\n\n"
+    )
+    for answer, is_left in (("n", True), ("y", False)):
+        ottla(f"{tool} --remove --topic bills", stdin=f"{answer}\n")
+        assert bool(ottla(f"{tool} --list --topic bills").out) == is_left
+
+
+def test_http_needs_the_same_rights(ottla: Ottla, cluster: LocalCluster) -> None:
+    """A5: a second listener must not be a way around the ACLs."""
+
+    def status(path: str, body: object = None) -> int:
+        data = None if body is None else json.dumps(body).encode()
+        url = f"http://{cluster.nodes[0].http}{path}"
+        try:
+            with urllib.request.urlopen(urllib.request.Request(url, data, {"content-type": "application/json"})) as got:
+                return int(got.status)
+        except urllib.error.HTTPError as error:
+            with error:
+                return error.code
+
+    def statuses() -> list[int]:
+        pages = ("/metrics", "/metrics/cluster", "/metrics/targets", "/public_metrics")
+        calls = {
+            "Publish": {"topic": "web", "records": [{"valueText": "apple"}]},
+            "Pull": {"group": "web", "topics": ["web"]},
+            "Acknowledge": {"group": "web"},
+        }
+        return [*map(status, pages), *(status(f"/ottla.v1.MessagingService/{it}", body) for it, body in calls.items())]
+
+    assert ottla("topics create web").code == 0
+    assert statuses() == [200] * 7
+    ottla("acls add --allow User:ANONYMOUS --operation all --cluster")
+    operations = "--operation describe --operation read --operation write"
+    ottla(f"acls add --deny User:ANONYMOUS {operations} --cluster --topic web --group web")
+    assert statuses() == [403] * 7
+    assert [status("/livez"), status("/readyz")] == [200, 200]
+    assert "may not DESCRIBE the cluster" in ottla("acls list").err
+    assert ottla("acls remove --principal User:ANONYMOUS").code == 0
