@@ -1,0 +1,1 @@
+"""The audit log: denied requests, logins, and changes of ACLs, users and settings."""

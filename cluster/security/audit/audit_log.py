@@ -1,0 +1,119 @@
+"""Collects audit events without ever blocking a request, and writes them in the background."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Protocol
+
+import msgspec
+
+from ottla.clock import Clock
+from ottla.cluster.security.audit.events import AuditEvent, AuditKind
+from ottla.errors import OttlaError
+from ottla.node_log import get_logger
+
+log = get_logger("audit")
+
+PAUSE_S = 0.5
+"""The time between two writes. Equal events of clients in this time become one line with a count."""
+FREQUENT = frozenset({AuditKind.LOGIN, AuditKind.LOGIN_FAILED, AuditKind.SESSION_ENDED, AuditKind.DENIED})
+"""The events that clients can cause without any right."""
+FREQUENT_MAX = 1000
+"""The number of waiting lines for each of these kinds. A flood of one kind cannot displace another."""
+CHANGES_MAX = 20_000
+LINES_AT_ONCE = 200
+
+
+class AuditSink(Protocol):
+    """The destination of the audit log."""
+
+    async def write_lines(self, lines: Sequence[bytes]) -> None:
+        """Make the lines durable. Raises OSError, OttlaError."""
+        ...
+
+
+class _WaitingLine(msgspec.Struct):
+    """An event that has occurred `count` times, first at `wall_ms`."""
+
+    event: AuditEvent
+    wall_ms: int
+    count: int = 1
+
+
+class AuditLog:
+    """The audit log of one node. It only counts events unless it is enabled."""
+
+    def __init__(self, node_id: int, clock: Clock, *, enabled: bool = False) -> None:
+        self._node_id = node_id
+        self._clock = clock
+        self.enabled = enabled
+        self._lines: list[_WaitingLine] = []
+        self._repeatable: dict[AuditEvent, _WaitingLine] = {}
+        self._waiting: Counter[AuditKind] = Counter()
+        self._has_lines = asyncio.Event()
+        self._reported_drops = 0
+        self._has_failed = False
+        self.counts: Counter[AuditKind] = Counter()
+        """The number of events of each kind, written or not."""
+        self.dropped = 0
+        """The number of events for which there was no room."""
+
+    def record_event(self, event: AuditEvent) -> None:
+        """Queue an event, or count it as dropped if too many are waiting."""
+        kind = event.event
+        self.counts[kind] += 1
+        if not self.enabled:
+            return
+        event = event.bounded()
+        if (same := self._repeatable.get(event)) is not None:
+            same.count += 1
+        elif self._waiting[kind] >= (FREQUENT_MAX if kind in FREQUENT else CHANGES_MAX):
+            self.dropped += 1
+        else:
+            line = _WaitingLine(event, self._clock.wall_ms())
+            self._lines.append(line)
+            self._waiting[kind] += 1
+            if kind in FREQUENT:
+                self._repeatable[event] = line
+            self._has_lines.set()
+
+    async def run_audit_writer(self, sink: AuditSink) -> None:
+        """Write the events until cancelled."""
+        while True:
+            await self._has_lines.wait()
+            await self.flush_events(sink)
+            await asyncio.sleep(PAUSE_S)
+
+    async def flush_events(self, sink: AuditSink) -> None:
+        """Write the waiting events. If the sink fails, they keep waiting. Only one call may run at a time."""
+        if self.dropped > self._reported_drops and not self._waiting[AuditKind.DROPPED]:
+            lost = AuditEvent(AuditKind.DROPPED, detail="too many events were waiting to be written")
+            self._lines.append(_WaitingLine(lost, self._clock.wall_ms(), self.dropped - self._reported_drops))
+            self._waiting[AuditKind.DROPPED] += 1
+            self._reported_drops = self.dropped
+        try:
+            for _ in range(0, len(self._lines), LINES_AT_ONCE):
+                await self._write_oldest(sink)
+        except (OSError, OttlaError) as error:
+            if not self._has_failed:
+                log.warning("the audit log cannot be written; events wait as long as there is room", reason=str(error))
+            self._has_failed = True
+            return
+        self._has_failed = False
+        if not self._lines and self.dropped == self._reported_drops:
+            self._has_lines.clear()
+
+    async def _write_oldest(self, sink: AuditSink) -> None:
+        oldest = self._lines[:LINES_AT_ONCE]
+        for line in oldest:
+            if self._repeatable.get(line.event) is line:
+                del self._repeatable[line.event]
+        await sink.write_lines([self._encoded(line) for line in oldest])
+        del self._lines[: len(oldest)]
+        self._waiting.subtract(line.event.event for line in oldest)
+
+    def _encoded(self, line: _WaitingLine) -> bytes:
+        time = datetime.fromtimestamp(line.wall_ms / 1000, UTC).isoformat(timespec="milliseconds")
+        count = {"count": line.count} if line.count > 1 or line.event.event is AuditKind.DROPPED else {}
+        return msgspec.json.encode({"time": time, "node": self._node_id, **msgspec.to_builtins(line.event), **count})

@@ -1,0 +1,61 @@
+"""Ends connections and streams when their credential expires or their user is deleted."""
+
+import asyncio
+from collections.abc import Container
+from typing import Protocol
+
+from ottla.clock import Clock
+from ottla.cluster.security.authentication.login import Login
+
+
+class SessionHolder(Protocol):
+    """A connection or stream that outlives the check of its credential."""
+
+    def end_session(self, reason: str) -> None:
+        """Stop serving the client. This must neither block nor raise."""
+        ...
+
+
+class OpenSessions:
+    """Keeps the sessions of a node. A timer ends each, so that idle and busy clients are treated alike."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._sessions: dict[SessionHolder, tuple[str, asyncio.TimerHandle | None]] = {}
+        self._by_user: dict[str, dict[SessionHolder, None]] = {}
+
+    def open_session(self, holder: SessionHolder, login: Login, longest_ms: int = 0) -> int:
+        """Begin or renew a session. Returns its lifetime in milliseconds. A lifetime of 0 is unlimited."""
+        self.forget_session(holder)
+        lifetime_ms = longest_ms
+        if login.expires_ms is not None:
+            left_ms = max(login.expires_ms - self._clock.wall_ms(), 1)
+            lifetime_ms = min(left_ms, longest_ms or left_ms)
+        timer = None
+        if lifetime_ms:
+            loop = asyncio.get_running_loop()
+            timer = loop.call_later(lifetime_ms / 1000, self._end, holder, "the session has expired")
+        self._sessions[holder] = login.user, timer
+        if login.user:
+            self._by_user.setdefault(login.user, {})[holder] = None
+        return lifetime_ms
+
+    def forget_session(self, holder: SessionHolder) -> None:
+        """Remove the session of a holder, if it has one."""
+        user, timer = self._sessions.pop(holder, ("", None))
+        if timer is not None:
+            timer.cancel()
+        if user:
+            del self._by_user[user][holder]
+            if not self._by_user[user]:
+                del self._by_user[user]
+
+    def keep_users(self, users: Container[str]) -> None:
+        """End the sessions of all other stored users."""
+        for user in [each for each in self._by_user if each not in users]:
+            for holder in tuple(self._by_user[user]):
+                self._end(holder, "the user was deleted")
+
+    def _end(self, holder: SessionHolder, reason: str) -> None:
+        self.forget_session(holder)
+        holder.end_session(reason)

@@ -1,0 +1,120 @@
+"""Checks bearer tokens, and keeps the identity provider's keys up to date."""
+
+import asyncio
+import ssl
+from collections.abc import Mapping
+from contextlib import closing
+from http.client import HTTPException, HTTPSConnection
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
+
+from ottla.clock import Clock, real_time
+from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.security.authentication.errors import LoginUnavailableError
+from ottla.cluster.security.authentication.login import Login
+from ottla.cluster.security.authentication.settings import TokenSettings
+from ottla.cluster.security.authentication.tokens import SigningKey, key_id_of, parse_key_set, validate_token
+from ottla.node_log import get_logger
+
+log = get_logger("security")
+
+DOCUMENT_BYTES_MAX = 1 << 20
+FETCH_S = 5.0
+
+
+class TokenVerifier:
+    """Checks the tokens of one identity provider. If its keys cannot be read, the previous ones stay in use."""
+
+    def __init__(self, settings: TokenSettings, clock: Clock) -> None:
+        """Raises ConfigurationError for a file without usable keys. A URL is read later: its server may be down."""
+        self._settings = settings
+        self._clock = clock
+        self._keys: Mapping[str, SigningKey] = {}
+        self._reading = asyncio.Lock()
+        self._next_read_s = float("-inf")
+        self._has_failed = False
+        self.version = 0
+        """Changes whenever the keys are replaced."""
+        if settings.jwks_url.startswith("file:"):
+            self._keys = _first_keys(settings.jwks_url)
+
+    async def verify_token(self, token: str) -> Login:
+        """Return the identity that a token proves. Raises InvalidTokenError, LoginUnavailableError."""
+        key_id = key_id_of(token)
+        if key_id not in self._keys:
+            await self._read_keys()
+            if key_id not in self._keys and self._has_failed:
+                raise LoginUnavailableError("this node cannot read the keys of the identity provider: try again later")
+        return validate_token(token, self._keys, self._settings, self._clock.wall_ms())
+
+    async def run_key_refresh(self) -> None:
+        """Read the keys periodically until cancelled, so that a removed key stops working."""
+        while True:
+            await self._read_keys()
+            await asyncio.sleep((self._settings.backoff_ms if self._has_failed else self._settings.refresh_ms) / 1000)
+
+    async def _read_keys(self) -> None:
+        """Read the keys unless that has just been tried: anyone can send tokens with unknown key ids."""
+        async with self._reading:
+            if self._clock.now_s() < self._next_read_s:
+                return
+            try:
+                async with asyncio.timeout(FETCH_S):
+                    self._keys = await asyncio.to_thread(read_key_set, self._settings.jwks_url)
+            except (OSError, ValueError, HTTPException) as error:
+                if not self._has_failed:
+                    reason = str(error) or "no answer in time"
+                    log.warning("token keys cannot be read", url=_shown(self._settings.jwks_url), reason=reason)
+                self._has_failed = True
+            else:
+                self._has_failed = False
+                self.version += 1
+            finally:
+                self._next_read_s = self._clock.now_s() + self._settings.backoff_ms / 1000
+
+
+def _first_keys(url: str) -> Mapping[str, SigningKey]:
+    try:
+        keys = read_key_set(url)
+    except (OSError, ValueError) as error:
+        raise ConfigurationError(f"sasl.oauthbearer.jwks.endpoint.url: {url} cannot be used: {error}") from None
+    if not keys:
+        raise ConfigurationError(
+            f"sasl.oauthbearer.jwks.endpoint.url: {url} has no usable key: add an RSA key of at least 2048 bits or a "
+            "P-256 key, with a kid"
+        )
+    return keys
+
+
+def _shown(url: str) -> str:
+    """Return a URL without its query, which may contain a secret."""
+    return url.partition("?")[0]
+
+
+def read_key_set(url: str) -> Mapping[str, SigningKey]:
+    """Return the keys at a file or https URL. This blocks. Raises OSError, ValueError, HTTPException."""
+    parts = urlsplit(url)
+    if parts.scheme == "file":
+        with Path(unquote(parts.path)).open("rb") as file:
+            document = file.read(DOCUMENT_BYTES_MAX + 1)
+    else:
+        document = _download(parts.netloc, f"{parts.path or '/'}?{parts.query}".removesuffix("?"))
+    if len(document) > DOCUMENT_BYTES_MAX:
+        raise ValueError(f"it is longer than {DOCUMENT_BYTES_MAX} bytes")
+    return parse_key_set(document)
+
+
+def _download(server: str, target: str) -> bytes:
+    """Redirects are not followed: they could lead to a server without TLS."""
+    ends_s = real_time.monotonic() + FETCH_S
+    with closing(HTTPSConnection(server, timeout=FETCH_S, context=ssl.create_default_context())) as connection:
+        connection.request("GET", target, headers={"Accept": "application/json"})
+        with connection.getresponse() as response:
+            if response.status != 200:
+                raise ValueError(f"the server has answered with status {response.status}")
+            document = b""
+            while len(document) <= DOCUMENT_BYTES_MAX and (part := response.read1(DOCUMENT_BYTES_MAX)):
+                document += part
+                if real_time.monotonic() > ends_s:
+                    raise TimeoutError
+            return document
