@@ -1,5 +1,6 @@
 """Counters of a node. They are plain integers: `+=` on a slot costs a tenth of a metrics library's counter."""
 
+from collections import Counter
 from collections.abc import Collection, Iterable
 
 from ottla.histogram import Durations
@@ -96,6 +97,14 @@ class TlsCounters:
         """When the first of its own certificates (`certificate`) and of its CAs (`ca`) expires, since the epoch."""
 
 
+class AuditCounters:
+    """Counts the events of the audit log by kind, whether or not they are written, and those that had no room."""
+
+    def __init__(self) -> None:
+        self.events: Counter[str] = Counter()
+        self.dropped = 0
+
+
 class NodeCounters:
     """Holds all counters of a node. It is created first and passed to all parts that count."""
 
@@ -105,6 +114,8 @@ class NodeCounters:
         self.isr_changes = IsrChanges()
         self.tls: dict[str, TlsCounters] = {}
         """By listener."""
+        self.audit: AuditCounters | None = None
+        """None on a node without security settings."""
         self.commits = Durations()
         """Time until metadata records are committed and applied."""
         self.loop_delays = Durations()

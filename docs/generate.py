@@ -9,6 +9,7 @@ import msgspec
 
 from docs import messages
 from ottla.cluster.security.authorization.requirements import REQUIRED
+from ottla.cluster.settings.login_settings import LoginSettings
 from ottla.cluster.settings.node_config import ENVIRONMENT_PREFIX, NOT_KEYS, NodeConfig
 from ottla.kraft.metadata.config_definitions import (
     BROKER_KEYS,
@@ -111,8 +112,8 @@ def document() -> str:
 
 
 def _node_rows() -> Iterator[Sequence[str]]:
-    patterns = _patterns()
-    for key, each in sorted(definitions(NodeConfig).items(), key=lambda item: item[0].startswith("ssl.")):
+    patterns, security = _patterns(), definitions(LoginSettings)
+    for key, each in sorted(definitions(NodeConfig).items(), key=lambda item: item[0] in security):
         if key in NOT_KEYS:
             continue
         environment = ENVIRONMENT_PREFIX + key.upper().replace(".", "_")

@@ -19,15 +19,20 @@ TRUST = 16
 class FrameAssembler:
     """The receiving side of one connection. `scratch` is shared; `max_bytes` is the maximum size of a frame."""
 
-    __slots__ = ("_filled", "_frame", "_head", "_length", "_max_bytes", "_scratch")
+    __slots__ = ("_filled", "_frame", "_head", "_length", "_max_bytes", "_scratch", "_setting")
 
     def __init__(self, scratch: bytearray, max_bytes: int) -> None:
         self._scratch = scratch
-        self._max_bytes = max_bytes
+        self.limit_frames(max_bytes)
         self._head = b""
         self._frame: bytearray | None = None
         self._filled = 0
         self._length = 0
+
+    def limit_frames(self, max_bytes: int, setting: str = "socket.request.max.bytes") -> None:
+        """Set the maximum size of later frames. setting: its name, for errors."""
+        self._max_bytes = max_bytes
+        self._setting = setting
 
     @property
     def held_bytes(self) -> int:
@@ -87,4 +92,4 @@ class FrameAssembler:
             return "this looks like HTTP, but this listener expects the Kafka protocol"
         if raw == b"PRI ":
             return "this looks like gRPC, but this listener expects the Kafka protocol"
-        return f"a frame of {length} bytes; socket.request.max.bytes is {self._max_bytes}"
+        return f"a frame of {length} bytes; {self._setting} is {self._max_bytes}"

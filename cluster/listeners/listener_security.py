@@ -3,6 +3,8 @@
 import asyncio
 from typing import TYPE_CHECKING
 
+from ottla.cluster.security.authentication.authenticator import Authenticator
+from ottla.cluster.security.authentication.settings import SaslSettings
 from ottla.cluster.settings.security_protocols import SecurityProtocol
 
 if TYPE_CHECKING:
@@ -13,11 +15,22 @@ class ListenerSecurity:
     """Says how a listener encrypts its connections and identifies its clients. By default it does neither."""
 
     def __init__(
-        self, protocol: SecurityProtocol = SecurityProtocol.PLAINTEXT, tls: "ListenerTls | None" = None
+        self,
+        protocol: SecurityProtocol = SecurityProtocol.PLAINTEXT,
+        tls: "ListenerTls | None" = None,
+        sasl: SaslSettings | None = None,
     ) -> None:
         assert protocol.uses_tls == (tls is not None)
         self.protocol = protocol
         self.tls = tls
+        self.sasl = sasl or SaslSettings(())
+        self.authenticator: Authenticator | None = None
+        """Set on a node with security once its broker exists. Until then a SASL listener accepts no login."""
+
+    @property
+    def requires_login(self) -> bool:
+        """Whether every client must prove its identity, with SASL or with a certificate."""
+        return self.protocol.uses_sasl or (self.tls is not None and self.tls.requires_certificate)
 
     def socket_protocol(self, protocol: asyncio.BaseProtocol) -> asyncio.BaseProtocol:
         """Return the protocol for a new socket: the listener's own, behind TLS if that is configured."""

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from ottla.clock import wall_ms
 from ottla.cluster.counters import TopicCounters
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.audit_names import audit_families
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, labels, one
 from ottla.cluster.metrics.histograms import histogram
@@ -50,6 +51,7 @@ async def families(facts: NodeFacts, spelling: MetricSpelling) -> list[Family]:
     return [
         *_process(facts),
         *tls_families(facts.tls, wall_ms() / 1000),
+        *audit_families(facts.audit),
         *_brokers_share(facts, spelling),
         *_cluster(facts),
         *_controller(facts),

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from ottla.cluster.counters import IsrChanges, TlsCounters, TopicCounters
+from ottla.cluster.counters import AuditCounters, IsrChanges, TlsCounters, TopicCounters
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.process import ProcessFacts
 from ottla.histogram import Durations
@@ -85,3 +85,4 @@ class NodeFacts(NamedTuple):
     clock_off_s: float
     stray_logs: tuple[int, int] = (0, 0)
     tls: Sequence[tuple[str, TlsCounters]] = ()
+    audit: AuditCounters | None = None

@@ -8,8 +8,9 @@ from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.guards import guarded_calls, guarded_pages
-from ottla.cluster.listeners.http.health import LivePage, ReadyPage, StartingPage
+from ottla.cluster.listeners.http.health import LivePage, ReadyPage, ReadyStatePage, StartingPage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
+from ottla.cluster.listeners.http.logins import HttpLogins
 from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpPage, HttpRouter
 from ottla.cluster.listeners.http.server import HttpListener
@@ -36,7 +37,10 @@ class HttpEndpoints:
         self.counters = NodeCounters()
         self.listeners = [HttpListener(each, security[each.name]) for each in endpoints if each.is_http]
         self._config = config
-        self._pages: dict[str, HttpPage] = {"/livez": LivePage(), "/readyz": StartingPage()}
+        self._logins = HttpLogins(security)
+        self._hides_reasons = bool(config.authorizer_class_name) or any(it.requires_login for it in security.values())
+        starting: HttpPage = ReadyStatePage() if self._hides_reasons else StartingPage()
+        self._pages: dict[str, HttpPage] = {"/livez": LivePage(), "/readyz": starting}
         self._calls = ConnectCalls()
 
     async def serve_endpoints(self, advertised: Mapping[str, Endpoint]) -> None:
@@ -44,7 +48,7 @@ class HttpEndpoints:
         names = [each.host for each in advertised.values()]
         hosts = AllowedHosts([*names, *self._config.http_allowed_hosts.split(",")])
         origins = AllowedOrigins(self._config.http_allowed_origins.replace(",", " ").split())
-        site = HttpRouter(hosts, self._pages, self._calls, origins)
+        site = HttpRouter(hosts, self._pages, self._calls, origins, self._logins)
         async with asyncio.TaskGroup() as tasks:
             for listener in self.listeners:
                 tasks.create_task(listener.run_listener(site))
@@ -58,7 +62,7 @@ class HttpEndpoints:
 
         node = NodeSurvey(broker, disk, self.counters, connections)
         pages: dict[str, HttpPage] = {
-            "/readyz": ReadyPage(broker.readiness),
+            "/readyz": ReadyStatePage(broker.readiness) if self._hides_reasons else ReadyPage(broker.readiness),
             "/metrics": MetricsPage(NodeMetrics(node, self._config.metrics_names)),
             "/metrics/cluster": MetricsPage(ClusterMetrics(node, broker.survey)),
             "/metrics/targets": TargetsPage(broker.metadata),

@@ -29,6 +29,7 @@ from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.node.broker import Broker, BrokerEnvironment
 from ottla.cluster.node.http_endpoints import HttpEndpoints
 from ottla.cluster.node.lifecycle import Lifecycle
+from ottla.cluster.node.node_access import NodeAccess
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.platform import HostPlatform, Platform
 from ottla.cluster.peers.node_network import NodeNetwork
@@ -66,6 +67,7 @@ class Node:
         self._machine = machine or HostPlatform()
         self.broker: Broker | None = None
         """The broker behind the listeners, once the data directory is open."""
+        self._access: NodeAccess | None = None
         self._request_memory = RequestMemory(memory_limit())
         self._stop_asked = asyncio.Event()
         self.serving = asyncio.Event()
@@ -132,6 +134,8 @@ class Node:
         broker = self.broker = await Broker.open(self._config, environment, endpoints)
         watch.opened(broker, environment.disk, node_listeners.kafka)
         try:
+            if self.security.is_configured:
+                self._access = NodeAccess(broker, self.security)
             services = kafka_services(broker, environment, endpoints)
             await self._live(broker, node_listeners, services, watch.counters)
         finally:
@@ -166,6 +170,8 @@ class Node:
                 tasks.create_task(self._stop_when_asked(broker, life, node_listeners)),
                 *(tasks.create_task(self._open(broker, kafka, services)) for kafka in node_listeners.kafka),
             ]
+            if self._access is not None:
+                beside.append(tasks.create_task(self._access.run_access()))
             await living
             for task in beside:
                 task.cancel()
@@ -175,6 +181,8 @@ class Node:
         deleted.
         """
         await broker.lease.unfenced.wait()
+        if self._access is not None:
+            await self._access.ready.wait()
         await listener.run_listener(self._machine.answering(listener, dispatcher(services, listener.unsent)))
 
     async def _announce(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
@@ -182,6 +190,8 @@ class Node:
         # Do not report "serving" before this node is a voter: an operator who sees all nodes serving may stop the only
         # voter.
         await broker.joiner.enrolled.wait()
+        if self._access is not None:
+            await self._access.ready.wait()
         for opened in [each.opened for each in node_listeners.kafka] + [each.opened for each in node_listeners.http]:
             await opened.wait()
         broker.readiness.opened()
@@ -216,6 +226,9 @@ class Node:
         """Move the leaderships while the listeners are still open, so that clients learn the new leaders."""
         await self._stop_asked.wait()
         broker.readiness.stopping()
+        if self._access is not None:
+            # A topic can no longer be written when this was its last node.
+            await self._access.audit.flush_briefly()
         life.stop()
         for listener in node_listeners.grpc:
             await listener.stopping()

@@ -5,10 +5,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ottla.cluster.counters import TlsCounters
-from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.node.access.first_admin import has_first_admin
 from ottla.cluster.settings.endpoints import PEER, Endpoint, listeners
 from ottla.cluster.settings.node_config import NodeConfig, SettingsSources
+from ottla.cluster.settings.sasl_mechanisms import sasl_settings
 from ottla.cluster.settings.security_protocols import (
     SecurityProtocol,
     listener_config,
@@ -39,26 +40,32 @@ class NodeSecurity:
         }
         self.peers = self._peers(config)
         found = [*(each.tls for each in self.listeners.values()), self.peers]
-        self._tls: list[ListenerTls] = [each for each in found if each is not None]
+        self.certificates: list[ListenerTls] = [each for each in found if each is not None]
         self._reload_asked = asyncio.Event()
         self._sources: SettingsSources | None = None
+        self.is_configured = bool(
+            self.certificates
+            or any(each.requires_login for each in self.listeners.values())
+            or config.authorizer_class_name
+            or has_first_admin(config)
+            or config.audit_log_destination in ("file", "topic")
+        )
+        """Whether the node has any security setting."""
 
     @property
     def tls_counters(self) -> dict[str, TlsCounters]:
         """The counters of the listeners with certificates, by name."""
-        return {each.name: each.counters for each in self._tls}
+        return {each.name: each.counters for each in self.certificates}
 
     def _listener(self, config: NodeConfig, endpoint: Endpoint) -> ListenerSecurity:
         protocol = self._protocols[endpoint.name]
         own = listener_config(config, endpoint.name, protocol)
-        if protocol.uses_sasl:
-            raise ConfigurationError(f"listener {endpoint.name}: {protocol.value} is not supported yet")
         tls = None
         if protocol.uses_tls:
             from ottla.cluster.security.tls.listener_tls import ListenerTls
 
             tls = ListenerTls(endpoint.name, own, is_grpc=endpoint.is_grpc)
-        return ListenerSecurity(protocol, tls)
+        return ListenerSecurity(protocol, tls, sasl_settings(endpoint.name, own, protocol))
 
     def _peers(self, config: NodeConfig) -> "PeerTls | None":
         protocol = self._protocols[PEER]
@@ -76,13 +83,13 @@ class NodeSecurity:
 
     async def run_renewals(self) -> None:
         """Apply changed certificates until cancelled. Without TLS this returns at once."""
-        while self._tls:
+        while self.certificates:
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_FILES_S):
                     await self._reload_asked.wait()
             self._reload_asked.clear()
             config = await self._new_config()
-            for tls in self._tls:
+            for tls in self.certificates:
                 await tls.renew_certificates(config and listener_config(config, tls.name, self._protocols[tls.name]))
 
     async def _new_config(self) -> NodeConfig | None:
@@ -94,6 +101,6 @@ class NodeSecurity:
             return await asyncio.to_thread(sources.load_config)
         except OttlaError as error:
             log.error("settings not reloaded: the previous ones stay in use", reason=str(error))
-            for tls in self._tls:
+            for tls in self.certificates:
                 tls.counters.failed_reloads += 1
             return None

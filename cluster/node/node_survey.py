@@ -89,6 +89,7 @@ class NodeSurvey:
             broker.clock.off_ms.get(broker.node_id, 0) / 1000,
             (len(stray_logs), sum(each.size_bytes for each in stray_logs)),
             list(self._counters.tls.items()),
+            self._counters.audit,
         )
 
     def _controller_id(self) -> int:

@@ -3,10 +3,11 @@
 import asyncio
 from collections.abc import Iterable, Mapping
 
+from ottla.callbacks import Callbacks
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
-from ottla.cluster.failover.controller_client import ControllerClient
+from ottla.cluster.failover.controller_client import ControllerClient, ControllerUnavailableError
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.security.authorization.standard_authorizer import is_broker
@@ -73,6 +74,8 @@ class AdminService:
         self._metadata = metadata
         self.advertised_metadata = advertised_metadata
         self._quotas = quotas
+        self.on_change: Callbacks[Caller, ControllerRequest, Reply | None] = Callbacks()
+        """Runs for each request that the controller has answered, or with None if its outcome is unknown."""
 
     @property
     def image(self) -> MetadataImage:
@@ -119,11 +122,21 @@ class AdminService:
         if self._quotas is not None and not self._quotas.none and not is_broker(caller):
             self._quotas.take_mutations(caller, self._mutations(request))
         for part in split_request(request):
-            done.append(await self._controller.ask(part, max(ends_s - loop.time(), 0)))
+            done.append(await self._ask(caller, part, max(ends_s - loop.time(), 0)))
             # A controller in this process may refuse a part without suspending.
             await yield_budget.pause()
         reply = merge_replies(request, done)
         await yield_budget.pause()
+        return reply
+
+    async def _ask(self, caller: Caller, request: ControllerRequest, timeout_s: float) -> Reply:
+        try:
+            reply = await self._controller.ask(request, timeout_s)
+        except (ControllerUnavailableError, asyncio.CancelledError):
+            # Otherwise a client could hide a change by cancelling its call.
+            self.on_change.run(caller, request, None)
+            raise
+        self.on_change.run(caller, request, reply)
         return reply
 
     def _mutations(self, request: ControllerRequest) -> int:

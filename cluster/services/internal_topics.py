@@ -3,20 +3,24 @@
 from types import MappingProxyType
 
 from ottla.cluster.errors import InternalTopicError
-from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC
+from ottla.cluster.security.caller import THIS_BROKER, Caller
+from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC
 
 INTERNAL_TOPICS = MappingProxyType(
     {
         OFFSETS_TOPIC: "holds the state of consumer groups: commit offsets instead",
         DELAYS_TOPIC: "holds delayed records: publish to their own topic",
+        AUDIT_TOPIC: "holds the audit log, which only nodes write",
         "__transaction_state": "is reserved for the state of transactions",
         "__share_group_state": "is reserved for the state of share groups",
     }
 )
+AUDIT_WRITER = THIS_BROKER._replace(client_id="audit")
+"""The only caller that may produce to the audit log. It differs from the one with which nodes publish for clients."""
 
 
-def check_not_internal(topic: str) -> None:
+def check_not_internal(topic: str, writer: Caller | None = None) -> None:
     """Raise InternalTopicError if clients may not write to the topic."""
     reason = INTERNAL_TOPICS.get(topic)
-    if reason is not None:
+    if reason is not None and (topic, writer) != (AUDIT_TOPIC, AUDIT_WRITER):
         raise InternalTopicError(f"{topic} {reason}")

@@ -146,7 +146,7 @@ class ProduceService:
 
     def partition(self, caller: Caller, request: PartitionBatches) -> Partition:
         """Return the partition to append to. Raises the error for the client."""
-        check_not_internal(request.topic)
+        check_not_internal(request.topic, caller)
         return self._find(caller, "Produce", request.topic, request.partition)
 
     def _refused(self, produced: Produced, error: OttlaError) -> Produced:

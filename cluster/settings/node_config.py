@@ -15,7 +15,6 @@ import msgspec
 from msgspec import Meta
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.security.tls.tls_settings import TlsSettings
 from ottla.cluster.settings.listener_overrides import (
     LISTENER_KEYS,
     PREFIX,
@@ -23,6 +22,7 @@ from ottla.cluster.settings.listener_overrides import (
     replaced_by,
     split_override,
 )
+from ottla.cluster.settings.login_settings import LoginSettings
 from ottla.kraft.metadata.config_definitions import BROKER_KEYS
 from ottla.secret import Secret
 
@@ -31,7 +31,7 @@ ENVIRONMENT_PREFIX = "OTTLA_"
 Port = Annotated[int, Meta(ge=0, le=65535)]
 
 
-class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: name.replace("_", ".")):
+class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: name.replace("_", ".")):
     """The configuration of one node. Durations are in milliseconds and sizes in bytes, as in Kafka's keys.
 
     A setting of type `Secret` is never shown.
@@ -189,7 +189,7 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         Meta(
             pattern=r"^([A-Za-z][A-Za-z0-9+.-]*://[^/ ,*]+( *, *|$))*$",
             description="Comma-separated origins whose scripts may call the HTTP listener from a browser "
-            "(CORS): `https://shop.example,http://localhost:5173`, without a path. The listener has no authentication: "
+            "(CORS): `https://shop.example,http://localhost:5173`, without a path. If the listener needs no login, "
             "anyone who can open such a page can publish and consume. None by default.",
         ),
     ] = ""

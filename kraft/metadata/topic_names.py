@@ -14,6 +14,8 @@ OFFSETS_TOPIC = "__consumer_offsets"
 """The topic that stores consumer groups and their offsets."""
 DELAYS_TOPIC = "__delayed_records"
 """The topic that stores delayed records until they are due."""
+AUDIT_TOPIC = "__audit_log"
+"""The topic that stores the audit log if `audit.log.destination` is `topic`."""
 _LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 
 
@@ -34,8 +36,10 @@ def check_new_name(name: str) -> None:
 
 def check_deletable(name: str) -> None:
     """Check that a topic may be deleted. Raises InvalidRequestError for OFFSETS_TOPIC, because every group would start
-    over and skip or repeat records; and for DELAYS_TOPIC, because acknowledged records would be lost.
+    over and skip or repeat records; for DELAYS_TOPIC, because acknowledged records would be lost; and for AUDIT_TOPIC.
     """
+    if name == AUDIT_TOPIC:
+        raise InvalidRequestError(f"topic {name!r} stores the audit log and cannot be deleted: shorten its retention")
     if name == OFFSETS_TOPIC:
         raise InvalidRequestError(
             f"topic {name!r} stores the offsets of all consumer groups and cannot be deleted: delete groups instead"

@@ -4,13 +4,13 @@ from typing import Any
 
 import grpc.aio
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
-from grpc_reflection.v1alpha import reflection
+from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from ottla.cluster.listeners.grpc.admin import GrpcAdmin
 from ottla.cluster.listeners.grpc.bounds import bounded
-from ottla.cluster.listeners.grpc.caller import identified
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
 from ottla.cluster.listeners.grpc.log import GrpcLog
+from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AuthenticatingServer
 from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.request_reader import ValidatingServer
@@ -93,14 +93,17 @@ class GrpcListener:
     async def start(self, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging) -> None:
         """Register the services and start serving."""
         self._messaging = messaging
-        tls = self.security.tls
-        if tls is not None and tls.requires_certificate:
-            log, admin = identified(log, tls), identified(admin, tls)
-            groups, messaging = identified(groups, tls), identified(messaging, tls)
-        register_services(self._server, self._memory, log, admin, groups, messaging)
-        health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
+        server: Any = self._server
+        if self.security.requires_login:
+            server = AuthenticatingServer(self._server, self.endpoint.name, self.security)
+        register_services(server, self._memory, log, admin, groups, messaging)
+        if self.security.requires_login:
+            self._server.add_generic_rpc_handlers((AnonymousHealth(self._health).generic_handler(),))
+        else:
+            health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
         names = (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
-        reflection.enable_server_reflection(names, self._server)
+        add_reflection: Any = reflection_pb2_grpc.add_ServerReflectionServicer_to_server
+        add_reflection(reflection.aio.ReflectionServicer(names), server)
         await self._say(health_pb2.HealthCheckResponse.NOT_SERVING)
         await self._server.start()
 

@@ -22,6 +22,19 @@ class StartingPage:
         return json(503, {"ready": False, "reason": reason, "checks": checks})
 
 
+class ReadyStatePage:
+    """Replaces the other pages for /readyz on a node with security: it needs no login, and reasons may name topics."""
+
+    def __init__(self, readiness: Readiness | None = None) -> None:
+        """readiness: None while the broker starts."""
+        self._readiness = readiness
+
+    async def get(self, _request: HttpRequest, /) -> HttpResponse:
+        """Return 200 or 503, without a reason."""
+        is_ready = self._readiness is not None and not self._readiness.reason
+        return json(200 if is_ready else 503, {"ready": is_ready})
+
+
 class ReadyPage:
     """Reports whether the node serves clients: 200 or 503, with each check and its reason."""
 

@@ -6,7 +6,9 @@ permission it does not send the call.
 
 from collections.abc import Iterable, Mapping
 
-REQUEST_HEADERS = "Content-Type, Content-Encoding, Connect-Protocol-Version, Connect-Timeout-Ms, X-User-Agent"
+REQUEST_HEADERS = (
+    "Authorization, Content-Type, Content-Encoding, Connect-Protocol-Version, Connect-Timeout-Ms, X-User-Agent"
+)
 """The headers that Connect's clients send. No response header needs to be exposed to web pages."""
 PERMISSION_S = 600
 """How long a browser may cache a permission, and thus how long a revoked one may stay valid."""

@@ -43,6 +43,11 @@ class HttpPeer:
         self.sending = False
         """Whether a part of the body is still missing."""
 
+    @property
+    def transport(self) -> asyncio.BaseTransport:
+        """The client's connection."""
+        return self._writer.transport
+
     async def body(self, most_bytes: int, declared: str) -> bytearray:
         """Return the whole body. declared: its Content-Length, if present. Raises HttpPeerError, TooManyItemsError,
         BusyError.

@@ -58,8 +58,16 @@ class MessageCalls(Protocol):
         ...
 
 
+class LoginCheck(Protocol):
+    """Identifies the sender of a request."""
+
+    async def log_in(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
+        """Set the sender's principal, or return the response that refuses the request."""
+        ...
+
+
 class HttpRouter:
-    """Finds the handler of a request after checking its host."""
+    """Finds the handler of a request after checking its host and its login."""
 
     def __init__(
         self,
@@ -67,9 +75,11 @@ class HttpRouter:
         pages: Mapping[str, HttpPage],
         calls: MessageCalls | None = None,
         origins: AllowedOrigins | None = None,
+        logins: LoginCheck | None = None,
     ) -> None:
         """origins: web pages that may send requests; None for no pages."""
         self._hosts = hosts
+        self._logins = logins
         self._origins = origins or AllowedOrigins([])
         self._pages = pages
         self._calls = calls
@@ -92,6 +102,8 @@ class HttpRouter:
         permission = self._origins.preflight_headers(request.method, request.headers)
         if permission:
             return HttpResponse(200, "text/plain", [], permission)
+        if self._logins is not None and (refused := await self._logins.log_in(request, sender)) is not None:
+            return refused
         if self._calls is not None and request.path.startswith(CALLS):
             return await self._calls.answer(request, sender)
         page = self._pages.get(request.path)

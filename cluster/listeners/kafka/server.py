@@ -13,8 +13,11 @@ from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace
 from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.responders import RequestResponder
+from ottla.cluster.listeners.kafka.sasl_connection import PendingLogins, SaslConnection
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import bind_socket, taken
+from ottla.cluster.security.authentication.authenticator import CERTIFICATE
+from ottla.cluster.security.caller import ANONYMOUS
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.node_log import get_logger
@@ -182,12 +185,28 @@ class KafkaListener(KafkaServer):
         self.security = security or ListenerSecurity()
         self._socket = bind_socket(endpoint)
         self.port: int = self._socket.getsockname()[1]
+        # Clients that are not logged in get at most half of the memory for requests.
+        self._pending = PendingLogins(max(1, limits.max_queued_bytes // (2 * self.security.sasl.max_frame_bytes)))
+
+    def _new_connection(self) -> KafkaConnection:
+        if not self.security.protocol.uses_sasl:
+            return KafkaConnection(self)
+        assert self.security.authenticator is not None, "a Kafka listener opens after its broker"
+        return SaslConnection(self, self.security.authenticator, self._pending)
+
+    def admit(self, connection: KafkaConnection) -> str | None:
+        """Register a new connection, and report its login with a certificate. Returns the reason for a refusal."""
+        refusal, security = super().admit(connection), self.security
+        is_certified = connection.caller.principal != ANONYMOUS and not security.protocol.uses_sasl
+        if refusal is None and is_certified and security.authenticator is not None:
+            security.authenticator.report_login(connection.caller, CERTIFICATE)
+        return refusal
 
     @asynccontextmanager
     async def _accepting(self) -> AsyncIterator[None]:
         try:
             server = await asyncio.get_running_loop().create_server(
-                lambda: self.security.socket_protocol(KafkaConnection(self)), sock=self._socket, backlog=BACKLOG
+                lambda: self.security.socket_protocol(self._new_connection()), sock=self._socket, backlog=BACKLOG
             )
         except OSError as error:
             raise taken(self.endpoint, error) from None

@@ -3,12 +3,14 @@
 import asyncio
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Protocol
 
 import msgspec
 
 from ottla.clock import Clock
+from ottla.cluster.counters import AuditCounters
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.errors import OttlaError
 from ottla.node_log import get_logger
@@ -23,6 +25,7 @@ FREQUENT_MAX = 1000
 """The number of waiting lines for each of these kinds. A flood of one kind cannot displace another."""
 CHANGES_MAX = 20_000
 LINES_AT_ONCE = 200
+BRIEFLY_S = 1.0
 
 
 class AuditSink(Protocol):
@@ -42,34 +45,32 @@ class _WaitingLine(msgspec.Struct):
 
 
 class AuditLog:
-    """The audit log of one node. It only counts events unless it is enabled."""
+    """The audit log of one node. Without a sink it only counts events."""
 
-    def __init__(self, node_id: int, clock: Clock, *, enabled: bool = False) -> None:
+    def __init__(self, node_id: int, clock: Clock, sink: AuditSink | None) -> None:
         self._node_id = node_id
         self._clock = clock
-        self.enabled = enabled
+        self._sink = sink
+        self._writing = asyncio.Lock()
         self._lines: list[_WaitingLine] = []
         self._repeatable: dict[AuditEvent, _WaitingLine] = {}
         self._waiting: Counter[AuditKind] = Counter()
         self._has_lines = asyncio.Event()
         self._reported_drops = 0
         self._has_failed = False
-        self.counts: Counter[AuditKind] = Counter()
-        """The number of events of each kind, written or not."""
-        self.dropped = 0
-        """The number of events for which there was no room."""
+        self.counters = AuditCounters()
 
     def record_event(self, event: AuditEvent) -> None:
         """Queue an event, or count it as dropped if too many are waiting."""
         kind = event.event
-        self.counts[kind] += 1
-        if not self.enabled:
+        self.counters.events[kind] += 1
+        if self._sink is None:
             return
         event = event.bounded()
         if (same := self._repeatable.get(event)) is not None:
             same.count += 1
         elif self._waiting[kind] >= (FREQUENT_MAX if kind in FREQUENT else CHANGES_MAX):
-            self.dropped += 1
+            self.counters.dropped += 1
         else:
             line = _WaitingLine(event, self._clock.wall_ms())
             self._lines.append(line)
@@ -78,20 +79,31 @@ class AuditLog:
                 self._repeatable[event] = line
             self._has_lines.set()
 
-    async def run_audit_writer(self, sink: AuditSink) -> None:
+    async def run_audit_writer(self) -> None:
         """Write the events until cancelled."""
         while True:
             await self._has_lines.wait()
-            await self.flush_events(sink)
+            await self.flush_events()
             await asyncio.sleep(PAUSE_S)
 
-    async def flush_events(self, sink: AuditSink) -> None:
-        """Write the waiting events. If the sink fails, they keep waiting. Only one call may run at a time."""
-        if self.dropped > self._reported_drops and not self._waiting[AuditKind.DROPPED]:
+    async def flush_briefly(self) -> None:
+        """Write the waiting events, but give up after a second. They then keep waiting."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(BRIEFLY_S):
+                await self.flush_events()
+
+    async def flush_events(self) -> None:
+        """Write the waiting events. If the sink fails, they keep waiting."""
+        if self._sink is not None:
+            async with self._writing:
+                await self._write_all(self._sink)
+
+    async def _write_all(self, sink: AuditSink) -> None:
+        if self.counters.dropped > self._reported_drops and not self._waiting[AuditKind.DROPPED]:
             lost = AuditEvent(AuditKind.DROPPED, detail="too many events were waiting to be written")
-            self._lines.append(_WaitingLine(lost, self._clock.wall_ms(), self.dropped - self._reported_drops))
+            self._lines.append(_WaitingLine(lost, self._clock.wall_ms(), self.counters.dropped - self._reported_drops))
             self._waiting[AuditKind.DROPPED] += 1
-            self._reported_drops = self.dropped
+            self._reported_drops = self.counters.dropped
         try:
             for _ in range(0, len(self._lines), LINES_AT_ONCE):
                 await self._write_oldest(sink)
@@ -101,7 +113,7 @@ class AuditLog:
             self._has_failed = True
             return
         self._has_failed = False
-        if not self._lines and self.dropped == self._reported_drops:
+        if not self._lines and self.counters.dropped == self._reported_drops:
             self._has_lines.clear()
 
     async def _write_oldest(self, sink: AuditSink) -> None:

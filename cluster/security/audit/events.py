@@ -4,8 +4,12 @@ from enum import StrEnum
 
 import msgspec
 
+from ottla.cluster.security.caller import Caller
+
 TEXT_LENGTH_MAX = 300
 """Clients choose names and client ids, so longer ones are cut."""
+DETAIL_LENGTH_MAX = 4000
+"""Enough for the longest ACL."""
 
 
 class AuditKind(StrEnum):
@@ -17,8 +21,8 @@ class AuditKind(StrEnum):
     DENIED = "denied"
     ACL_CREATED = "acl_created"
     ACL_DELETED = "acl_deleted"
-    USER_CHANGED = "user_changed"
-    USER_DELETED = "user_deleted"
+    CREDENTIAL_SET = "credential_set"
+    CREDENTIAL_DELETED = "credential_deleted"
     SETTING_CHANGED = "setting_changed"
     CERTIFICATES_LOADED = "certificates_loaded"
     CERTIFICATES_REFUSED = "certificates_refused"
@@ -35,9 +39,15 @@ class AuditEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     listener: str = ""
     client_id: str = ""
     mechanism: str = ""
+    request: str = ""
     operation: str = ""
     resource: str = ""
     detail: str = ""
+
+    @classmethod
+    def of_caller(cls, kind: AuditKind, caller: Caller, **fields: str) -> "AuditEvent":
+        """Return an event that a caller has caused."""
+        return cls(kind, caller.principal, caller.host, caller.listener, caller.client_id, **fields)
 
     def bounded(self) -> "AuditEvent":
         """Return the event with all long texts cut."""
@@ -46,6 +56,6 @@ class AuditEvent(msgspec.Struct, frozen=True, omit_defaults=True):
             for name in ("principal", "client_id", "resource")
             if len(text := getattr(self, name)) > TEXT_LENGTH_MAX
         }
-        if len(self.detail) > 4 * TEXT_LENGTH_MAX:
-            long["detail"] = f"{self.detail[: 4 * TEXT_LENGTH_MAX]}..."
+        if len(self.detail) > DETAIL_LENGTH_MAX:
+            long["detail"] = f"{self.detail[:DETAIL_LENGTH_MAX]}..."
         return msgspec.structs.replace(self, **long) if long else self

@@ -29,7 +29,7 @@ class SaslPhase(Enum):
 
 
 class SaslState:
-    """Follows the logins of one connection. Each method raises LoginFailedError if its step is not allowed."""
+    """Follows the logins of one connection. A step that is not allowed raises LoginFailedError."""
 
     __slots__ = ("_mechanisms", "_reauthenticated_s", "_version_requests", "mechanism", "phase", "principal")
 
@@ -42,11 +42,10 @@ class SaslState:
         self.principal = ""
         """Empty until the first login has succeeded."""
 
-    def ask_versions(self) -> None:
-        """Accept an ApiVersions request of a client that is not logged in."""
+    def allows_api_versions(self) -> bool:
+        """Count an ApiVersions request of a client that is not logged in, and return whether to answer it."""
         self._version_requests += 1
-        if self.phase is not SaslPhase.HANDSHAKE or self._version_requests > VERSION_REQUESTS_MAX:
-            raise IllegalSaslStateError("unexpected ApiVersions request during the login")
+        return self.phase is SaslPhase.HANDSHAKE and self._version_requests <= VERSION_REQUESTS_MAX
 
     def begin_login(self, mechanism: str, version: int, now_s: float) -> None:
         """Accept a SaslHandshake request."""
@@ -70,6 +69,8 @@ class SaslState:
 
     def continue_login(self) -> None:
         """Accept a SASL message."""
+        if self.phase is SaslPhase.ENDED:
+            raise IllegalSaslStateError("the connection has ended during the login")
         if self.phase not in (SaslPhase.AUTHENTICATE, SaslPhase.RAW_MESSAGES):
             raise IllegalSaslStateError("a SaslAuthenticate request needs a SaslHandshake request before it")
 

@@ -13,6 +13,7 @@ import grpc
 import grpc.aio
 from cryptography import x509
 
+from ottla.callbacks import Callbacks
 from ottla.certificates.errors import CertificateError
 from ottla.certificates.key_material import KeyMaterial, expiry_s
 from ottla.certificates.pem_sources import PemTexts
@@ -57,6 +58,8 @@ class ListenerTls:
         """name: that of the listener. Raises ConfigurationError."""
         self.name = name
         self.counters = TlsCounters()
+        self.on_renewal: Callbacks[str, str] = Callbacks()
+        """Runs with the listener's name, and with the reason if changed files were refused."""
         self._is_grpc = is_grpc
         self._failure = ""
         self._given_to_grpc: LoadedTls | None = None
@@ -155,6 +158,7 @@ class ListenerTls:
             self.counters.reloads += 1
             expires = f"{loaded.material.chain[0].not_valid_after_utc:%Y-%m-%d}"
             log.info("certificates reloaded", listener=self.name, expires=expires)
+            self.on_renewal.run(self.name, "")
 
     def _renewal_failed(self, reason: str) -> None:
         """Count and log a failure, unless it is the same as the last one."""
@@ -163,6 +167,7 @@ class ListenerTls:
             self._failure = reason
             self.counters.failed_reloads += 1
             log.error("certificates not reloaded: the previous ones stay in use", listener=self.name, reason=reason)
+            self.on_renewal.run(self.name, reason)
 
     def _load_if_changed(self, settings: TlsSettings) -> LoadedTls | None:
         texts = settings.pem_sources().read_pems()

@@ -1,0 +1,47 @@
+"""Identifies the client of a gRPC or HTTP call, by its `authorization` header or by its certificate."""
+
+from typing import NamedTuple
+
+from ottla.certificates.errors import CertificateError
+from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.security.authentication.authenticator import CERTIFICATE
+from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
+from ottla.cluster.security.authentication.login import Login
+from ottla.cluster.security.caller import ANONYMOUS, Caller
+
+
+class PresentedCredentials(NamedTuple):
+    """The credentials of one call; each may be empty. connection: the client's address and port. certificate: one that
+    the TLS handshake has verified, as DER or PEM.
+    """
+
+    connection: str
+    header: str
+    certificate: bytes
+
+    def __repr__(self) -> str:
+        return f"PresentedCredentials({self.connection})"
+
+
+async def login_of_call(security: ListenerSecurity, caller: Caller, presented: PresentedCredentials) -> Login:
+    """Return the client's identity. On a SASL listener a header takes precedence over a certificate, as in Kafka.
+
+    Raises LoginFailedError, LoginUnavailableError.
+    """
+    if security.protocol.uses_sasl and (presented.header or not presented.certificate):
+        if security.authenticator is None:
+            raise LoginUnavailableError("this node is still starting: use another one")
+        return await security.authenticator.check_header(caller, presented.connection, presented.header)
+    if security.tls is None or not (presented.certificate or security.tls.requires_certificate):
+        return Login(ANONYMOUS)
+    try:
+        client = security.tls.client_of(presented.certificate)
+    except CertificateError as error:
+        failure = LoginFailedError(str(error))
+        if security.authenticator is not None:
+            security.authenticator.report_failure(caller, CERTIFICATE, failure)
+        raise failure from None
+    login = Login(client.principal, expires_ms=int(client.expires_s * 1000))
+    if security.authenticator is not None:
+        security.authenticator.note_certificate(caller, presented.connection, login)
+    return login

@@ -1,0 +1,43 @@
+"""Requires a login for the pages and calls of an HTTP listener, before their body is read."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call
+from ottla.cluster.listeners.http.connect_errors import refused
+from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
+from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
+
+if TYPE_CHECKING:
+    from ottla.cluster.listeners.http.peer import HttpPeer
+
+OPEN_PATHS = ("/livez", "/readyz")
+
+
+class HttpLogins:
+    """Identifies the senders of requests. security: by listener."""
+
+    def __init__(self, security: Mapping[str, ListenerSecurity]) -> None:
+        self._security = security
+
+    async def log_in(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
+        """Set the sender's principal, or return the response that refuses the request."""
+        security = self._security[request.listener]
+        if request.path in OPEN_PATHS or (security.tls is None and not security.protocol.uses_sasl):
+            return None
+        tls = sender.transport.get_extra_info("ssl_object")
+        presented = PresentedCredentials(
+            str(sender.transport.get_extra_info("peername")),
+            request.headers.get("authorization", ""),
+            (tls and tls.getpeercert(True)) or b"",
+        )
+        try:
+            login = await login_of_call(security, sender.caller, presented)
+        except LoginUnavailableError as error:
+            return refused(error)
+        except LoginFailedError as error:
+            schemes = () if security.authenticator is None else security.authenticator.schemes
+            return refused(error)._replace(headers=[("WWW-Authenticate", f'{it} realm="ottla"') for it in schemes])
+        sender.caller = sender.caller._replace(principal=login.principal)
+        return None

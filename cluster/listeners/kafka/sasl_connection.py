@@ -1,0 +1,252 @@
+"""A connection to a Kafka listener that requires a login. Only a client that is logged in reaches the handlers."""
+
+import asyncio
+from collections.abc import Coroutine, Sequence
+from typing import Any
+
+from ottla.cluster.listeners.kafka.connection import KafkaConnection, ListenerContext, OrderedResponseSlot
+from ottla.cluster.listeners.kafka.request import answer_bytes, read
+from ottla.cluster.security.authentication.authenticator import Authenticator
+from ottla.cluster.security.authentication.errors import (
+    IllegalSaslStateError,
+    InvalidTokenError,
+    LoginFailedError,
+    LoginUnavailableError,
+)
+from ottla.cluster.security.authentication.login import SaslExchange, SaslStep
+from ottla.cluster.security.authentication.sasl_state import SaslPhase, SaslState
+from ottla.node_log import get_logger
+from ottla.records.buffer import Buffer
+from ottla.wire.api_keys import ApiKey
+from ottla.wire.errors import WireError
+from ottla.wire.headers import RequestHeader
+from ottla.wire.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
+from ottla.wire.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
+
+log = get_logger("kafka")
+
+SASL_KEYS = (ApiKey.SASL_HANDSHAKE.to_bytes(2), ApiKey.SASL_AUTHENTICATE.to_bytes(2))
+QUEUED_BEFORE_LOGIN_MAX = 16
+INVALID_TOKEN = b'{"status":"invalid_token"}'
+
+
+class PendingLogins:
+    """Bounds the connections of one listener that have not logged in. At the limit, the address with the most of them
+    loses its oldest, so that it cannot keep others out.
+    """
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._count = 0
+        self._by_host: dict[str, dict[SaslConnection, None]] = {}
+
+    def add_pending(self, connection: "SaslConnection") -> None:
+        """Count a new connection."""
+        if self._count >= self._limit:
+            next(iter(max(self._by_host.values(), key=len))).abort_login("too many connections are logging in")
+        self._by_host.setdefault(connection.host, {})[connection] = None
+        self._count += 1
+
+    def discard_pending(self, connection: "SaslConnection") -> None:
+        """Stop counting a connection, if it is counted."""
+        of_host = self._by_host.get(connection.host, {})
+        if connection in of_host:
+            del of_host[connection]
+            self._count -= 1
+            if not of_host:
+                del self._by_host[connection.host]
+
+
+class SaslConnection(KafkaConnection):
+    """Runs the logins of one connection, and closes it when one fails or when its session ends."""
+
+    __slots__ = ("_authenticator", "_deadline", "_exchange", "_pending", "_state", "_token_error")
+
+    def __init__(self, listener: ListenerContext, authenticator: Authenticator, pending: PendingLogins) -> None:
+        super().__init__(listener)
+        self._authenticator = authenticator
+        self._pending = pending
+        self._state = SaslState(authenticator.settings.mechanisms)
+        self._exchange: SaslExchange | None = None
+        self._token_error: InvalidTokenError | None = None
+        self._deadline: asyncio.TimerHandle | None = None
+        self._frames.limit_frames(authenticator.settings.max_frame_bytes, "sasl.server.max.receive.size")
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Register the connection, and limit the time for its login."""
+        super().connection_made(transport)
+        if not transport.is_closing():
+            self._pending.add_pending(self)
+            self._set_deadline()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Forget the login and the session."""
+        self._state.phase = SaslPhase.ENDED
+        self._end_login()
+        self._authenticator.sessions.forget_session(self)
+        super().connection_lost(exc)
+
+    def end_session(self, reason: str) -> None:
+        """Close the connection at once: not even a waiting Fetch may be answered."""
+        self._authenticator.report_ended_session(self.caller, reason)
+        self._abort()
+
+    def abort_login(self, reason: str) -> None:
+        """Close a connection whose login is not complete."""
+        if self._state.phase is not SaslPhase.ENDED:
+            self._authenticator.report_failure(self.caller, self._state.mechanism, LoginFailedError(reason))
+        self._abort()
+
+    def refuse(self, reason: str) -> None:
+        """Close the connection after an invalid frame. Before the first login, that counts as a failed one."""
+        if self._state.principal:
+            self._state.phase = SaslPhase.ENDED
+            super().refuse(reason)
+        elif self._state.phase is not SaslPhase.ENDED:
+            self._state.phase = SaslPhase.ENDED
+            self._queued = None
+            self.mute(self._authenticator.settings.login_timeout_ms / 1000)
+            self._begin_step(self._fail(IllegalSaslStateError(reason)), ApiKey.SASL_HANDSHAKE)
+
+    def _abort(self) -> None:
+        self._state.phase = SaslPhase.ENDED
+        self._end_login()
+        if self._transport is not None:
+            self._transport.abort()
+
+    def _set_deadline(self) -> None:
+        if self._deadline is None:
+            timeout_s = self._authenticator.settings.login_timeout_ms / 1000
+            reason = f"the login was not complete after {timeout_s:g} s"
+            self._deadline = asyncio.get_running_loop().call_later(timeout_s, self.abort_login, reason)
+
+    def _end_login(self) -> None:
+        self._pending.discard_pending(self)
+        if self._deadline is not None:
+            self._deadline.cancel()
+        self._deadline = self._exchange = None
+
+    def _process_requests(self) -> None:
+        if not self._state.principal and self._queued and len(self._queued) > QUEUED_BEFORE_LOGIN_MAX:
+            self._queued = None
+            self.refuse("too many requests before the login")
+        super()._process_requests()
+
+    def _dispatch_request(self, frame: memoryview) -> None:
+        phase = self._state.phase
+        if phase is SaslPhase.REQUESTS and frame[:2] not in SASL_KEYS:
+            super()._dispatch_request(frame)
+        elif phase is SaslPhase.RAW_MESSAGES:
+            self._begin_step(self._raw_message(bytes(frame)), ApiKey.SASL_AUTHENTICATE)
+        elif phase is not SaslPhase.ENDED:
+            if len(frame) > self._authenticator.settings.max_frame_bytes:
+                raise WireError(f"a request of {len(frame)} bytes during a login; see sasl.server.max.receive.size")
+            header = self._listener.dispatcher.header(frame)
+            self._client(header)
+            # A repeated poll would not pass through this method.
+            self.quiet = None
+            self._dispatch_login_request(header, frame)
+
+    def _dispatch_login_request(self, header: RequestHeader, frame: memoryview) -> None:
+        if header.api_key == ApiKey.SASL_HANDSHAKE:
+            self._begin_step(self._handshake(header, frame), header.api_key)
+        elif header.api_key == ApiKey.SASL_AUTHENTICATE:
+            self._begin_step(self._authenticate(header, frame), header.api_key)
+        elif header.api_key == ApiKey.API_VERSIONS and self._state.allows_api_versions():
+            super()._dispatch_request(frame)
+        else:
+            reason = f"unexpected {ApiKey(header.api_key).name} request: log in with SASL first"
+            self._begin_step(self._fail(IllegalSaslStateError(reason)), ApiKey.SASL_HANDSHAKE)
+
+    def _begin_step(self, step: Coroutine[Any, Any, Sequence[Buffer]], api_key: int) -> None:
+        self._busy += 1
+        self._waits = False
+        self._listener.spawn(self._finish_step(step, self._slot(api_key)))
+
+    async def _finish_step(self, step: Coroutine[Any, Any, Sequence[Buffer]], slot: OrderedResponseSlot) -> None:
+        pieces: Sequence[Buffer] = ()
+        try:
+            pieces = await step
+        except WireError as error:
+            self.refuse(str(error))
+        except LoginUnavailableError:
+            # Clients give up after an error code of SASL, but they connect again after a closed connection.
+            self._abort()
+        except Exception:
+            log.exception("login failed because of a bug")
+            self._abort()
+        self._busy -= 1
+        slot.answer(pieces)
+        if self._state.phase is SaslPhase.ENDED and not self._busy:
+            self._send_responses()
+            self.close_connection()
+
+    async def _fail(self, error: LoginFailedError) -> Sequence[Buffer]:
+        """Count, report and delay a failure that has no response."""
+        try:
+            async with self._authenticator.login_attempt(self.caller, self._state.mechanism):
+                raise error
+        except LoginFailedError:
+            self._state.phase = SaslPhase.ENDED
+        return ()
+
+    async def _handshake(self, header: RequestHeader, frame: memoryview) -> Sequence[Buffer]:
+        request = await read(SaslHandshakeRequest, header, frame)
+        code = 0
+        try:
+            self._state.begin_login(request.mechanism, header.api_version, self._listener.now_s())
+        except LoginFailedError as error:
+            code = error.code
+            await self._fail(error)
+        else:
+            self._exchange = self._authenticator.new_exchange(request.mechanism)
+            self._set_deadline()
+        response = SaslHandshakeResponse(error_code=code, mechanisms=self._authenticator.settings.mechanisms)
+        return [answer_bytes(response, header)]
+
+    async def _authenticate(self, header: RequestHeader, frame: memoryview) -> Sequence[Buffer]:
+        request = await read(SaslAuthenticateRequest, header, frame)
+        try:
+            reply, lifetime_ms = await self._evaluate(bytes(request.auth_bytes))
+            response = SaslAuthenticateResponse(auth_bytes=reply, session_lifetime_ms=lifetime_ms)
+        except LoginFailedError as error:
+            self._state.phase = SaslPhase.ENDED
+            response = SaslAuthenticateResponse(error_code=error.code, error_message=str(error))
+        return [answer_bytes(response, header)]
+
+    async def _raw_message(self, message: bytes) -> Sequence[Buffer]:
+        """Answer a message after SaslHandshake version 0, which has no way to report an error."""
+        try:
+            reply, _ = await self._evaluate(message)
+        except LoginFailedError:
+            self._state.phase = SaslPhase.ENDED
+            return ()
+        return [reply]
+
+    async def _evaluate(self, message: bytes) -> tuple[bytes, int]:
+        """Return the reply to a SASL message, and the lifetime of the session. Raises LoginFailedError."""
+        if self._token_error is not None:
+            raise self._token_error
+        state, authenticator = self._state, self._authenticator
+        try:
+            async with authenticator.login_attempt(self.caller, state.mechanism):
+                step = await self._next_step(message)
+        except InvalidTokenError as error:
+            # The client must acknowledge this reply before it gets the error (RFC 7628, section 3.2.2).
+            self._token_error = error.with_traceback(None)
+            return INVALID_TOKEN, 0
+        if step.login is None:
+            return step.reply, 0
+        self.caller = self.caller._replace(principal=step.login.principal)
+        self._end_login()
+        self._frames.limit_frames(self._listener.max_request_bytes)
+        authenticator.report_login(self.caller, state.mechanism)
+        return step.reply, authenticator.sessions.open_session(self, step.login, authenticator.settings.session_ms)
+
+    async def _next_step(self, message: bytes) -> SaslStep:
+        self._state.continue_login()
+        assert self._exchange is not None
+        step = await self._exchange.evaluate_message(message)
+        if step.login is not None:
+            self._state.complete_login(step.login)
+        return step

@@ -1,0 +1,68 @@
+"""Creates the first user of a cluster from a node's settings. Ottla has no format step that could do so."""
+
+import asyncio
+from pathlib import Path
+
+from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.security.authentication.passwords import password_changes
+from ottla.cluster.security.caller import THIS_BROKER
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.settings.node_config import NodeConfig
+from ottla.cpu_threads import run_in_cpu_thread
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.replies import ScramCredentialsAltered
+from ottla.kraft.metadata.requests import AlterUserScramCredentials
+from ottla.node_log import get_logger
+
+log = get_logger("security")
+
+RETRY_S = 1.0
+PASSWORD_BYTES_MAX = 4096
+FILE_KEY = "first.admin.password.location"
+
+
+def has_first_admin(config: NodeConfig) -> bool:
+    """Return whether the settings name a password for the first user. Raises ConfigurationError if they name two."""
+    if config.first_admin_password and config.first_admin_password_location:
+        raise ConfigurationError(f"first.admin.password and {FILE_KEY} are both set: remove one of them")
+    return bool(config.first_admin_password or config.first_admin_password_location)
+
+
+async def create_first_admin(config: NodeConfig, admin: AdminService) -> None:
+    """Return when this node knows that the cluster has had a user. Raises ConfigurationError.
+
+    All nodes may try at once: the controller accepts only the first request.
+    """
+    if admin.image.decoy_key:
+        return
+    changes = await run_in_cpu_thread(lambda: password_changes(config.first_admin_name, _password(config)))
+    told = ""
+    while not admin.image.decoy_key:
+        try:
+            reply = await admin.change(THIS_BROKER, AlterUserScramCredentials(changes=changes, only_first=True), None)
+        except OttlaError as error:
+            if str(error) != told:
+                log.warning("not ready: the first administrator cannot be created yet", reason=(told := str(error)))
+            await asyncio.sleep(RETRY_S)
+            continue
+        assert isinstance(reply, ScramCredentialsAltered), reply
+        for user in reply.users:
+            if user.refusal is not None:
+                raise ConfigurationError(f"first.admin.name: {user.refusal.message}")
+            log.info("first administrator created", user=user.user)
+
+
+def _password(config: NodeConfig) -> str:
+    if config.first_admin_password:
+        return config.first_admin_password.reveal()
+    # The errors do not show the path: it may be the password itself, under the wrong key.
+    try:
+        with Path(config.first_admin_password_location).open("rb") as file:
+            password = file.read(PASSWORD_BYTES_MAX + 1).rstrip(b"\r\n")
+        if not 0 < len(password) <= PASSWORD_BYTES_MAX:
+            raise ConfigurationError(f"the file of {FILE_KEY} must have 1 to {PASSWORD_BYTES_MAX} bytes")
+        return password.decode()
+    except OSError as error:
+        raise ConfigurationError(f"the file of {FILE_KEY} cannot be read: {error.strerror}") from None
+    except UnicodeDecodeError:
+        raise ConfigurationError(f"the file of {FILE_KEY} is not UTF-8 text") from None

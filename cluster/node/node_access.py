@@ -1,0 +1,152 @@
+"""Connects a broker to authentication, the audit log and recovery. A node without security settings has none of them."""
+
+import asyncio
+from collections.abc import Coroutine
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.messaging.publishing.audit_topic import AuditTopic
+from ottla.cluster.node.access.first_admin import create_first_admin, has_first_admin
+from ottla.cluster.node.access.recovery_server import RecoveryServer
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.node.node_security import NodeSecurity
+from ottla.cluster.security.audit.audit_log import AuditLog, AuditSink
+from ottla.cluster.security.audit.changes import change_events
+from ottla.cluster.security.audit.events import AuditEvent, AuditKind
+from ottla.cluster.security.audit.file_sink import AuditFile
+from ottla.cluster.security.authentication.authenticator import Authenticator, NodeLogins
+from ottla.cluster.security.authentication.login import OAUTHBEARER
+from ottla.cluster.security.authentication.settings import TokenSettings
+from ottla.cluster.security.authorization.standard_authorizer import Denial, StandardAuthorizer
+from ottla.cluster.security.caller import Caller
+from ottla.concurrency import run_uncancelled
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.replies import Reply
+from ottla.kraft.metadata.requests import ControllerRequest
+from ottla.node_log import get_logger
+from ottla.storage.log_directory import LOCK_FILE
+
+if TYPE_CHECKING:
+    from ottla.cluster.security.authentication.token_verifier import TokenVerifier
+
+log = get_logger("security")
+
+
+class NodeAccess:
+    """Gives each listener its `Authenticator`, and runs the background work of security."""
+
+    def __init__(self, broker: Broker, security: NodeSecurity) -> None:
+        """Raises ConfigurationError."""
+        self._broker = broker
+        self._security = security
+        config = broker.config
+        folder = Path(config.log_dir)
+        # An embedded node may keep its data in memory.
+        self._folder = folder if (folder / LOCK_FILE).exists() else None
+        self._sink = self._audit_sink()
+        self.audit = AuditLog(broker.node_id, broker.clock, self._sink)
+        self._logins = NodeLogins(broker.metadata, broker.clock, self.audit, config.max_failed_logins_per_ip)
+        self._tokens: dict[TokenSettings, TokenVerifier] = {}
+        self._has_first_admin = has_first_admin(config)
+        self.ready = asyncio.Event()
+        """Set when users can log in."""
+        for listener in security.listeners.values():
+            tokens = listener.sasl.tokens
+            listener.authenticator = Authenticator(listener.sasl, self._logins, tokens and self._verifier(tokens))
+        self._connect()
+
+    def _audit_sink(self) -> AuditSink | None:
+        broker, config = self._broker, self._broker.config
+        if config.audit_log_destination == "topic":
+            return AuditTopic(broker.admin, broker.publish, broker.clock)
+        if config.audit_log_destination == "none" or not (config.audit_log_location or self._folder):
+            return None
+        path = Path(config.audit_log_location or Path(config.log_dir, "audit", "audit.log"))
+        try:
+            return AuditFile(path, config.audit_log_max_bytes, config.audit_log_kept_files)
+        except OSError as error:
+            raise ConfigurationError(
+                f"the audit log {path} cannot be written: {error.strerror}; set audit.log.location to another file"
+            ) from None
+
+    def _verifier(self, settings: TokenSettings) -> "TokenVerifier":
+        from ottla.cluster.security.authentication.token_verifier import TokenVerifier
+
+        if settings not in self._tokens:
+            self._tokens[settings] = TokenVerifier(settings, self._broker.clock)
+        return self._tokens[settings]
+
+    def _connect(self) -> None:
+        broker = self._broker
+        broker.environment.counters.audit = self.audit.counters
+        broker.metadata.on_change.add(self._metadata_changed)
+        broker.admin.on_change.add(self._changed)
+        if isinstance(broker.authorizer, StandardAuthorizer):
+            broker.authorizer.on_denial.add(self._denied)
+        for tls in self._security.certificates:
+            tls.on_renewal.add(self._certificates_read)
+            self._certificates_read(tls.name, "")
+
+    async def run_access(self) -> None:
+        """Run until cancelled. Raises ConfigurationError if the first administrator's settings are invalid."""
+        work: list[Coroutine[Any, Any, None]] = [self._open_logins(), self._write_audit_log()]
+        work += [each.run_key_refresh() for each in self._tokens.values()]
+        has_sasl = any(each.protocol.uses_sasl for each in self._security.listeners.values())
+        if self._folder is not None and (has_sasl or self._broker.authorizer.enabled):
+            work.append(RecoveryServer(self._folder, self._broker.admin, self.audit).serve_recovery())
+        async with asyncio.TaskGroup() as tasks:
+            for each in work:
+                tasks.create_task(each)
+
+    async def _open_logins(self) -> None:
+        broker = self._broker
+        await broker.lease.unfenced.wait()
+        if self._has_first_admin:
+            await create_first_admin(broker.config, broker.admin)
+        mechanisms = {name for each in self._security.listeners.values() for name in each.sasl.mechanisms}
+        if mechanisms and OAUTHBEARER not in mechanisms and not broker.image.scram_credentials:
+            log.info("the cluster has no users yet: set first.admin.password.location, or use `ottla users recover`")
+        self._logins.users.mark_loaded()
+        self.ready.set()
+
+    async def _write_audit_log(self) -> None:
+        if isinstance(self._sink, AuditTopic):
+            await self.ready.wait()
+            await self.audit.run_audit_writer()
+        elif self._sink is not None:
+            try:
+                await self.audit.run_audit_writer()
+            finally:
+                await run_uncancelled(self.audit.flush_events())
+
+    def _metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
+        if new.scram_credentials is not old.scram_credentials:
+            self._logins.sessions.keep_users(new.scram_credentials)
+
+    def _changed(self, caller: Caller, request: ControllerRequest, reply: Reply | None) -> None:
+        for event in change_events(caller, request, reply):
+            self.audit.record_event(event)
+
+    def _denied(self, denial: Denial) -> None:
+        question, decision = denial.question, denial.decision
+        self.audit.record_event(
+            AuditEvent.of_caller(
+                AuditKind.DENIED,
+                denial.caller,
+                request=denial.request,
+                operation=question.operation.name,
+                resource=f"{question.kind.name.lower()}:{question.name}",
+                detail=decision.reason if decision.acl is None else f"{decision.reason}: {decision.acl}",
+            )
+        )
+
+    def _certificates_read(self, listener: str, failure: str) -> None:
+        """failure: why the files were refused; empty if the listener uses them now."""
+        if failure:
+            self.audit.record_event(AuditEvent(AuditKind.CERTIFICATES_REFUSED, listener=listener, detail=failure))
+            return
+        expiries = self._security.tls_counters[listener].expiry_s.items()
+        detail = ", ".join(f"{kind} until {datetime.fromtimestamp(at_s, UTC):%Y-%m-%d}" for kind, at_s in expiries)
+        self.audit.record_event(AuditEvent(AuditKind.CERTIFICATES_LOADED, listener=listener, detail=detail))
