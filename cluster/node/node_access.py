@@ -1,4 +1,4 @@
-"""Connects a broker to authentication, the audit log and recovery. A node without security settings has none of them."""
+"""Connects a broker to authentication, the audit log and recovery. Only a node with security settings has them."""
 
 import asyncio
 from collections.abc import Coroutine
@@ -107,7 +107,7 @@ class NodeAccess:
             await create_first_admin(broker.config, broker.admin)
         mechanisms = {name for each in self._security.listeners.values() for name in each.sasl.mechanisms}
         if mechanisms and OAUTHBEARER not in mechanisms and not broker.image.scram_credentials:
-            log.info("the cluster has no users yet: set first.admin.password.location, or use `ottla users recover`")
+            log.info("the cluster has no users yet: nobody can log in; see docs/authentication.md")
         self._logins.users.mark_loaded()
         self.ready.set()
 

@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Sequence
+from itertools import pairwise
 from pathlib import Path
 
 from ottla.concurrency import run_uncancelled
@@ -49,6 +50,6 @@ class AuditFile:
 
     def _rotate(self) -> None:
         names = [self._path, *(Path(f"{self._path}.{number + 1}") for number in range(self._kept_files))]
-        for newer, older in reversed(list(zip(names, names[1:], strict=False))):
+        for newer, older in reversed(list(pairwise(names))):
             if newer.exists():
                 newer.replace(older)

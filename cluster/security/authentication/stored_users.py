@@ -10,7 +10,7 @@ from ottla.cluster.security.authentication.errors import LoginUnavailableError
 from ottla.kraft.metadata.scram import ITERATIONS_MIN, ScramCredential, ScramCredentials, ScramMechanism
 from ottla.kraft.metadata_cache import Metadata
 
-SALT_BYTES = 32
+SALT_BYTES = 24
 SAMPLED_USERS = 100
 
 
