@@ -1,0 +1,124 @@
+"""The limits on failed logins and the ends of sessions, in virtual time."""
+
+import asyncio
+from contextlib import suppress
+from unittest.mock import Mock
+
+import pytest
+
+from ottla.clock import wall_ms
+from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
+from ottla.cluster.security.authentication.failure_budget import limited_address
+from ottla.cluster.security.authentication.login import Login
+from ottla.cluster.security.authentication.sessions import OpenSessions
+from ottla.cluster.security.authentication.settings import SaslSettings
+from ottla.cluster.settings.node_config import load
+from ottla.cluster.settings.sasl_mechanisms import sasl_settings
+from ottla.cluster.settings.security_protocols import SecurityProtocol
+from ottla.lab.loop import simulate
+from tests.callers import ANYBODY
+from tests.cluster.security.authentication.logins_lab import LoginsLab, WallLoopClock
+
+
+async def attempt_s(lab: LoginsLab, host: str, *, fails: bool) -> float:
+    """Return how long a login takes whose check takes 3 ms."""
+    now = asyncio.get_running_loop().time
+    began_s = now()
+    with suppress(LoginFailedError):
+        async with lab.authenticator.login_attempt(ANYBODY._replace(host=host), "PLAIN"):
+            await asyncio.sleep(0.003)
+            if fails:
+                raise LoginFailedError("wrong")
+    return now() - began_s
+
+
+def test_a_failure_is_answered_after_the_delay_however_long_its_check_took() -> None:
+    async def run() -> None:
+        lab = LoginsLab(SaslSettings(("PLAIN",)))
+        assert await attempt_s(lab, "10.0.0.1", fails=True) == pytest.approx(0.1)
+        assert await attempt_s(lab, "10.0.0.1", fails=False) == pytest.approx(0.003)
+
+    simulate(run())
+
+
+def test_parallel_guessing_is_limited_and_other_addresses_are_not() -> None:
+    async def run() -> None:
+        lab, guesses, refusals = LoginsLab(SaslSettings(("PLAIN",))), 0, 0
+
+        async def guess() -> None:
+            nonlocal guesses, refusals
+            while True:
+                try:
+                    await attempt_s(lab, "10.0.0.1", fails=True)
+                    guesses += 1
+                except LoginUnavailableError:
+                    refusals += 1
+                    await asyncio.sleep(0.5)
+
+        async with asyncio.TaskGroup() as tasks:
+            guessing = [tasks.create_task(guess()) for _ in range(300)]
+            await asyncio.sleep(20)
+            assert await attempt_s(lab, "10.0.0.2", fails=False) == pytest.approx(0.003)
+            assert 400 < guesses <= 100 + 20 * 20 + 1
+            assert refusals
+            for task in guessing:
+                task.cancel()
+        assert await attempt_s(lab, "10.0.0.1", fails=False) < 0.2
+
+    simulate(run())
+
+
+def test_an_ipv6_network_counts_as_one_address() -> None:
+    assert limited_address("2001:db8::1") == limited_address("2001:db8::2:1") != limited_address("2001:db8:0:1::1")
+    assert limited_address("::ffff:10.0.0.1") == limited_address("10.0.0.1") != limited_address("::ffff:10.0.0.2")
+
+
+def test_a_session_ends_with_its_credential_its_limit_or_its_user() -> None:
+    async def run() -> None:
+        sessions, token = OpenSessions(WallLoopClock()), Login("User:anna", expires_ms=wall_ms() + 5000)
+        by_token, by_limit, renewed, deleted, kept, closed = holders = [Mock() for _ in range(6)]
+        assert sessions.open_session(by_token, token, 9000) == 5000
+        assert sessions.open_session(by_limit, token, 1000) == 1000
+        sessions.open_session(renewed, token)
+        sessions.open_session(closed, token)
+        assert sessions.open_session(deleted, Login.of_user("anna")) == 0
+        sessions.open_session(kept, Login.of_user("bob"))
+        await asyncio.sleep(4.9)
+        sessions.open_session(renewed, token._replace(expires_ms=wall_ms() + 5000))
+        sessions.forget_session(closed)
+        sessions.keep_users({"bob"})
+        assert [each.end_session.call_count for each in holders] == [0, 1, 0, 1, 0, 0]
+        await asyncio.sleep(0.2)
+        assert [each.end_session.call_count for each in holders] == [1, 1, 0, 1, 0, 0]
+
+    simulate(run())
+
+
+def test_plain_is_enabled_by_default_only_with_tls() -> None:
+    config = load(None, {}, [])
+    assert sasl_settings("KAFKA", config, SecurityProtocol.SASL_SSL) == (
+        SaslSettings(("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"))
+    )
+    assert "PLAIN" not in sasl_settings("KAFKA", config, SecurityProtocol.SASL_PLAINTEXT).mechanisms
+
+
+TOKENS = ["sasl.oauthbearer.expected.issuer=i", "sasl.oauthbearer.expected.audience=a"]
+JWKS = "sasl.oauthbearer.jwks.endpoint.url"
+
+
+@pytest.mark.parametrize(
+    ("settings", "said"),
+    [
+        (["sasl.enabled.mechanisms=PLAIN,GSSAPI"], "GSSAPI is unknown"),
+        (["sasl.enabled.mechanisms=OAUTHBEARER"], f"needs {JWKS}"),
+        ([f"{JWKS}=https://id.example", TOKENS[0]], "needs sasl.oauthbearer.expected.audience"),
+        ([f"{JWKS}=https://id.example", TOKENS[1]], "needs sasl.oauthbearer.expected.issuer"),
+        ([f"{JWKS}=http://id.example", *TOKENS], "must be https"),
+        ([f"{JWKS}=https://me:canary@id.example", *TOKENS], "must be https"),
+    ],
+)
+def test_invalid_settings_are_named(settings: list[str], said: str) -> None:
+    with pytest.raises(ConfigurationError, match=f"listener KAFKA: .*{said}") as raised:
+        sasl_settings("KAFKA", load(None, {}, settings), SecurityProtocol.SASL_SSL)
+    assert "canary" not in str(raised.value)

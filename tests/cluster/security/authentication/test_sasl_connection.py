@@ -1,0 +1,297 @@
+"""SASL on a Kafka listener: invalid input before the login, re-authentication, and the end of sessions (row A8)."""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any, TypeVar
+from unittest.mock import Mock
+
+import pytest
+
+from ottla.clock import wall_ms
+from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
+from ottla.cluster.listeners.kafka.request import Client, api
+from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
+from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.security.authentication.settings import SaslSettings, TokenSettings
+from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.security_protocols import SecurityProtocol
+from ottla.errors import ErrorCode
+from ottla.records.buffer import Buffer
+from ottla.wire.api_keys import ApiKey
+from ottla.wire.api_versions import MESSAGES
+from ottla.wire.codec import decode, encode
+from ottla.wire.headers import RequestHeader
+from ottla.wire.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from ottla.wire.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
+from ottla.wire.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
+from ottla.wire.schema import Request, Response
+from tests.cluster.listeners.test_kafka_connection import LENGTH, framed, heartbeat
+from tests.cluster.security.authentication.logins_lab import LoginsLab
+from tests.cluster.security.authentication.provider import AUDIENCE, ISSUER, token, write_key_set
+from tests.timeouts import LIMIT_S
+
+R = TypeVar("R", bound=Response)
+
+QUICK = SaslSettings(("PLAIN", "SCRAM-SHA-256"), failure_delay_ms=0, login_timeout_ms=int(2000 * LIMIT_S))
+ANNA = b"\0anna\0anna-secret"
+
+
+class Wire:
+    """A client's connection."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.reader, self.writer = reader, writer
+
+    async def frame(self) -> bytes:
+        return await self.reader.readexactly(LENGTH.unpack(await self.reader.readexactly(4))[0])
+
+    async def ask(self, request: Request, kind: type[R], version: int = 1) -> R:
+        self.writer.write(framed(request.API_KEY, version, 1, bytes(encode(request, version, False)), flexible=False))
+        return decode(kind, version, False, memoryview(await self.frame())[4:])
+
+    async def handshake(self, mechanism: str = "PLAIN", version: int = 1) -> int:
+        return (await self.ask(SaslHandshakeRequest(mechanism=mechanism), SaslHandshakeResponse, version)).error_code
+
+    async def send(self, message: bytes) -> SaslAuthenticateResponse:
+        return await self.ask(SaslAuthenticateRequest(auth_bytes=message), SaslAuthenticateResponse)
+
+    async def log_in(self, message: bytes = ANNA, mechanism: str = "PLAIN") -> SaslAuthenticateResponse:
+        assert await self.handshake(mechanism) == 0
+        return await self.send(message)
+
+    async def work(self, group: str = "g") -> None:
+        await self.ask(HeartbeatRequest(group_id=group), HeartbeatResponse)
+
+    async def rest(self) -> bytes:
+        """Wait until the node closes the connection."""
+        with suppress(ConnectionError):
+            return await self.reader.read()
+        return b""
+
+
+class SaslLab(LoginsLab):
+    """A listener whose handlers only note the principals that reach them."""
+
+    def __init__(self, settings: SaslSettings, limits: KafkaLimits) -> None:
+        super().__init__(settings)
+        security = ListenerSecurity(SecurityProtocol.SASL_PLAINTEXT, None, settings)
+        security.authenticator = self.authenticator
+        self.listener = KafkaListener(Endpoint("KAFKA", "127.0.0.1", 0), limits, None, security)
+        self.served: list[str] = []
+        self.wires: list[Wire] = []
+        self.handlers: Any = Mock()
+        kinds: Any = {each.API_KEY: each for each in Request.__subclasses__()}
+        apis = dict(api(kinds.get(key, HeartbeatRequest), Mock()) for key in MESSAGES)
+        apis |= dict([api(HeartbeatRequest, self._heartbeat)])
+        self.dispatcher = ApiDispatcher(self.handlers, self.handlers, apis, self.metadata, self.handlers)
+
+    async def _heartbeat(self, client: Client, request: HeartbeatRequest) -> HeartbeatResponse:
+        self.served.append(client.caller.principal)
+        if request.group_id == "waits":
+            await asyncio.Event().wait()
+        return HeartbeatResponse()
+
+    async def connect(self, host: str = "127.0.0.1") -> Wire:
+        self.wires.append(Wire(*await asyncio.open_connection("127.0.0.1", self.listener.port, local_addr=(host, 0))))
+        return self.wires[-1]
+
+
+@asynccontextmanager
+async def sasl_lab(settings: SaslSettings = QUICK, limits: KafkaLimits | None = None) -> AsyncIterator[SaslLab]:
+    lab = SaslLab(settings, limits or KafkaLimits())
+    async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
+        tasks.create_task(lab.listener.run_listener(lab.dispatcher))
+        await lab.listener.opened.wait()
+        try:
+            yield lab
+        finally:
+            for wire in lab.wires:
+                wire.writer.close()
+            lab.listener.close_listener()
+
+
+def test_no_request_reaches_a_handler_before_the_login() -> None:
+    async def run() -> None:
+        async with sasl_lab() as lab:
+            reached: list[int] = []
+
+            async def serve(_client: Client, header: RequestHeader, *_: object) -> Sequence[Buffer]:
+                reached.append(header.api_key)
+                return [b"served"]
+
+            lab.dispatcher.serve = serve  # type: ignore[method-assign,assignment]
+            free = {ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE, ApiKey.API_VERSIONS}
+            for key in sorted(MESSAGES.keys() - free):
+                for after_handshake in (False, True):
+                    wire = await lab.connect(f"127.0.1.{key + 1}")
+                    if after_handshake:
+                        await wire.handshake()
+                    wire.writer.write(framed(key, MESSAGES[key][0], 1, bytes(64), flexible=True))
+                    assert await wire.reader.read(1) == b"", ApiKey(key).name
+            assert (reached, lab.handlers.handle_produce.called) == ([], False)
+            assert lab.node.audit.counters.events["login_failed"] == 2 * (len(MESSAGES) - len(free))
+
+    asyncio.run(run())
+
+
+def test_invalid_steps_get_kafkas_error_and_a_closed_connection() -> None:
+    async def run() -> None:
+        async with sasl_lab() as lab:
+            unknown, early, twice, wrong, versions = wires = [await lab.connect() for _ in range(5)]
+            offer = await unknown.ask(SaslHandshakeRequest(mechanism="GSSAPI"), SaslHandshakeResponse)
+            assert (offer.error_code, offer.mechanisms) == (ErrorCode.UNSUPPORTED_SASL_MECHANISM, QUICK.mechanisms)
+            assert (await early.send(ANNA)).error_code == ErrorCode.ILLEGAL_SASL_STATE
+            assert [await twice.handshake(), await twice.handshake()] == [0, ErrorCode.ILLEGAL_SASL_STATE]
+            await wrong.handshake()
+            guess = bytes(encode(SaslAuthenticateRequest(auth_bytes=b"\0anna\0wrong"), 1, False))
+            right = bytes(encode(SaslAuthenticateRequest(auth_bytes=ANNA), 1, False))
+            wrong.writer.write(b"".join(framed(36, 1, 1, it, flexible=False) for it in (guess, right)) + heartbeat(2))
+            refusal = decode(SaslAuthenticateResponse, 1, False, memoryview(await wrong.frame())[4:])
+            assert refusal.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
+            for _ in range(4):
+                await versions.ask(ApiVersionsRequest(), ApiVersionsResponse)
+            versions.writer.write(framed(18, 0, 1, b"", flexible=False))
+            assert [await each.rest() for each in wires] == [b""] * 5
+            assert lab.served == []
+
+    asyncio.run(run())
+
+
+def test_invalid_frames_are_closed_after_the_delay() -> None:
+    async def run() -> None:
+        async with sasl_lab(QUICK._replace(failure_delay_ms=50)) as lab:
+            rng, now = random.Random(1), asyncio.get_running_loop().time
+
+            async def closes_s(data: bytes) -> float:
+                wire, began_s = await lab.connect(), now()
+                wire.writer.write(data)
+                assert await wire.rest() == b""
+                return now() - began_s
+
+            invalid = [
+                LENGTH.pack(QUICK.max_frame_bytes + 1),
+                LENGTH.pack(-1),
+                b"GET / HTTP/1.1\r\n\r\n",
+                framed(17, 9, 1, b"", flexible=False),
+                framed(17, 1, 1, b"\x7f", flexible=False),
+                framed(18, 3, 1, b"\x7f", flexible=True),
+                framed(18, 0, 1, b"", flexible=False) * 1000,
+                *(LENGTH.pack(40) + rng.randbytes(40) for _ in range(20)),
+            ]
+            assert min(await asyncio.gather(*map(closes_s, invalid))) >= 0.045
+            assert "sasl.server.max.receive.size" in str(await lab.audited())
+
+    asyncio.run(run())
+
+
+def test_requests_may_be_large_after_the_login() -> None:
+    async def run() -> None:
+        async with sasl_lab(QUICK._replace(max_frame_bytes=1024)) as lab:
+            wire = await lab.connect()
+            assert (await wire.log_in()).session_lifetime_ms == 0
+            await wire.work("g" * 30_000)
+            assert lab.served == ["User:anna"]
+
+    asyncio.run(run())
+
+
+def test_a_login_has_a_time_limit() -> None:
+    async def run() -> None:
+        async with sasl_lab(QUICK._replace(login_timeout_ms=20)) as lab:
+            assert await (await lab.connect()).rest() == b""
+            assert [each["detail"] for each in await lab.audited()] == ["the login was not complete after 0.02 s"]
+
+    asyncio.run(run())
+
+
+def test_silent_connections_of_one_address_do_not_keep_others_out() -> None:
+    async def run() -> None:
+        async with sasl_lab(limits=KafkaLimits(max_queued_bytes=8 * QUICK.max_frame_bytes)) as lab:
+            slow = await lab.connect("127.0.0.2")
+            flood = [await lab.connect() for _ in range(10)]
+            assert [await each.rest() for each in flood[:7]] == [b""] * 7
+            assert (await slow.log_in()).error_code == 0
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("client", ["idle", "busy", "waiting", "version 0"])
+def test_an_expired_session_is_closed(client: str) -> None:
+    """KAFKA-9190, KAFKA-9241."""
+
+    async def run() -> None:
+        async with sasl_lab(QUICK._replace(session_ms=50)) as lab:
+            wire = await lab.connect()
+            if client == "version 0":
+                await wire.handshake(version=0)
+                wire.writer.write(LENGTH.pack(len(ANNA)) + ANNA)
+                assert await wire.frame() == b""
+            else:
+                assert (await wire.log_in()).session_lifetime_ms == 50
+            with suppress(asyncio.IncompleteReadError, ConnectionError):
+                while client != "idle":
+                    await wire.work("waits" if client == "waiting" else "g")
+            assert await wire.rest() == b""
+            assert [each["event"] for each in await lab.audited()] == ["login", "session_ended"]
+
+    asyncio.run(run())
+
+
+def test_deleting_a_user_closes_only_its_connections() -> None:
+    async def run() -> None:
+        async with sasl_lab() as lab:
+            anna, bob = await lab.connect(), await lab.connect()
+            await anna.log_in()
+            await bob.log_in(b"\0bob\0bob-secret")
+            lab.set_users(bob="changed")
+            assert await anna.rest() == b""
+            await bob.work()
+
+    asyncio.run(run())
+
+
+def test_reauthentication_keeps_principal_and_mechanism() -> None:
+    async def run() -> None:
+        async with sasl_lab() as lab:
+            lab.listener._clock = Mock(now_s=Mock(return_value=0.0))
+            other_user, other_mechanism, old, often, unfinished = wires = [await lab.connect() for _ in range(5)]
+            for wire in wires:
+                await wire.log_in()
+            assert (await other_user.log_in(b"\0bob\0bob-secret")).error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
+            assert await other_mechanism.handshake("SCRAM-SHA-256") == ErrorCode.ILLEGAL_SASL_STATE
+            assert await old.handshake(version=0) == ErrorCode.ILLEGAL_SASL_STATE
+            assert (await often.log_in()).error_code == 0
+            await often.work()
+            assert await often.handshake() == ErrorCode.ILLEGAL_SASL_STATE
+            await unfinished.handshake()
+            unfinished.writer.write(heartbeat(1))
+            assert [await each.rest() for each in wires] == [b""] * 5
+            assert lab.served == ["User:anna"]
+
+    asyncio.run(run())
+
+
+def test_a_token_limits_the_session_and_an_invalid_one_gets_a_challenge(tmp_path: Path) -> None:
+    def message(text: str, name: str = "") -> bytes:
+        return f"n,{name and f'a={name}'},\x01auth=Bearer {text}\x01\x01".encode()
+
+    async def run() -> None:
+        tokens = TokenSettings(write_key_set(tmp_path / "jwks.json", "ec"), ISSUER, (AUDIENCE,), clock_skew_s=0)
+        async with sasl_lab(QUICK._replace(mechanisms=("OAUTHBEARER",), tokens=tokens)) as lab:
+            now_s, (wire, impostor) = wall_ms() / 1000, [await lab.connect() for _ in range(2)]
+            first = await wire.log_in(message(token(now_s + 1000)), "OAUTHBEARER")
+            second = await wire.log_in(message(token(now_s + 2000), "tina"), "OAUTHBEARER")
+            assert 0 < first.session_lifetime_ms <= 1_000_000 < second.session_lifetime_ms <= 2_000_000
+            assert (await impostor.log_in(message(token(now_s + 1000), "admin"), "OAUTHBEARER")).error_code == 58
+            expired = await lab.connect()
+            challenge = await expired.log_in(message(token(now_s - 2)), "OAUTHBEARER")
+            assert (challenge.error_code, challenge.auth_bytes) == (0, b'{"status":"invalid_token"}')
+            refusal = await expired.send(message(token(now_s + 1000)))
+            assert (refusal.error_code, await expired.rest()) == (ErrorCode.SASL_AUTHENTICATION_FAILED, b"")
+            assert "expired" in (refusal.error_message or "")
+
+    asyncio.run(run())
