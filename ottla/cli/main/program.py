@@ -40,7 +40,7 @@ from ottla.cli.handlers.new import new
 from ottla.cli.handlers.run import run
 from ottla.cli.kafka.options import PASS_ON
 from ottla.cli.main.client_config_option import add_client_config_option
-from ottla.cli.security import acls, certs, users
+from ottla.cli.security import acls, certs, recovery, users
 
 
 class _Program(TyperGroup):
@@ -114,6 +114,8 @@ app.add_typer(cluster.cluster_app, name="cluster")
 cluster.quorum_app.command()(recover.recover)
 app.add_typer(cluster.quorum_app, name="quorum")
 app.add_typer(stray_logs.app, name="stray-logs")
+acls.app.command("recover")(recovery.recover_acls)
+users.app.command("recover")(recovery.recover_user)
 app.add_typer(acls.app, name="acls")
 app.add_typer(users.app, name="users")
 app.add_typer(certs.app, name="certs")
