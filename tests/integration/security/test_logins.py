@@ -213,7 +213,7 @@ def test_the_sdk_continues_with_a_renewed_token(node: LoginNode) -> None:
         async with ottla.Admin(node.client()) as admin:
             await admin.create_topic("renewed", partitions=1)
         async with ottla.Producer(config) as producer, ottla.Consumer(config, group_id="renewed") as consumer:
-            consumer.subscribe(["renewed"])
+            await consumer.subscribe(["renewed"])
             records, sent, ended = aiter(consumer), 0, 0
             while ended < 5:
                 ended += '"session_ended","principal":"User:tina"' in node.audit_text()[before:]

@@ -108,7 +108,7 @@ def test_security_is_turned_on_later_with_the_audit_log_in_a_topic(tmp_path: Pat
             with pytest.raises(ottla.BrokerError, match="cannot be deleted"):
                 await admin.delete_topic(AUDIT_TOPIC)
         async with ottla.Consumer(node.client(), group_id="g") as consumer:
-            consumer.subscribe([AUDIT_TOPIC])
+            await consumer.subscribe([AUDIT_TOPIC])
             changes = []
             async for record in consumer:
                 event = json.loads(record.value or b"")
