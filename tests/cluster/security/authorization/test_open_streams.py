@@ -189,7 +189,7 @@ def test_an_app_works_with_the_role_for_handlers() -> None:
 
             await node.call("Publish", publication())
             async with app:
-                await until(lambda: "billing.dead-letters" in node.broker.image.topics_by_name, 100, "the dead letter")
+                await until(lambda: len(calls) == 2, 100, "the retry")
                 await asyncio.sleep(2)
             assert node.broker.partitions.serve("billing.dead-letters", 0).high_watermark == 1
             assert denials == []
