@@ -7,7 +7,7 @@ import sys
 import time
 from collections.abc import Sequence
 
-from ottla.cluster.clocks.loop_clock import LoopClock
+from ottla.cluster.clocks.cluster_clock import ClusterClock, LocalSystemClock
 from ottla.cluster.security.authorization.standard_authorizer import StandardAuthorizer
 from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourceKind, ResourcePattern
@@ -45,7 +45,8 @@ def microseconds(authorizer: StandardAuthorizer, questions: Sequence[tuple[Calle
 
 async def measure() -> tuple[float, float]:
     """Return the microseconds of a user's first check for a topic, and the median of the later ones."""
-    authorizer = StandardAuthorizer(MetadataCache(image_with_acls()), LoopClock(), ["User:admin"])
+    clock = ClusterClock(LocalSystemClock())
+    authorizer = StandardAuthorizer(MetadataCache(image_with_acls()), clock, ["User:admin"])
     authorizer.mark_loaded()
     questions = [
         (Caller(f"User:service-{number % USERS}", "10.0.0.7", "client", "KAFKA"), f"team-{number}.orders")

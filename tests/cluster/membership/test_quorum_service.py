@@ -19,7 +19,6 @@ from ottla.kraft.raft.progress import ReplicationState
 from ottla.kraft.raft.ready import Role
 from ottla.kraft.raft.status import FollowerStatus, RaftStatus
 from ottla.lab.loop import simulate
-from tests.callers import ANYBODY
 from tests.clocks import SetClock
 
 MEMBERS = (
@@ -140,7 +139,7 @@ def test_only_members_become_voters_or_are_removed() -> None:
     node = Node(LEADING)
     for change in (node.handler.add, node.handler.remove):
         with pytest.raises(OttlaError, match="node 9 is not a member"):
-            simulate(change(ANYBODY, 9))
+            simulate(change(9))
     simulate(node.handler.add(4))
     simulate(node.handler.remove(3))
     assert [(each.kind, each.node_id) for each in node.changes] == [(ChangeKind.PROMOTE, 4), (ChangeKind.REMOVE, 3)]

@@ -36,6 +36,11 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         made.down()
 
 
+@pytest.fixture
+def kafka(cluster: LocalCluster) -> str:
+    return f"--bootstrap-server {cluster.nodes[0].kafka}"
+
+
 def test_the_commands_of_the_page_work(ottla: Ottla, cluster: LocalCluster, tmp_path: Path) -> None:
     (tmp_path / "billing.txt").write_text("pencil\n", encoding="utf-8")
     page = PAGE.replace("billing.txt", str(tmp_path / "billing.txt")).replace("127.0.0.1:19291", cluster.nodes[0].kafka)
@@ -81,7 +86,7 @@ def test_kafka_acls_adds_lists_and_removes(ottla: Ottla, kafka: str) -> None:
 
 
 def test_http_needs_the_same_rights(ottla: Ottla, cluster: LocalCluster) -> None:
-    """A5: a second listener must not be a way around the ACLs."""
+    """A second listener must not be a way around the ACLs."""
 
     def status(path: str, body: object = None) -> int:
         data = None if body is None else json.dumps(body).encode()

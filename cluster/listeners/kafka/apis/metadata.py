@@ -83,7 +83,7 @@ class KafkaMetadata:
         if wanted is not None and request.allow_auto_topic_creation:
             denied = await self._create_missing(access.as_request("CreateTopics"), image, wanted)
         found: Sequence[TopicImage | MetadataResponseTopic] = (
-            await access.visible_items(image.topics_by_name.values(), lambda each: (TOPIC, each.name))
+            await access.visible_items(image.topics_by_name.values(), lambda each: (TOPIC, each.name or ""))
             if everything
             else await map_in_pieces(wanted or (), partial(_topic_or_error, image, denied))
         )

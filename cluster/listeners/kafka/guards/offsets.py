@@ -119,9 +119,9 @@ async def _fetch_one_group(guarded: GuardedRequest, request: fetch.OffsetFetchRe
             return fetch.OffsetFetchResponse(error_code=error.code)
         refused = [(topic, error.code) for topic in request.topics or ()]
     elif request.topics is None:
-        response = await guarded.pass_on(request)
-        response.topics = await guarded.access.visible_items(response.topics, lambda each: (TOPIC, each.name))
-        return response
+        found: fetch.OffsetFetchResponse = await guarded.pass_on(request)
+        found.topics = await guarded.access.visible_items(found.topics, lambda each: (TOPIC, each.name))
+        return found
     else:
         request.topics, refused = await _split_topics(guarded, request.topics, yield_budget)
         response = await guarded.pass_on(request)

@@ -77,7 +77,7 @@ def upsertion(name: str, mechanism: int = 1, iterations: int = 4096) -> scram.Sc
 
 
 def test_credentials_are_changed_user_by_user_and_never_those_of_a_super_user() -> None:
-    """A7: ALTER for the cluster must not be enough to log in as a super user."""
+    """ALTER for the cluster must not be enough to log in as a super user."""
 
     async def run() -> None:
         async with secured_node() as node:

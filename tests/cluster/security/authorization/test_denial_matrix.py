@@ -1,4 +1,4 @@
-"""Every Kafka API in every version, and every gRPC method, needs exactly the rights of its row (A3, A5)."""
+"""Every Kafka API in every version, and every gRPC method, needs exactly the rights of its row."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping

@@ -1,4 +1,4 @@
-"""Lists, topic ids and fetch sessions show a client only what it may see, and nothing is created for it (A6)."""
+"""Lists, topic ids and fetch sessions show a client only what it may see, and nothing is created for it."""
 
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.table import dispatcher

@@ -131,7 +131,7 @@ def test_consume_and_pull_deliver_nothing_after_the_end_of_a_right(topic: str) -
 
 
 def test_a_node_creates_and_reads_nothing_that_its_client_may_not() -> None:
-    """A6: the name of a group must not give access to the topics that are named after it."""
+    """The name of a group must not give access to the topics that are named after it."""
 
     async def run() -> None:
         async with secured_node() as node, asyncio.timeout(60):

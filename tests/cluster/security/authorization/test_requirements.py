@@ -45,7 +45,7 @@ def test_each_request_of_both_protocols_has_a_row() -> None:
 
 
 def test_kafka_apis_need_the_same_rights_as_in_kafka() -> None:
-    """A3: CVE-2026-41115 was a difference between the code and the documents."""
+    """CVE-2026-41115 was a difference between the code and the documents."""
     found = {
         (f"{kind.name} {operation.name}", int(key))
         for key in ApiKey

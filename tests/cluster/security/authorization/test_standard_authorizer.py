@@ -1,4 +1,4 @@
-"""The authorizer agrees with a naive implementation of Kafka's rules (A4), and refuses what it cannot know."""
+"""The authorizer agrees with a naive implementation of Kafka's rules, and refuses what it cannot know."""
 
 import random
 from collections.abc import Iterable, Sequence
