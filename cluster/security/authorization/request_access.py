@@ -62,8 +62,11 @@ class RequestAccess(NamedTuple):
         """Return the error if the caller has the right neither for the cluster nor for any topic (KIP-679)."""
         if self.has_right(*THE_CLUSTER) or self.authorizer.allows_any(self.caller, self.request, ResourceKind.TOPIC):
             return None
-        error = self.denial(*THE_CLUSTER)
-        return error and AuthorizationError(ResourceKind.CLUSTER, f"{error}, or for WRITE on a topic")
+        return self.denial(*THE_CLUSTER) and AuthorizationError(
+            ResourceKind.CLUSTER,
+            f"{self.caller.principal} from {self.caller.host} may not WRITE any topic: ask an administrator for an ACL "
+            f"that allows it, or for IDEMPOTENT_WRITE on the cluster",
+        )
 
     async def split_items(
         self, items: Iterable[T], resource_of: Callable[[T], Resource]
