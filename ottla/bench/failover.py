@@ -11,6 +11,7 @@ from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.local.cluster import LocalCluster
 
 Progress = Callable[[int], None]
@@ -106,7 +107,8 @@ async def failover(
     Raises OttlaError.
     """
     done: list[Round] = []
-    async with Admin(cluster.bootstrap) as admin, Producer(cluster.bootstrap, linger_ms=0) as producer:
+    access = cluster.admin_access()
+    async with Admin(access) as admin, Producer(access, linger_ms=0) as producer:
         await producer.partitions_for(topic)
         stream = _Stream(producer, topic, rate)
         async with asyncio.TaskGroup() as tasks:
@@ -117,7 +119,7 @@ async def failover(
                     progress(1)
             finally:
                 stream.stop.set()
-    values = await _read_back(cluster.bootstrap, topic, len(stream.acks))
+    values = await _read_back(access, topic, len(stream.acks))
     acked = {number for _, number in stream.acks}
     return FailoverFigures(
         how,
@@ -157,7 +159,7 @@ async def _full_isr(admin: Admin, topic: str) -> None:
             await asyncio.sleep(0.05)
 
 
-async def _read_back(bootstrap: str, topic: str, count: int) -> list[int]:
+async def _read_back(bootstrap: BootstrapOrConfig, topic: str, count: int) -> list[int]:
     values: list[int] = []
     async with Consumer(bootstrap) as consumer:
         consumer.assign([(topic, 0)])

@@ -10,6 +10,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.records import Codec
+from ottla.client.security.client_config import BootstrapOrConfig
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -117,8 +118,7 @@ def latency(
 @app.command()
 def failover(
     directory: Annotated[
-        Path,
-        typer.Option("--dir", envvar="OTTLA_LOCAL_DIR", help="The directory of a running cluster of `ottla local`."),
+        Path, typer.Option("--dir", envvar="OTTLA_LOCAL_DIR", help="A running cluster of `ottla local`, secure or not.")
     ] = Path("ottla-data"),
     how: Annotated[LeaderFault, typer.Option(help="kill: SIGKILL, pause: SIGSTOP, stop: SIGTERM.")] = LeaderFault.KILL,
     rounds: Annotated[int, typer.Option(help="How many times the leader fails.")] = 20,
@@ -137,13 +137,13 @@ def failover(
         found = await failover(cluster, name, how=how.value, rounds=rounds, rate=rate, progress=progress)
         return found.facts()
 
-    facts = _measure(cluster.bootstrap, "", 1, 3, rounds, work, json)
+    facts = _measure(cluster.admin_access(), "", 1, 3, rounds, work, json)
     if facts["lost"] or facts["duplicates"] or facts["out_of_order"]:
         raise typer.Exit(1)
 
 
 def _measure(
-    bootstrap: str,
+    bootstrap: BootstrapOrConfig,
     topic: str,
     partitions: int,
     replication_factor: int,

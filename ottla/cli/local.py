@@ -33,6 +33,14 @@ Settings = Annotated[
     list[str] | None,
     typer.Option("--set", metavar="KEY=VALUE", help="A setting for all nodes of a new cluster. Can be repeated."),
 ]
+Secure = Annotated[
+    bool,
+    typer.Option(
+        "--secure",
+        help="Give a new cluster TLS, logins, ACLs that deny by default, an audit log, and an admin with a random "
+        "password. The admin's client configurations are written to DIR/clients.",
+    ),
+]
 
 
 @app.command()
@@ -41,10 +49,11 @@ def init(
     nodes: Nodes = None,
     base_port: BasePort = None,
     set_: Settings = None,
+    secure: Secure = False,
     json: common.Json = False,
 ) -> None:
     """Create the files of a new cluster without starting it."""
-    cluster = _make(directory, nodes, base_port, set_)
+    cluster = _make(directory, nodes, base_port, set_, secure)
     common.report(
         json,
         _made(cluster),
@@ -59,6 +68,7 @@ def up(
     nodes: Nodes = None,
     base_port: BasePort = None,
     set_: Settings = None,
+    secure: Secure = False,
     json: common.Json = False,
 ) -> None:
     """Start all nodes that are not running, and wait until they serve. Creates the cluster if there is none."""
@@ -71,8 +81,13 @@ def up(
                 f"there is a cluster in {directory} already: --nodes, --base-port and --set are only for new ones. "
                 f"Edit its node*.toml, delete the directory, or use another with --dir"
             )
+        if secure and not cluster.is_secure:
+            common.fail(
+                f"the cluster in {directory} was created without --secure, which is only for new ones. Delete the "
+                f"directory, or use another with --dir"
+            )
     else:
-        cluster = _make(directory, nodes, base_port, set_)
+        cluster = _make(directory, nodes, base_port, set_, secure)
     with common.waiting(f"starting {len(cluster.nodes)} nodes"):
         common.run(cluster.up(common.guarded(cluster.start_stopped)))
     common.report(
@@ -81,6 +96,7 @@ def up(
         f"{len(cluster.nodes)} nodes serve; --bootstrap {cluster.bootstrap}\n"
         f"Kafka clients: {','.join(node.kafka for node in cluster.nodes)}",
         *_watched(cluster),
+        *_logins(cluster),
     )
 
 
@@ -160,7 +176,9 @@ def down(directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
     common.report(json, {"stopped": stopped}, f"stopped {named}" if stopped else "no node was running")
 
 
-def _make(directory: Path, nodes: int | None, base_port: int | None, set_: list[str] | None) -> "LocalCluster":
+def _make(
+    directory: Path, nodes: int | None, base_port: int | None, set_: list[str] | None, secure: bool
+) -> "LocalCluster":
     from ottla.local.cluster import LocalCluster
 
     settings = common.parse_assignments("--set", set_ or [])
@@ -170,6 +188,7 @@ def _make(directory: Path, nodes: int | None, base_port: int | None, set_: list[
             nodes=3 if nodes is None else nodes,
             base_port=19090 if base_port is None else base_port,
             settings=settings,
+            secure=secure,
         )
     )
 
@@ -178,6 +197,7 @@ def _made(cluster: "LocalCluster") -> dict[str, Any]:
     return {
         "dir": str(cluster.folder),
         "bootstrap": cluster.bootstrap,
+        **({"client_config": str(cluster.security.admin_file)} if cluster.is_secure else {}),
         "nodes": [
             {
                 "node_id": node.node_id,
@@ -193,8 +213,19 @@ def _made(cluster: "LocalCluster") -> dict[str, Any]:
 
 def _watched(cluster: "LocalCluster") -> list[str]:
     """Return the nodes' HTTP addresses. A node's file may set listeners without HTTP."""
-    found = [f"http://{node.http}" for node in cluster.nodes if node.http]
+    found = [f"{'https' if node.uses_tls('HTTP') else 'http'}://{node.http}" for node in cluster.nodes if node.http]
     return [f"Health: {','.join(found)} (/readyz)"] if found else []
+
+
+def _logins(cluster: "LocalCluster") -> list[str]:
+    from ottla.local.security_files import ADMIN, connection_hints
+
+    if not cluster.is_secure:
+        return []
+    return [
+        f"Clients need TLS and a login. Connect as {ADMIN}:",
+        *connection_hints(cluster.security.clients, cluster.nodes[0].kafka),
+    ]
 
 
 def _state(node: int, pid: int, state: str) -> dict[str, Any]:

@@ -4,17 +4,20 @@ import asyncio
 import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple, Self, cast
 
 import grpc
 import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from ottla.client.security.client_config import ClientConfig
+from ottla.client.security.secured_channel import SecuredChannel
 from ottla.local import processes
 from ottla.local.errors import LocalClusterError
 from ottla.local.layout import LocalNode, find_nodes, write_configs
 from ottla.local.ports import check_ports
 from ottla.local.processes import ProcessState
+from ottla.local.security_files import SecurityFiles
 from ottla.v1 import admin_pb2, admin_pb2_grpc
 
 POLL_S = 0.05
@@ -44,20 +47,44 @@ class LocalCluster:
         """Open an existing cluster. Raises LocalClusterError if there is none."""
         self.folder = folder.absolute()
         self.nodes = find_nodes(self.folder)
+        self.security = SecurityFiles(self.folder)
 
     @classmethod
     def init(
-        cls, folder: Path, *, nodes: int = 3, base_port: int = 19090, settings: Mapping[str, str] | None = None
+        cls,
+        folder: Path,
+        *,
+        nodes: int = 3,
+        base_port: int = 19090,
+        settings: Mapping[str, str] | None = None,
+        secure: bool = False,
     ) -> Self:
-        """Create the files of a new cluster. Raises LocalClusterError, also if one of its ports is in use."""
+        """Create the files of a new cluster. Raises LocalClusterError, also if one of its ports is in use.
+
+        secure: with TLS, logins, ACLs and an audit log.
+        """
         check_ports(base_port, nodes)
-        write_configs(folder, nodes, base_port, settings or {})
+        write_configs(folder, nodes, base_port, settings or {}, secure=secure)
         return cls(folder)
 
     @property
     def bootstrap(self) -> str:
         """The gRPC addresses as host:port,..."""
         return ",".join(node.grpc for node in self.nodes)
+
+    @property
+    def is_secure(self) -> bool:
+        """Whether the cluster was created with TLS and an admin."""
+        return self.security.ca.exists() and self.nodes[0].uses_tls("GRPC")
+
+    def admin_access(self) -> ClientConfig | str:
+        """Return the first argument for a client that may do everything. Raises ClientConfigError."""
+        return ClientConfig.from_file(self.security.admin_file) if self.is_secure else self.bootstrap
+
+    def admin_channel(self, node: LocalNode) -> grpc.aio.Channel:
+        """Return a new channel to one node, with the admin's login if there is one. Raises ClientConfigError."""
+        has_login = self.is_secure and self.security.admin_file.exists()
+        return _channel(node, ClientConfig.from_file(self.security.admin_file) if has_login else None)
 
     def node(self, node_id: int) -> LocalNode:
         """Return a node by its id. Raises LocalClusterError."""
@@ -183,14 +210,22 @@ class LocalCluster:
 
     async def _status(self, node: LocalNode) -> NodeStatus:
         state = processes.state(node)
-        role = await _role(node) if state is ProcessState.RUNNING else "unknown"
+        role = await _role(node, self.admin_channel(node)) if state is ProcessState.RUNNING else "unknown"
         return NodeStatus(
             node.node_id, processes.pid(node), state.value, role, node.grpc, node.kafka, node.http, str(node.config)
         )
 
 
+def _channel(node: LocalNode, login: ClientConfig | None = None) -> grpc.aio.Channel:
+    if not node.uses_tls("GRPC"):
+        return grpc.aio.insecure_channel(node.grpc)
+    trust = {"security.protocol": "SSL", "ssl.truststore.location": node.settings().get("ssl.truststore.location")}
+    return cast("grpc.aio.Channel", SecuredChannel(node.grpc, login or ClientConfig(trust), ()))
+
+
 async def _serves(node: LocalNode) -> bool:
-    async with grpc.aio.insecure_channel(node.grpc) as channel:
+    """Ask without a login, so that a cluster also starts after the admin's password has changed."""
+    async with _channel(node) as channel:
         try:
             stub: Any = health_pb2_grpc.HealthStub(channel)
             answer = await stub.Check(health_pb2.HealthCheckRequest(service=""), timeout=ASK_TIMEOUT_S)
@@ -199,8 +234,8 @@ async def _serves(node: LocalNode) -> bool:
     return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
 
 
-async def _role(node: LocalNode) -> str:
-    async with grpc.aio.insecure_channel(node.grpc) as channel:
+async def _role(node: LocalNode, channel: grpc.aio.Channel) -> str:
+    async with channel:
         try:
             cluster = await admin_pb2_grpc.AdminServiceStub(channel).DescribeCluster(
                 admin_pb2.DescribeClusterRequest(), timeout=ASK_TIMEOUT_S

@@ -4,6 +4,8 @@ DIR/node1.toml   configuration, for `ottla server --config`
 DIR/node1/       data
 DIR/node1.log    log
 DIR/node1.pid    process id and start time
+
+A secure cluster also has the files of `security_files`.
 """
 
 import json
@@ -16,6 +18,7 @@ import msgspec
 
 from ottla.cluster.settings.node_config import load
 from ottla.local.errors import LocalClusterError
+from ottla.local.security_files import SecurityFiles
 
 HOST = "127.0.0.1"
 # Offsets from the base port, to which the node's id is added: node 1 with base port 19090 serves gRPC on 19091.
@@ -23,6 +26,7 @@ PEER_OFFSET = 100
 KAFKA_OFFSET = 200
 HTTP_OFFSET = 300
 NODES_MAX = 99
+LISTENERS = ("GRPC", "HTTP", "KAFKA", "PEER")
 
 
 class LocalNode(msgspec.Struct, frozen=True):
@@ -60,6 +64,11 @@ class LocalNode(msgspec.Struct, frozen=True):
         listeners = str(self.settings().get("listeners", ""))
         return dict(part.strip().split("://", 1) for part in listeners.split(",") if "://" in part)
 
+    def uses_tls(self, listener: str) -> bool:
+        """Return whether a listener is encrypted."""
+        protocols = str(self.settings().get("listener.security.protocol.map", "")).upper().replace(" ", "")
+        return not {f"{listener}:SSL", f"{listener}:SASL_SSL"}.isdisjoint(protocols.split(","))
+
     @property
     def grpc(self) -> str:
         """The gRPC address as host:port."""
@@ -94,7 +103,9 @@ def find_nodes(folder: Path) -> list[LocalNode]:
     return sorted(found, key=lambda node: node.node_id)
 
 
-def write_configs(folder: Path, nodes: int, base_port: int, settings: Mapping[str, str]) -> list[LocalNode]:
+def write_configs(
+    folder: Path, nodes: int, base_port: int, settings: Mapping[str, str], *, secure: bool = False
+) -> list[LocalNode]:
     """Write the files of a new cluster. Raises LocalClusterError if there is one already or a number is invalid, and
     ConfigurationError for an invalid setting.
     """
@@ -107,13 +118,22 @@ def write_configs(folder: Path, nodes: int, base_port: int, settings: Mapping[st
             f"there is a cluster in {folder} already: `ottla local up --dir {folder}` starts it, or delete it"
         )
     made = [LocalNode(node, folder.absolute()) for node in range(1, nodes + 1)]
-    contents = [_values(node, base_port, nodes, settings) for node in made]
+    security = SecurityFiles(folder)
+    contents = []
+    for node in made:
+        secured = security.node_settings(node.node_id, LISTENERS) if secure else {}
+        contents.append(_values(node, base_port, nodes, {**secured, **settings}))
     # Check the settings before the directory is created.
     load(None, {}, (f"{key}={value}" for key, value in contents[0].items()))
+    if secure:
+        security.create_secrets(node.node_id for node in made)
     folder.mkdir(parents=True, exist_ok=True)
     for node, values in zip(made, contents, strict=True):
         lines = [f"{json.dumps(key)} = {json.dumps(value)}" for key, value in values.items()]
         node.config.write_text("\n".join(lines) + "\n", encoding="utf-8")
+    if secure:
+        login = security.admin_login(",".join(node.grpc for node in made), ",".join(node.kafka for node in made))
+        login.write_client_files(security.clients)
     return made
 
 

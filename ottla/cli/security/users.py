@@ -1,9 +1,10 @@
 """`ottla users`: creates, lists and deletes users with passwords, and changes their passwords."""
 
+import os
 import secrets
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 
@@ -11,7 +12,9 @@ from ottla.cli import common
 from ottla.cli.security.acls import ask_admin
 from ottla.client.errors import BrokerError
 from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
+from ottla.client.security.user_login import toml_text, write_private
 from ottla.errors import ErrorCode
+from ottla.secret import Secret
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
@@ -25,6 +28,20 @@ PasswordFile = Annotated[
     Path | None, typer.Option("--password-file", metavar="FILE", help="A file whose first line is the password.")
 ]
 Generate = Annotated[bool, typer.Option("--generate", help="Generate a password, and print it.")]
+SaveConfig = Annotated[
+    Path | None,
+    typer.Option(
+        "--save-config",
+        metavar="FILE",
+        help="Write the user's client configuration, with the addresses and the CA that this command uses. Only you "
+        "can read the file. The password is not printed.",
+    ),
+]
+
+
+class _ConfigFile(NamedTuple):
+    path: Path
+    text: Secret
 
 
 @app.command()
@@ -32,6 +49,7 @@ def create(
     name: UserName,
     password_file: PasswordFile = None,
     generate: Generate = False,
+    save_config: SaveConfig = None,
     mechanism: Annotated[
         str, typer.Option("--mechanism", metavar="MECHANISM", help="SCRAM-SHA-256 or SCRAM-SHA-512. Default: both.")
     ] = "",
@@ -43,7 +61,7 @@ def create(
 ) -> None:
     """Create a user. Without --password-file or --generate, this asks for the password, or reads standard input.
 
-    Example: ottla users create anna --generate
+    Example: ottla users create anna --generate --save-config anna.toml
     """
     if name.startswith("User:"):
         raise typer.BadParameter(f"a user's name is only what follows User:, here {name.removeprefix('User:')}")
@@ -52,6 +70,7 @@ def create(
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--mechanism") from None
     password = read_password(password_file, generate=generate)
+    config = _client_config(name, password, bootstrap, save_config, mechanisms[0] if mechanism else "")
 
     async def work(admin: "Admin") -> bool:
         if await _exists(admin, name):
@@ -61,7 +80,7 @@ def create(
 
     if not ask_admin(bootstrap, work):
         common.fail(f"user {name!r} exists already: use rotate to change its password")
-    _report(name, f"created user {name}", password if generate else None, json=json)
+    _report(name, f"created user {name}", password if generate else None, config, json=json)
 
 
 @app.command()
@@ -69,11 +88,13 @@ def rotate(
     name: UserName,
     password_file: PasswordFile = None,
     generate: Generate = False,
+    save_config: SaveConfig = None,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
     """Replace a user's password, which is read as for `create`. New logins need the new one at once."""
     password = read_password(password_file, generate=generate)
+    config = _client_config(name, password, bootstrap, save_config)
 
     async def work(admin: "Admin") -> None:
         (user,) = await admin.users([name])
@@ -85,14 +106,14 @@ def rotate(
         )
 
     ask_admin(bootstrap, work)
-    _report(name, f"changed the password of {name}", password if generate else None, json=json)
+    _report(name, f"changed the password of {name}", password if generate else None, config, json=json)
 
 
 @app.command()
 def delete(name: UserName, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """Delete a user's credentials. Its ACLs stay: remove them with `ottla acls remove --principal User:NAME`."""
     ask_admin(bootstrap, lambda admin: admin.delete_user(name))
-    _report(name, f"deleted user {name}", None, json=json)
+    _report(name, f"deleted user {name}", None, None, json=json)
 
 
 @app.command("list")
@@ -139,8 +160,34 @@ async def _exists(admin: "Admin", name: str) -> bool:
     return True
 
 
-def _report(name: str, done: str, generated: str | None, *, json: bool) -> None:
-    if generated is None:
+def _client_config(
+    name: str, password: str, bootstrap: str, file: Path | None, mechanism: str = ""
+) -> _ConfigFile | None:
+    """Prepare the file of --save-config before anything changes: a generated password must not get lost."""
+    from ottla.client.cluster_view import addresses_and_config
+
+    if file is None:
+        return None
+    if file.is_dir() or not os.access(file.absolute().parent, os.W_OK):
+        common.fail(f"--save-config {file}: name a file in an existing folder that you can write to")
+    addresses, own = addresses_and_config(bootstrap)
+    tls = own and own.credentials().tls
+    settings = {
+        "bootstrap.servers": ",".join(addresses),
+        "security.protocol": "SASL_SSL" if tls else "SASL_PLAINTEXT",
+        "sasl.mechanism": mechanism,
+        "sasl.username": name,
+        "sasl.password": password,
+        "ssl.truststore.certificates": (tls.trusted_pem or b"").decode() if tls else "",
+    }
+    return _ConfigFile(file, Secret(toml_text({key: value for key, value in settings.items() if value})))
+
+
+def _report(name: str, done: str, generated: str | None, config: _ConfigFile | None, *, json: bool) -> None:
+    if config is not None:
+        write_private(config.path, config.text.reveal())
+        common.report(json, {"name": name, "client_config": str(config.path)}, done, f"wrote {config.path}")
+    elif generated is None:
         common.report(json, {"name": name}, done)
     else:
         common.report(json, {"name": name, "password": generated}, done, f"password: {generated}")

@@ -1,0 +1,44 @@
+"""The files of `ottla local init --secure`."""
+
+import random
+import tomllib
+from pathlib import Path
+
+from typer.testing import CliRunner
+
+from ottla.cli.main.program import app
+from ottla.client.security.client_settings import security_properties
+from ottla.client.security.user_login import UserLogin, toml_text
+from ottla.cluster.settings.node_config import load
+from ottla.cluster.settings.security_protocols import insecure_listeners
+from ottla.local.cluster import LocalCluster
+from ottla.local.ports import free_base_port
+from ottla.secret import Secret
+
+
+def init(folder: Path, *, secure: bool) -> LocalCluster:
+    return LocalCluster.init(folder, nodes=1, base_port=free_base_port(1, random.Random()), secure=secure)
+
+
+def test_a_secure_cluster_has_no_insecure_listener_and_denies_by_default(tmp_path: Path) -> None:
+    one, other = (init(tmp_path / name, secure=True) for name in "ab")
+    config = load(one.node(1).config, {}, ())
+    assert insecure_listeners(config) == {}
+    assert (config.authorizer_class_name, config.allow_everyone_if_no_acl_found) == ("standard", False)
+    assert one.security.password_file.read_text() != other.security.password_file.read_text()
+
+
+def test_an_insecure_cluster_is_not_started_as_if_it_were_secure(tmp_path: Path) -> None:
+    cluster = init(tmp_path, secure=False)
+    try:
+        done = CliRunner().invoke(app, ["local", "up", "--secure", "--dir", str(tmp_path)])
+    finally:
+        assert cluster.down() == []
+    assert (done.exit_code, "without --secure" in done.stderr) == (1, True)
+
+
+def test_special_characters_of_a_password_survive() -> None:
+    password = 'a"b\\c =#;ü😀'
+    login = UserLogin("anna", Secret(password), Path("ca.pem"), "node:9090")
+    assert tomllib.loads(toml_text(login.sdk_settings()))["sasl.password"] == password
+    assert security_properties(login.java_settings())["sasl.password"] == password
