@@ -2,6 +2,7 @@
 #   docker compose -f docker-compose.yml -f docker-compose.monitoring.yml up -d
 # Prometheus, with alerts: http://127.0.0.1:19490
 # Grafana, with the dashboard "Ottla" and without a login: http://127.0.0.1:19491
+# For a secure cluster, add -f docker-compose.secure.yml as the last file.
 version: "3.4"
 
 services:
@@ -9,8 +10,10 @@ services:
     image: prom/prometheus:v3.5.0
     restart: unless-stopped
     ports: ["127.0.0.1:19490:9090"]
+    secrets:
+      - {source: prometheus-config, target: /etc/prometheus/prometheus.yml}
     volumes:
-      - ./monitoring/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - prometheus-login:/etc/prometheus/login:ro
       - ./monitoring/alerts.yml:/etc/prometheus/alerts.yml:ro
       - metrics:/prometheus
   grafana:
@@ -24,5 +27,12 @@ services:
       - ./monitoring/grafana/provisioning:/etc/grafana/provisioning:ro
       - ./monitoring/grafana/dashboards:/var/lib/grafana/dashboards:ro
 
+# The file contains no secret. This section lets docker-compose.secure.yml replace it without defining Prometheus.
+secrets:
+  prometheus-config:
+    file: ./monitoring/prometheus.yml
+
 volumes:
   metrics:
+  # Empty unless the cluster is secure.
+  prometheus-login:

@@ -23,9 +23,12 @@ COMMAND_S = 600
 class Compose:
     """A project. `host` is the address that its ports are published at, so that several can run beside each other."""
 
-    def __init__(self, project: str, host: str = "127.0.0.1", file: Path | None = None) -> None:
+    def __init__(
+        self, project: str, host: str = "127.0.0.1", file: Path | None = None, overrides: Sequence[Path] = ()
+    ) -> None:
         self._words = [*_program(), "-p", project, "--project-directory", str(ROOT)]
-        self._words += ["-f", str(file or ROOT / "docker-compose.yml")]
+        for each in (file or ROOT / "docker-compose.yml", *overrides):
+            self._words += ["-f", str(each)]
         self.project = project
         self.host = host
 

@@ -1,0 +1,83 @@
+"""docker-compose.secure.yml: one command gives a secure cluster, and the host gets the files to connect."""
+
+import asyncio
+import json
+import ssl
+import stat
+import urllib.error
+import urllib.request
+from base64 import b64encode
+from pathlib import Path
+from typing import Any
+
+import confluent_kafka
+import pytest
+
+import ottla
+import ottla.sync
+from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
+from tests.timeouts import LIMIT_S
+
+pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(900), pytest.mark.extended]
+
+HOST = "127.0.0.29"
+SECURE = ROOT / "docker-compose.secure.yml"
+
+
+def status_of(path: str, ca: Path, login: str = "") -> int:
+    headers = {"Authorization": f"Basic {b64encode(login.encode()).decode()}"} if login else {}
+    request = urllib.request.Request(f"https://{HOST}:19391{path}", headers=headers)
+    try:
+        with urllib.request.urlopen(request, timeout=LIMIT_S, context=ssl.create_default_context(cafile=ca)) as page:
+            return int(page.status)
+    except urllib.error.HTTPError as error:
+        error.close()
+        return error.code
+
+
+def test_one_command_gives_a_secure_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    clients = tmp_path / "clients"
+    monkeypatch.setenv("OTTLA_CLIENTS", str(clients))
+    with removed_afterwards(Compose("ottla-secure", HOST, overrides=[SECURE])) as compose:
+        compose("up", "-d")
+        asyncio.run(compose.until("healthy", (1, 2, 3)))
+        users = compose("ps", "-a", "-q", "users").decode().strip()
+        assert docker("wait", users) == "0", compose("logs", "users")
+        assert f"OTTLA_CLIENT_CONFIG={clients}/admin.toml" in docker("logs", users)
+        assert {stat.S_IMODE(each.stat().st_mode) for each in clients.iterdir()} == {0o600}
+        assert {each.stat().st_uid for each in clients.iterdir()} == {SECURE.stat().st_uid}
+        _clients_on_both_sides(compose, clients)
+
+        assert status_of("/readyz", clients / "ca.pem") == 200
+        assert status_of("/metrics", clients / "ca.pem") == 401
+        password = compose("run", "--rm", "-T", "--entrypoint", "cat", "certs", "/secrets/prometheus/password").decode()
+        assert status_of("/metrics", clients / "ca.pem", f"prometheus:{password}") == 200
+        secrets = compose("exec", "-T", "node1", "ls", "/etc/ottla/secrets").decode().split()
+        assert not [each for each in secrets if each.endswith(".key")]
+        audit = b"".join(compose("exec", "-T", f"node{each}", "cat", "audit/audit.log") for each in (1, 2, 3))
+        assert "acl_created" in {json.loads(line)["event"] for line in audit.splitlines()}
+
+        before = ssl.get_server_certificate((HOST, 19391))
+        compose("run", "--rm", "-T", "certs", "renew")
+        asyncio.run(_until_changed(before))
+        assert "orders" in compose.ottla(2, "topics list")
+
+    files = [ROOT / "docker-compose.monitoring.yml", SECURE]
+    assert b"prometheus.secure.yml" in Compose("ottla-secure", HOST, overrides=files)("config")
+
+
+def _clients_on_both_sides(compose: Compose, clients: Path) -> None:
+    with ottla.sync.Admin(ottla.ClientConfig.from_file(clients / "admin.toml")) as admin:
+        admin.create_topic("orders", partitions=1)
+    lines = (clients / "admin.librdkafka.conf").read_text(encoding="utf-8").splitlines()
+    settings: dict[str, Any] = dict(line.split("=", 1) for line in lines)
+    producer = confluent_kafka.Producer(settings)
+    producer.produce("orders", b"apple")
+    assert producer.flush(LIMIT_S) == 0
+    assert "apple" in compose.ottla(1, "consume orders --from-beginning --max-messages 1")
+
+
+async def _until_changed(certificate: str) -> None:
+    async with asyncio.timeout(LIMIT_S):
+        while await asyncio.to_thread(ssl.get_server_certificate, (HOST, 19391)) == certificate:  # noqa: ASYNC110
+            await asyncio.sleep(0.2)
