@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import TracebackType
 
 from ottla.client.security.client_config import embedded_addresses
@@ -14,6 +15,8 @@ from ottla.lab.clients import Clients
 from ottla.lab.cluster import Cluster
 from ottla.lab.loop_thread import LoopThread
 from ottla.lab.pausable_loop import PausableLoop
+from ottla.lab.users import ClusterUsers
+from ottla.local.security_files import SecurityFiles
 
 
 class Embedded:
@@ -30,13 +33,17 @@ class Embedded:
         nodes: int = 1,
         settings: Mapping[str, str] | None = None,
         processes: bool = False,
+        secure: bool = False,
         name: str = "embedded",
     ) -> None:
         """folder: a directory that keeps the records between runs; without it they are in memory and lost at the end.
 
         settings: for every node, with Kafka's names. processes: run each node in its own process, which is killed with
         SIGKILL and takes a second to start. name: the prefix of names from `topic()` and `group()`.
+        secure: clients need TLS, a login and rights, as with `ottla local up --secure`; see `Cluster.user`.
         """
+        self._secure = secure
+        self._temporary: TemporaryDirectory[str] | None = None
         self._processes = processes
         self._folder = path(folder)
         self._count = nodes
@@ -104,14 +111,26 @@ class Embedded:
         return self._thread
 
     async def _begin(self, thread: LoopThread) -> Cluster:
-        kind = ProcessNodes if self._processes else EmbeddedNodes
-        nodes = self._nodes = kind(self._count, self._settings, self._folder)
-        embedded_addresses.update(_addresses(nodes))
+        security = SecurityFiles(self._folder or self._temporary_folder()) if self._secure else None
+        if self._processes:
+            folder = self._folder if security is None else security.folder
+            self._nodes = ProcessNodes(self._count, self._settings, folder, secure=self._secure)
+        else:
+            self._nodes = EmbeddedNodes(self._count, self._settings, self._folder, security)
+        nodes = self._nodes
+        if security is None:
+            # The clients of a secure cluster get their login from OTTLA_CLIENT_CONFIG, as in production.
+            embedded_addresses.update(_addresses(nodes))
         await nodes.start(*nodes.ids)
         grpc = ",".join(each.grpc for each in nodes.addresses)
         kafka = ",".join(each.kafka for each in nodes.addresses)
-        clients = self._clients = Clients(grpc)
-        return Cluster(thread, nodes, clients, grpc, kafka, self._name)
+        users = security and ClusterUsers(thread, nodes, security.admin_login(grpc, kafka), security.clients)
+        clients = self._clients = Clients(grpc if users is None else users.admin.config)
+        return Cluster(thread, nodes, clients, grpc, kafka, self._name, users=users)
+
+    def _temporary_folder(self) -> Path:
+        self._temporary = TemporaryDirectory(prefix="ottla-")
+        return Path(self._temporary.name)
 
     async def _end(self) -> None:
         if self._clients is not None:
@@ -120,6 +139,8 @@ class Embedded:
         if self._nodes is not None:
             embedded_addresses.difference_update(_addresses(self._nodes))
             await self._nodes.close()
+        if self._temporary is not None:
+            self._temporary.cleanup()
 
 
 def _addresses(nodes: EmbeddedNodes | ProcessNodes) -> list[str]:

@@ -20,6 +20,7 @@ from ottla.lab.nodes import ClusterState, FaultUnavailableError
 from ottla.lab.pausable_loop import PausableLoop
 from ottla.local.layout import HOST, KAFKA_OFFSET, PEER_OFFSET, safe_defaults, voters
 from ottla.local.ports import free_base_port
+from ottla.local.security_files import SecurityFiles
 
 START_TIMEOUT_S = 60.0
 QUICK = {
@@ -40,11 +41,16 @@ that would happen seconds later, in the middle of another test.
 class EmbeddedNodes:
     """Implements lab.Nodes. Must be used in the event loop in which it was created."""
 
-    def __init__(self, count: int, settings: Mapping[str, str], folder: Path | None) -> None:
-        """settings: for each node, with Kafka's names. folder: None keeps all data in memory.
+    def __init__(
+        self, count: int, settings: Mapping[str, str], folder: Path | None, security: SecurityFiles | None = None
+    ) -> None:
+        """settings: for each node, with Kafka's names. folder: None keeps all data in memory. security: where a
+        secure cluster keeps its secrets.
 
         Raises ConfigurationError, and LocalClusterError if no port is free.
         """
+        if security is not None:
+            security.create_secrets(range(1, count + 1))
         loop = asyncio.get_running_loop()
         assert isinstance(loop, PausableLoop)
         self._loop = loop
@@ -67,6 +73,7 @@ class EmbeddedNodes:
                 "log.dir": str(folder / f"node{node}") if folder else "memory",
                 **safe_defaults(count),
                 **QUICK,
+                **(security.node_settings(node, ("GRPC", "KAFKA", "PEER")) if security else {}),
                 **settings,
             }
             self._nodes[node] = EmbeddedNode(

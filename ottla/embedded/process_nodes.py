@@ -35,7 +35,7 @@ class ProcessNodes(OutsideNodes):
 
     refusal = "nodes in separate processes support only kill and pause; omit `processes=True` for other faults"
 
-    def __init__(self, count: int, settings: Mapping[str, str], folder: Path | None) -> None:
+    def __init__(self, count: int, settings: Mapping[str, str], folder: Path | None, *, secure: bool = False) -> None:
         """folder: None uses a temporary directory. Raises LocalClusterError, ConfigurationError."""
         self._temporary = TemporaryDirectory(prefix="ottla-") if folder is None else None
         home = Path(self._temporary.name) if self._temporary is not None else folder
@@ -45,7 +45,7 @@ class ProcessNodes(OutsideNodes):
         else:
             node_settings = {**QUICK, "log.format": "json", **settings}
             port = free_base_port(count, random.Random())
-            self._cluster = LocalCluster.init(home, nodes=count, base_port=port, settings=node_settings)
+            self._cluster = LocalCluster.init(home, nodes=count, base_port=port, settings=node_settings, secure=secure)
         nodes = self._cluster.nodes
         super().__init__(Brokers(",".join(each.kafka for each in nodes)), [each.node_id for each in nodes])
         self._paused: set[int] = set()
@@ -71,7 +71,7 @@ class ProcessNodes(OutsideNodes):
         """Return the cluster's state, from the nodes that can respond."""
         reachable = self.reachable
         nodes = [each for each in self._cluster.nodes if each.node_id in reachable]
-        answers = await asyncio.gather(*(_metadata_of(each.grpc) for each in nodes))
+        answers = await asyncio.gather(*(_metadata_of(self._cluster.admin_channel(each)) for each in nodes))
         known = {node.node_id: found for node, found in zip(nodes, answers, strict=True) if found is not None}
         return newest_state(known)
 
@@ -120,9 +120,9 @@ def newest_state(known: Mapping[int, GetMetadataResponse]) -> ClusterState:
     return ClusterState(controller, partitions, frozenset(node for node, each in known.items() if each.stale))
 
 
-async def _metadata_of(address: str) -> GetMetadataResponse | None:
+async def _metadata_of(channel: grpc.aio.Channel) -> GetMetadataResponse | None:
     """Return the metadata of one node, or None if it does not answer."""
-    async with grpc.aio.insecure_channel(address) as channel:
+    async with channel:
         try:
             return await AdminServiceStub(channel).GetMetadata(GetMetadataRequest(), timeout=ASK_TIMEOUT_S)
         except grpc.aio.AioRpcError:

@@ -14,6 +14,7 @@ from ottla.client.group_survey import bounds, survey
 from ottla.client.json_records import JsonRecord
 from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord, TopicPartition
+from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.errors import ErrorCode
 from ottla.lab.topics import DIAGNOSIS_S, too_few
 
@@ -23,7 +24,7 @@ POLL_S = 0.1
 class Clients:
     """A TopicClient that uses Ottla's own clients. They connect when they are first needed."""
 
-    def __init__(self, bootstrap: str) -> None:
+    def __init__(self, bootstrap: BootstrapOrConfig) -> None:
         self._bootstrap = bootstrap
         self._admin: Admin | None = None
         self._producer: Producer | None = None

@@ -23,6 +23,7 @@ from ottla.lab.interception import Interception, Reply
 from ottla.lab.loop_thread import LoopThread
 from ottla.lab.nodes import Nodes, PartitionInfo
 from ottla.lab.topics import TopicClient
+from ottla.lab.users import ClusterUser, ClusterUsers
 from ottla.lab.waiting import ConditionWait, TimedOutError
 from ottla.records.key_partition import partition_for_key
 
@@ -57,8 +58,10 @@ class Cluster:
         kafka: str,
         name: str,
         numbers: Iterator[int | str] | None = None,
+        users: ClusterUsers | None = None,
     ) -> None:
-        """name: prefix of generated topic and group names. numbers: their suffixes."""
+        """name: prefix of generated names. numbers: their suffixes. users: None unless the cluster is secure."""
+        self._users = users
         self.grpc = grpc
         self.kafka = kafka
         self._thread = thread
@@ -75,7 +78,9 @@ class Cluster:
 
     def named(self, name: str) -> "Cluster":
         """Return the same cluster with another prefix for generated topic and group names."""
-        return Cluster(self._thread, self._nodes, self._clients, self.grpc, self.kafka, name, self._numbers)
+        return Cluster(
+            self._thread, self._nodes, self._clients, self.grpc, self.kafka, name, self._numbers, self._users
+        )
 
     def __reduce__(self) -> NoReturn:
         """Refuse to be pickled: other processes can only connect to the cluster."""
@@ -85,6 +90,25 @@ class Cluster:
     def nodes(self) -> Sequence[int]:
         """Return the ids of all nodes."""
         return self._nodes.ids
+
+    # Users.
+
+    @property
+    def is_secure(self) -> bool:
+        """Whether clients need TLS and a login."""
+        return self._users is not None
+
+    def user(self, name: str | None = None) -> ClusterUser:
+        """Return a user of a secure cluster, and create it on first use; by default a new one with a generated name.
+
+        A new user has no rights until its `allow` is called. `user("admin")` may do everything.
+        """
+        if self._users is None:
+            raise OttlaError(
+                "this cluster has no users: mark the test with @pytest.mark.ottla(secure=True), or pass secure=True to "
+                "ottla.Embedded"
+            )
+        return self._users.user_named(name or f"{self.name.lstrip('.')}-user-{next(self._numbers)}")
 
     # Topics, groups, records.
 

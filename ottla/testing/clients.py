@@ -5,23 +5,27 @@ import functools
 import inspect
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
+
+if TYPE_CHECKING:
+    from ottla.lab.cluster import Cluster
 
 CLIENTS = pytest.StashKey[list[Any]]()
 
 
 @contextmanager
-def client(item: pytest.Item, kind: str, bootstrap: str, **settings: Any) -> Iterator[Any]:
+def client(item: pytest.Item, kind: str, cluster: "Cluster", **settings: Any) -> Iterator[Any]:
     """Return a client for a test: an asyncio client for a coroutine, which `enclose` starts, otherwise a blocking one.
 
-    bootstrap: "" if the cluster has no Ottla nodes.
+    In a secure cluster it is logged in as the admin.
     """
-    if not bootstrap:
+    if not cluster.grpc:
         pytest.skip("Ottla's clients need an Ottla cluster; this one has only Kafka listeners")
     from ottla.client.channels import brokers
 
+    bootstrap = cluster.user("admin").config if cluster.is_secure else cluster.grpc
     if inspect.iscoroutinefunction(getattr(item, "obj", None)):
         import ottla
 

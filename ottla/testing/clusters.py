@@ -23,6 +23,7 @@ class ClusterOptions(NamedTuple):
     nodes: int
     settings: Mapping[str, str]
     processes: bool = False
+    secure: bool = False
 
     @classmethod
     def by(cls, config: pytest.Config) -> "ClusterOptions":
@@ -36,7 +37,7 @@ class ClusterOptions(NamedTuple):
             if not equals:
                 pytest.fail(f"ottla_settings: {line!r} is not key=value", pytrace=False)
             settings[key.strip()] = value.strip()
-        return cls(int(nodes), settings)
+        return cls(int(nodes), settings, secure=config.getini("ottla_secure"))
 
 
 class UsedCluster(NamedTuple):
@@ -131,11 +132,13 @@ def _marked(item: pytest.Item, usual: ClusterOptions) -> tuple[ClusterOptions, b
     fresh = bool(said.pop("fresh", False))
     nodes, settings = said.pop("nodes", None), said.pop("settings", None)
     processes = bool(said.pop("processes", False))
+    secure = bool(said.pop("secure", usual.secure))
     if said or mark.args:
         wrong = ", ".join([*map(repr, mark.args), *said])
         pytest.fail(
-            f"@pytest.mark.ottla has no argument {wrong}; it accepts fresh, nodes, settings and processes",
+            f"@pytest.mark.ottla has no argument {wrong}; it accepts fresh, nodes, settings, processes and secure",
             pytrace=False,
         )
-    wanted = ClusterOptions(usual.nodes if nodes is None else nodes, {**usual.settings, **(settings or {})}, processes)
+    settings = {**usual.settings, **(settings or {})}
+    wanted = ClusterOptions(usual.nodes if nodes is None else nodes, settings, processes, secure)
     return wanted, fresh or wanted != usual

@@ -14,8 +14,9 @@ if TYPE_CHECKING:
     from ottla.testing.clusters import Clusters
 
 MARK = """\
-ottla(fresh=False, nodes=None, settings=None, processes=False): the `ottla_cluster` of this test. fresh: use a new \
-cluster. A test with other nodes or settings than the session's, or with separate processes, gets a new one, too."""
+ottla(fresh=False, nodes=None, settings=None, processes=False, secure=False): the `ottla_cluster` of this test. \
+fresh: use a new cluster. secure: with TLS, users and rights. A test whose options differ from the session's gets a \
+new cluster, too."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -28,6 +29,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="use this running Ottla or Kafka cluster; tests that inject faults or need their own cluster are skipped",
     )
     parser.addini("ottla_nodes", "like --ottla-nodes", default="3")
+    parser.addini("ottla_secure", "give the shared cluster TLS, users and rights", type="bool", default=False)
     parser.addini("ottla_bootstrap", "like --ottla-bootstrap", default="")
     parser.addini("ottla_settings", "settings of the nodes, one key=value per line", type="linelist", default=[])
 
@@ -63,6 +65,9 @@ def ottla_cluster(request: pytest.FixtureRequest, _ottla_clusters: "Clusters") -
         if not _external(request.config):
             # Programs that the test starts must not use the configuration of another cluster.
             monkeypatch.delenv("OTTLA_CLIENT_CONFIG", raising=False)
+        if used.cluster.is_secure:
+            # It would override the addresses in a user's file.
+            monkeypatch.delenv("OTTLA_BOOTSTRAP", raising=False)
         yield used.cluster
 
 
@@ -77,7 +82,7 @@ def ottla_producer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> 
     """Provide a producer: `ottla.Producer` in a coroutine, otherwise `ottla.sync.Producer`."""
     from ottla.testing.clients import client
 
-    with client(request.node, "Producer", ottla_cluster.grpc) as found:
+    with client(request.node, "Producer", ottla_cluster) as found:
         yield found
 
 
@@ -87,7 +92,7 @@ def ottla_consumer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> 
     from ottla.testing.clients import client
 
     group = ottla_cluster.group()
-    with client(request.node, "Consumer", ottla_cluster.grpc, group_id=group) as found:
+    with client(request.node, "Consumer", ottla_cluster, group_id=group) as found:
         yield found
 
 
@@ -96,7 +101,7 @@ def ottla_admin(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> Ite
     """Provide an admin client: `ottla.Admin` in a coroutine, otherwise `ottla.sync.Admin`."""
     from ottla.testing.clients import client
 
-    with client(request.node, "Admin", ottla_cluster.grpc) as found:
+    with client(request.node, "Admin", ottla_cluster) as found:
         yield found
 
 

@@ -119,7 +119,7 @@ def test_a_cluster_of_ottla_is_used_and_left_as_it_was(
 def test_apache_kafka_is_used_in_the_same_way(pytester: pytest.Pytester) -> None:
     if not (TOOLS / "real-kafka").exists():
         pytest.skip(f"{TOOLS} has no real-kafka to start Apache Kafka with")
-    with kafka(1) as (bootstrap, _):
+    with kafka(1) as (bootstrap, *_):
         pytester.makeini(f"[pytest]\naddopts = -p no:asyncio\nottla_bootstrap = {bootstrap}")
         pytester.makepyfile(PROGRAM + OTTLAS_OWN + TRANSACTION)
         pytester.runpytest_subprocess().assert_outcomes(passed=3, skipped=6)

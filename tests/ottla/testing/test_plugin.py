@@ -163,7 +163,7 @@ def test_a_refusal_is_shown_at_the_line_of_the_test(pytester: pytest.Pytester) -
     [
         ("settings={'log.retention.hour': '1'}", "*unknown key log.retention.hour*did you mean*"),
         ("settings={'listeners': 'KAFKA://:1'}", "*listeners cannot be set for embedded nodes*"),
-        ("node=3", "*has no argument node; it accepts fresh, nodes, settings and processes*"),
+        ("node=3", "*has no argument node; it accepts fresh, nodes, settings, processes and secure*"),
         ("nodes=0", "*nodes=0 is invalid*"),
     ],
 )
