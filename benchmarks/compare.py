@@ -3,6 +3,9 @@
 `make compare` (or `python -m benchmarks.compare --repeats 3`). `../shared/tools/real-kafka` starts Kafka, and
 `../shared/tools/kbench.py` measures; both are required. Only the ratios within one run count. Kafka acknowledges
 records in the page cache; Ottla first fsyncs them on all replicas.
+
+With `--secure`, clients of both use TLS and SCRAM-SHA-512, nodes use mutual TLS, and an authorizer checks the requests
+of a user who is not a super user.
 """
 
 import argparse
@@ -22,6 +25,8 @@ from typing import Any, NamedTuple
 from rich.console import Console
 from rich.table import Table
 
+from benchmarks.secured import secure_kafka_login, secure_kafka_settings, secure_ottla_login
+from ottla.client.security.user_login import UserLogin
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -72,47 +77,66 @@ ROWS = (
     Row("memory after the run, MB", _of("rss_end_MB"), 0.3, True),
 )
 """The targets of acks are the ratios of Kafka's latencies with fsync to those without: 1.9 / 0.95 and 12.5 / 7.2 ms."""
+SECURE = (
+    Row("secure, produce 1 KB, msg/s", _of("produce_1024B", "msg_s"), 3.0, False),
+    Row("secure, produce 1 KB, broker CPU s per million", _of("produce_1024B", "broker_cpu_s_per_M"), 0.4, True),
+)
 SINGLE = (
     Row("one node, RF 1, 1 KB, msg/s", _of("produce_1024B", "msg_s"), 1.2, False),
     Row("one node, RF 1, 1 KB, broker CPU s per million", _of("produce_1024B", "broker_cpu_s_per_M"), 0.6, True),
 )
 
 
+class Brokers(NamedTuple):
+    """A running cluster. pids: separated by commas. login: None without security."""
+
+    bootstrap: str
+    pids: str
+    login: UserLogin | None = None
+
+
 @contextmanager
-def kafka(nodes: int) -> Iterator[tuple[str, str]]:
-    """Run Apache Kafka. Yields its bootstrap addresses and process ids."""
+def kafka(nodes: int, *, secure: bool = False) -> Iterator[Brokers]:
+    """Run Apache Kafka."""
     tool = str(TOOLS / "real-kafka")
     subprocess.run([tool, "down"], check=False, capture_output=True)
-    subprocess.run([tool, "up", str(nodes)], check=True, capture_output=True)
-    try:
-        pids = subprocess.run([tool, "pids"], check=True, capture_output=True, text=True)
-        yield ",".join(f"127.0.0.1:{29091 + node}" for node in range(nodes)), pids.stdout.strip()
-    finally:
-        subprocess.run([tool, "down"], check=True, capture_output=True)
+    with tempfile.TemporaryDirectory() as folder:
+        settings = secure_kafka_settings(Path(folder), nodes) if secure else []
+        try:
+            subprocess.run([tool, "up", str(nodes), *settings], check=True, stdout=subprocess.DEVNULL)
+            pids = subprocess.run([tool, "pids"], check=True, capture_output=True, text=True).stdout.strip()
+            login = secure_kafka_login(Path(folder), nodes) if secure else None
+            plain = ",".join(f"127.0.0.1:{29091 + node}" for node in range(nodes))
+            yield Brokers(login.kafka if login else plain, pids, login)
+        finally:
+            subprocess.run([tool, "down"], check=True, capture_output=True)
 
 
 @contextmanager
-def ours(nodes: int) -> Iterator[tuple[str, str]]:
-    """Run a local cluster. Yields its bootstrap addresses and process ids."""
+def ours(nodes: int, *, secure: bool = False) -> Iterator[Brokers]:
+    """Run a local cluster."""
     with tempfile.TemporaryDirectory() as folder:
         base_port = free_base_port(nodes, random.Random())
-        cluster = LocalCluster.init(Path(folder) / "cluster", nodes=nodes, base_port=base_port)
+        cluster = LocalCluster.init(Path(folder) / "cluster", nodes=nodes, base_port=base_port, secure=secure)
         try:
             asyncio.run(cluster.up())
             pids = ",".join(str(processes.pid(node)) for node in cluster.nodes)
-            yield ",".join(node.kafka for node in cluster.nodes), pids
+            login = secure_ottla_login(cluster) if secure else None
+            yield Brokers(",".join(node.kafka for node in cluster.nodes), pids, login)
         finally:
             cluster.down()
 
 
-def measure(bootstrap: str, pids: str, replicas: int, seconds: float) -> Facts:
+def measure(brokers: Brokers, replicas: int, seconds: float) -> Facts:
     """Run kbench.py and return its results."""
+    settings = brokers.login.librdkafka_settings() if brokers.login else {}
     done = subprocess.run(
         [
             sys.executable,
             str(TOOLS / "kbench.py"),
-            *("--bootstrap", bootstrap, "--pids", pids, "--rf", str(replicas)),
+            *("--bootstrap", brokers.bootstrap, "--pids", brokers.pids, "--rf", str(replicas)),
             *("--secs", str(seconds)),
+            *(f"--config={key}={value}" for key, value in settings.items()),
         ],
         check=True,
         stdout=subprocess.PIPE,
@@ -165,6 +189,7 @@ def main() -> None:
     parser.add_argument("--repeats", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=5, help="of each measurement")
     parser.add_argument("--single", action="store_true", help="also compare one node without replicas")
+    parser.add_argument("--secure", action="store_true", help="both with TLS, SCRAM and ACLs")
     parser.add_argument("--json", type=Path, help="write all facts to this file")
     options = parser.parse_args()
     if not (TOOLS / "real-kafka").exists():
@@ -176,9 +201,9 @@ def main() -> None:
         for nodes, theirs, own in kinds:
             for name, start in ((theirs, kafka), (own, ours)):
                 console.print(f"run {repeat + 1} of {options.repeats}: {name}, {nodes} nodes")
-                with start(nodes) as (bootstrap, pids):
-                    runs[name].append(measure(bootstrap, pids, nodes, options.seconds))
-    found = compared(ROWS, runs["kafka"], runs["ottla"])
+                with start(nodes, secure=options.secure) as brokers:
+                    runs[name].append(measure(brokers, nodes, options.seconds))
+    found = compared(SECURE if options.secure else ROWS, runs["kafka"], runs["ottla"])
     if options.single:
         found += compared(SINGLE, runs["kafka1"], runs["ottla1"])
     show(found, Console(width=110))

@@ -1,0 +1,116 @@
+"""Measures how logins delay other clients: `python -m benchmarks.logins`.
+
+A producer sends 200 records per second to a secure cluster. In every second phase, another process opens 1,000
+connections a minute to the partition's leader, each with a TLS handshake and a login. The target is that the
+producer's p99 does not double.
+"""
+
+import argparse
+import asyncio
+import itertools
+import multiprocessing
+import random
+import statistics
+import tempfile
+import time
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import confluent_kafka
+
+from benchmarks.secured import secure_ottla_login
+from ottla.client.kafka.login import logged_in
+from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
+from ottla.client.security.user_login import UserLogin
+from ottla.local.cluster import LocalCluster
+from ottla.local.ports import free_base_port
+from ottla.sync import Admin
+
+TOPIC = "latency"
+RECORDS_PER_S = 200
+TARGET = 2.0
+
+
+def acknowledgement_ms(producer: confluent_kafka.Producer, seconds: float) -> list[float]:
+    """Send at a steady rate, and return the time from when each record was due until its acknowledgement."""
+    took_ms: list[float] = []
+
+    def delivered(due_s: float, error: Any, _message: Any) -> None:
+        if error:
+            raise SystemExit(f"a record has failed: {error}")
+        took_ms.append((time.perf_counter() - due_s) * 1000)
+
+    began_s = time.perf_counter()
+    for number in range(int(seconds * RECORDS_PER_S)):
+        due_s = began_s + number / RECORDS_PER_S
+        while (left_s := due_s - time.perf_counter()) > 0:
+            producer.poll(left_s)
+        producer.produce(TOPIC, bytes(1024), on_delivery=partial(delivered, due_s))
+    producer.flush()
+    return took_ms
+
+
+def log_in_repeatedly(address: str, settings: dict[str, str], per_minute: int, seconds: float) -> int:
+    """Return the number of successful logins. It runs in another process."""
+    return asyncio.run(_log_in(address, ClientConfig(settings), per_minute, seconds))
+
+
+async def _log_in(address: str, config: ClientConfig, per_minute: int, seconds: float) -> int:
+    COMMAND_CONFIG.set(config)
+    began_s = time.perf_counter()
+    for count in itertools.count():
+        await asyncio.sleep(began_s + count * 60 / per_minute - time.perf_counter())
+        if time.perf_counter() - began_s >= seconds:
+            break
+        async with logged_in(address):
+            pass
+    return count
+
+
+def measure(cluster: LocalCluster, login: UserLogin, asked: argparse.Namespace) -> None:
+    """Print the p99 of each pair of phases, and the median of their ratios."""
+    with Admin(cluster.admin_access()) as admin:
+        admin.create_topic(TOPIC, partitions=1, replication_factor=3)
+        leader = cluster.node(admin.topics([TOPIC])[0].partitions[0].leader_id).kafka
+    producer = confluent_kafka.Producer({**login.librdkafka_settings(), "acks": "all", "linger.ms": 0})
+    settings = {**login.sdk_settings(), "sasl.mechanism": asked.mechanism}
+    ratios = []
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as other:
+        other.submit(log_in_repeatedly, leader, settings, asked.per_minute, 1).result()
+        acknowledgement_ms(producer, 1)
+        for _ in range(asked.repeats):
+            quiet = _p99(acknowledgement_ms(producer, asked.seconds))
+            logins = other.submit(log_in_repeatedly, leader, settings, asked.per_minute, asked.seconds)
+            busy = _p99(acknowledgement_ms(producer, asked.seconds))
+            ratios.append(busy / quiet)
+            rate = logins.result() * 60 / asked.seconds
+            print(f"p99 {quiet:.2f} ms without logins, {busy:.2f} ms with {rate:,.0f} logins a minute")
+    ratio = statistics.median(ratios)
+    print(f"median ratio {ratio:.2f}, target < {TARGET:g}{'' if ratio < TARGET else ': missed'}")
+
+
+def _p99(values: list[float]) -> float:
+    return statistics.quantiles(values, n=100)[98]
+
+
+def main() -> None:
+    """Measure on a new cluster."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--repeats", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=15, help="of each phase")
+    parser.add_argument("--per-minute", type=int, default=1000)
+    parser.add_argument("--mechanism", default="SCRAM-SHA-512", choices=("SCRAM-SHA-512", "PLAIN"))
+    asked = parser.parse_args()
+    with tempfile.TemporaryDirectory() as folder:
+        cluster = LocalCluster.init(Path(folder) / "c", base_port=free_base_port(3, random.Random()), secure=True)
+        try:
+            asyncio.run(cluster.up())
+            measure(cluster, secure_ottla_login(cluster), asked)
+        finally:
+            cluster.down()
+
+
+if __name__ == "__main__":
+    main()
