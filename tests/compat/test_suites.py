@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(LIM
 ROOT = Path(__file__).parents[2]
 COMPARE = ROOT.parent / "shared" / "suites" / "compare"
 SUITES = ("kcat", "kafka-python", "java-tools", "librdkafka")
-# The settings of the baselines, except those for security and share groups.
+# The settings of the baselines, except those for share groups.
 SETTINGS = {
     "num.partitions": "4",
     "auto.create.topics.enable": "true",
@@ -33,6 +33,9 @@ SETTINGS = {
     "group.consumer.min.heartbeat.interval.ms": "1000",
     "group.consumer.heartbeat.interval.ms": "1000",
     "group.consumer.min.session.timeout.ms": "1000",
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+    "allow.everyone.if.no.acl.found": "true",
 }
 MISSING = "Kafka passes these, this broker does not:"
 EXCEPTION = re.compile(r"^\| (?P<suite>[a-z-]+) \| `(?P<test>[^`]+)` \| (?P<why>.+) \|$", re.MULTILINE)
