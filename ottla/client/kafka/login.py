@@ -24,9 +24,7 @@ async def logged_in(address: str) -> AsyncIterator[BrokerConnection]:
     config = default_config([address])
     credentials = config and config.credentials()
     try:
-        if credentials is not None:
-            credentials.check_address(address)
-        with closing(await connect(address, credentials and credentials.ssl_context())) as connection:
+        with closing(await _connect(address, credentials)) as connection:
             if credentials is not None and credentials.logs_in:
                 await _log_in(connection, address, credentials)
             yield connection
@@ -36,6 +34,20 @@ async def logged_in(address: str) -> AsyncIterator[BrokerConnection]:
         if credentials is not None and (problem := handshake_problem(address, error, credentials)):
             raise TlsError(problem) from None
         raise
+
+
+async def _connect(address: str, credentials: ClientCredentials | None) -> BrokerConnection:
+    if credentials is None:
+        return await connect(address)
+    credentials.check_address(address)
+    try:
+        return await connect(address, credentials.ssl_context())
+    except ConnectionResetError:
+        # This is not a TlsError, because a node that stops does the same, and the next address may work.
+        raise ConnectionAbortedError(
+            "the connection was closed during the handshake; if the listener does not use TLS, set "
+            "security.protocol=PLAINTEXT"
+        ) from None
 
 
 async def _log_in(connection: BrokerConnection, address: str, credentials: ClientCredentials) -> None:

@@ -117,12 +117,13 @@ async def until_served(address: str, context: ssl.SSLContext, name: str, file: P
         await asyncio.sleep(0.01)
 
 
-async def until_renewed(cluster: TlsCluster, node_id: int) -> None:
+async def until_renewed(cluster: TlsCluster, node_id: int, *, all_listeners: bool) -> None:
+    """Wait for the peer listener, which a node renews last."""
     certs = cluster.certs
     peer, name = cluster.local.node(node_id).addresses()["PEER"], str(PeerName("ottla", node_id))
     await until_served(peer, client_context(certs.peer_ca, certs.peer_file(1)), name, certs.peer_file(node_id))
-    context = client_context(certs.ca, certs.create_client("anna"))
-    for address in (cluster.grpc[node_id], cluster.kafka[node_id]):
+    for address in (cluster.grpc[node_id], cluster.kafka[node_id]) if all_listeners else ():
+        context = client_context(certs.ca, certs.create_client("anna"))
         await until_served(address, context, "localhost", certs.node_file(node_id))
 
 
@@ -150,7 +151,7 @@ def test_certificates_are_renewed_100_times_without_a_client_error(cluster: TlsC
                 for node in cluster.local.nodes if number else ():
                     processes.send(node, signal.SIGHUP)
                 for node_id in (1, 2, 3):
-                    await until_renewed(cluster, node_id)
+                    await until_renewed(cluster, node_id, all_listeners=number % 3 + 1 == node_id)
             assert await asyncio.to_thread(kafka.flush, LIMIT_S) == 0
             assert errors == ROTATIONS * [None]
             kafka.close()

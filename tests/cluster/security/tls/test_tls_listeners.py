@@ -188,10 +188,13 @@ def test_http_callers_have_principals_and_plain_http_is_told_to_use_tls(certs: C
     async def answer(_request: object, sender: Any) -> HttpResponse:
         return HttpResponse(200, "text/plain", [bytes(3_000_000), sender.caller.principal.encode()])
 
-    async def get(port: int, context: ssl.SSLContext | None) -> bytes:
-        async with connection(port, context) as (reader, writer):
-            writer.write(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
-            return await reader.read()
+    def get(port: int, context: ssl.SSLContext | None) -> bytes:
+        opened = socket.create_connection((HOST, port), LIMIT_S)
+        if context is not None:
+            opened = context.wrap_socket(opened, server_hostname=HOST, suppress_ragged_eofs=False)
+        with opened, opened.makefile("rb") as received:
+            opened.sendall(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+            return received.read()
 
     async def run() -> None:
         listener = HttpListener(Endpoint("HTTP", HOST, 0), secured(certs, "HTTP", REQUIRED))
@@ -199,9 +202,9 @@ def test_http_callers_have_principals_and_plain_http_is_told_to_use_tls(certs: C
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(listener.run_listener(site))
             await listener.opened.wait()
-            page = await get(listener.port, client_context(certs.ca, certs.create_client("anna")))
+            page = await asyncio.to_thread(get, listener.port, client_context(certs.ca, certs.create_client("anna")))
             assert page.endswith(bytes(3_000_000) + b"User:anna")
-            assert b"use https://" in await get(listener.port, None)
+            assert b"use https://" in await asyncio.to_thread(get, listener.port, None)
             serving.cancel()
 
     loop.run(run())
@@ -258,7 +261,7 @@ def test_a_removed_ca_is_refused_also_with_an_earlier_session(
     certs: CertificateFolder, version: ssl.TLSVersion
 ) -> None:
     other, context = trustme.CA(), client_context(certs.ca)
-    other.issue_cert(common_name="bob").configure_cert(context)
+    other.issue_cert("bob.example", common_name="bob").configure_cert(context)
     context.maximum_version = version
     trusted = certs.folder / "trusted.pem"
     trusted.write_bytes(certs.ca.read_bytes() + other.cert_pem.bytes())
