@@ -47,7 +47,7 @@ async def _status(bootstrap: str) -> str:
             except grpc.aio.AioRpcError as error:
                 problem = ""
                 if MAYBE_TLS.search(error.details() or ""):
-                    problem = await grpc_tls_problem(address, config and config.credentials())
+                    problem = await grpc_tls_problem(address, config.credentials() if config else None)
                 silent.append(problem or f"{address}: {plain_reason(error)}")
             else:
                 return str(health_pb2.HealthCheckResponse.ServingStatus.Name(found.status))

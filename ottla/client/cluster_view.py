@@ -279,7 +279,7 @@ class ClusterView:
         """
         for address in addresses:
             if address not in self._diagnosed:
-                if problem := await grpc_tls_problem(address, self.config and self.config.credentials()):
+                if problem := await grpc_tls_problem(address, self.config.credentials() if self.config else None):
                     raise TlsError(problem)
                 self._diagnosed.add(address)
 

@@ -67,7 +67,8 @@ class TlsAcceptor:
         self._pending.setdefault(connection.host, {})[connection] = None
         self._pending_count += 1
         if self._pending_count > PENDING_MAX:
-            next(iter(max(self._pending.values(), key=len))).give_up(f"more than {PENDING_MAX} handshakes at once")
+            of_busiest_host = max(self._pending.values(), key=len)
+            next(iter(of_busiest_host)).give_up(f"more than {PENDING_MAX} handshakes at once")
 
     def handshake_ended(self, connection: "TlsConnection") -> None:
         """Forget a connection that is established or closed."""

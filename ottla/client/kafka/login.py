@@ -22,7 +22,7 @@ async def logged_in(address: str) -> AsyncIterator[BrokerConnection]:
     Raises OSError, TlsError, AuthenticationError, ClientConfigError, and the errors of `BrokerConnection.ask`.
     """
     config = default_config([address])
-    credentials = config and config.credentials()
+    credentials = config.credentials() if config else None
     try:
         with closing(await _connect(address, credentials)) as connection:
             if credentials is not None and credentials.logs_in:

@@ -15,7 +15,7 @@ from ottla import Admin, AuthenticationError, ClientConfig, ClientConfigError, C
 from ottla.cli.kafka.options import client_config, parser
 from ottla.client.cluster_view import DEFAULT_BOOTSTRAP, ClusterView, addresses_and_config
 from ottla.client.security import client_config as config_module
-from ottla.v1 import admin_pb2, admin_pb2_grpc
+from ottla.v1 import admin_pb2
 from tests.certificates import new_certificates
 from tests.timeouts import LIMIT_S
 
@@ -94,22 +94,24 @@ def test_the_properties_of_kafkas_tools_give_the_login(tmp_path: Path) -> None:
     assert (found.user, found.password.reveal(), found.mechanism) == ("anna", "a=b c", "PLAIN")
 
 
-class _Guard(admin_pb2_grpc.AdminServiceServicer):
+class _Guard:
     """Accepts one `authorization` header."""
 
     def __init__(self, expected: str) -> None:
         self.expected = expected
 
-    async def GetMetadata(self, _request: Any, context: Any) -> Any:  # noqa: N802
+    async def answer(self, _request: bytes, context: Any) -> bytes:
         if dict(context.invocation_metadata()).get("authorization") != self.expected:
             await context.abort(grpc.StatusCode.UNAUTHENTICATED, "invalid credentials")
-        return admin_pb2.GetMetadataResponse()
+        return admin_pb2.GetMetadataResponse().SerializeToString()
 
 
 @asynccontextmanager
 async def guarded(guard: _Guard) -> AsyncIterator[dict[str, str]]:
     server = grpc.aio.server()
-    admin_pb2_grpc.add_AdminServiceServicer_to_server(guard, server)
+    handler: Any = grpc.unary_unary_rpc_method_handler(guard.answer)
+    service = admin_pb2.DESCRIPTOR.services_by_name["AdminService"].full_name
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(service, {"GetMetadata": handler})])
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     try:

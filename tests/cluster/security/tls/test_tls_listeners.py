@@ -349,7 +349,8 @@ class _SaysPrincipal(admin_pb2_grpc.AdminServiceServicer):
 
 def test_grpc_callers_have_principals_and_certificates_are_renewed(certs: CertificateFolder, tmp_path: Path) -> None:
     other = new_certificates(tmp_path / "other")
-    trusted, sessions = certs.ca.read_bytes(), ssl_session_cache_lru(8)
+    trusted = certs.ca.read_bytes()
+    sessions = ssl_session_cache_lru(8)  # type: ignore[no-untyped-call]
 
     async def ask(port: int, ca: bytes, pem: bytes | None) -> str:
         credentials = grpc.ssl_channel_credentials(ca, pem, pem)
