@@ -55,7 +55,7 @@ async def next_records(stream: Any) -> list[pb.ReceivedRecord]:
 def test_a_producer_raises_a_denial_at_its_start_and_on_its_open_stream() -> None:
     async def run() -> None:
         async with secured_node() as node, asyncio.timeout(5):
-            with pytest.raises(ottla.BrokerError, match="WRITE on a topic"):
+            with pytest.raises(ottla.BrokerError, match="may not WRITE any topic"):
                 await ottla.Producer(BOOTSTRAP).start()
             await node.set_acls(EVERYTHING)
             stream = node.open_call("StreamPublish", pb.StreamPublishRequest(publish=publication()))
