@@ -8,8 +8,11 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
+import confluent_kafka
 import pytest
+from confluent_kafka import admin
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -116,3 +119,27 @@ def test_http_needs_the_same_rights(ottla: Ottla, cluster: LocalCluster) -> None
     assert [status("/livez"), status("/readyz")] == [200, 200]
     assert "may not DESCRIBE the cluster" in ottla("acls list").err
     assert ottla("acls remove --principal User:ANONYMOUS").code == 0
+
+
+def test_librdkafka_manages_acls_and_users_and_sees_a_denial(ottla: Ottla, cluster: LocalCluster) -> None:
+    config: dict[str, Any] = {"bootstrap.servers": cluster.nodes[0].kafka}
+    client: Any = admin.AdminClient(config)
+    fields: Any = ("TOPIC", "vault", "LITERAL", "User:ANONYMOUS", "*", "DESCRIBE", "ALLOW")
+    assert ottla("topics create vault").code == 0
+    (created,) = client.create_acls([admin.AclBinding(*fields)]).values()
+    created.result(10)
+    assert client.describe_acls(admin.AclBindingFilter(*fields)).result(10) == [admin.AclBinding(*fields)]
+
+    errors: list[Any] = []
+    producer = confluent_kafka.Producer(config)
+    producer.produce("vault", b"gold", on_delivery=lambda error, _: errors.append(error))
+    producer.flush(10)
+    assert [error.name() for error in errors] == ["TOPIC_AUTHORIZATION_FAILED"]
+    (deleted,) = client.delete_acls([admin.AclBindingFilter(*fields)]).values()
+    assert deleted.result(10) == [admin.AclBinding(*fields)]
+
+    wanted = admin.ScramCredentialInfo(admin.ScramMechanism.SCRAM_SHA_512, 8192)
+    upsertion = admin.UserScramCredentialUpsertion("erik", wanted, b"pencil", b"salt" * 4)
+    client.alter_user_scram_credentials([upsertion])["erik"].result(10)
+    (found,) = client.describe_user_scram_credentials(["erik"])["erik"].result(10).scram_credential_infos
+    assert (found.mechanism, found.iterations) == (wanted.mechanism, wanted.iterations)
