@@ -70,6 +70,7 @@ class _ProtectedMethod:
         self._security = security
 
     async def serve_call(self, requests: object, context: Context) -> object:
+        refusal: OttlaError | None
         try:
             login = await login_of_call(self._security, caller_of(context, self._listener), self._presented(context))
         except OttlaError as error:

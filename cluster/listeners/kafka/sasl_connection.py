@@ -43,7 +43,8 @@ class PendingLogins:
     def add_pending(self, connection: "SaslConnection") -> None:
         """Count a new connection."""
         if self._count >= self._limit:
-            next(iter(max(self._by_host.values(), key=len))).abort_login("too many connections are logging in")
+            most = max(self._by_host.values(), key=len)
+            next(iter(most)).abort_login("too many connections are logging in")
         self._by_host.setdefault(connection.host, {})[connection] = None
         self._count += 1
 

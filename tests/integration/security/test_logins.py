@@ -167,15 +167,15 @@ def test_every_grpc_method_but_health_refuses_before_it_reads_a_message(node: Lo
             for path in paths:
                 assert await channel.stream_stream(path)(timeout=LIMIT_S).code() is UNAUTHENTICATED, path
             for header in (basic("bob", CANARY), basic(CANARY, "x"), f"Bearer {CANARY}", CANARY, f"Basic {CANARY}"):
-                call = channel.stream_stream(paths[0])(timeout=LIMIT_S, metadata=[("authorization", header)])
+                call: Any = channel.stream_stream(paths[0])(timeout=LIMIT_S, metadata=[("authorization", header)])
                 assert await call.code() is UNAUTHENTICATED
                 assert CANARY not in await call.details()
             serving = health_pb2.HealthCheckResponse(status=health_pb2.HealthCheckResponse.SERVING)
-            silent = channel.stream_stream("/grpc.health.v1.Health/Check")(timeout=LIMIT_S)
+            silent: Any = channel.stream_stream("/grpc.health.v1.Health/Check")(timeout=LIMIT_S)
             assert await silent.read() == serving.SerializeToString()
             health: Any = health_pb2_grpc.HealthStub(channel)
             assert await health.Watch(health_pb2.HealthCheckRequest()).read() == serving
-            reflection = channel.stream_stream(paths[-1])(metadata=[("authorization", ADMIN)])
+            reflection: Any = channel.stream_stream(paths[-1])(metadata=[("authorization", ADMIN)])
             # ServerReflectionRequest(list_services="")
             await reflection.write(b"\x3a\x00")
             assert b"ottla.v1.LogService" in await reflection.read()
@@ -187,7 +187,7 @@ def test_streams_end_with_their_token_or_their_user(node: LoginNode) -> None:
     async def run() -> None:
         async with ottla.Admin(node.client()) as admin, grpc.aio.insecure_channel(node.node.grpc) as channel:
             await admin.set_password("leaves", CANARY)
-            stream = channel.stream_stream("/ottla.v1.LogService/StreamProduce")
+            stream: Any = channel.stream_stream("/ottla.v1.LogService/StreamProduce")
             headers = (basic("leaves", CANARY), f"Bearer {node.new_token(3)}", ADMIN)
             deleted, expires, stays = calls = [stream(metadata=[("authorization", each)]) for each in headers]
             for call in calls:
