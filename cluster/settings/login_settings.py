@@ -40,7 +40,7 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
         ),
     ] = 0
     connection_failed_authentication_delay_ms: Annotated[
-        int, Meta(ge=0, le=5000, description="A failed login is answered this long after its check began.")
+        int, Meta(ge=0, le=2**31 - 1, description="A failed login is answered this long after its check began.")
     ] = 100
     max_failed_logins_per_ip: Annotated[
         int,

@@ -113,7 +113,7 @@ class _ProtectedMethod:
         if authenticator is None:
             await self._answer(requests, context)
             return None
-        stream = _StreamSession()
+        stream = _CancellableStream()
         authenticator.sessions.open_session(stream, login)
         try:
             await stream.run_until_ended(self._answer(requests, context))
@@ -125,7 +125,7 @@ class _ProtectedMethod:
         return LoginFailedError(f"{stream.reason}: open the stream again with valid credentials")
 
 
-class _StreamSession:
+class _CancellableStream:
     """Cancels the handler of a stream when its session ends."""
 
     def __init__(self) -> None:

@@ -23,7 +23,7 @@ from ottla.client.kafka.login import logged_in
 from ottla.client.security.acl_roles import producer_acls
 from ottla.client.security.client_config import COMMAND_CONFIG
 from ottla.cluster.listeners.grpc.server import SERVICES
-from ottla.v1 import log_pb2
+from ottla.v1 import log_pb2, messaging_pb2
 from tests.cluster.security.authentication.logins_lab import basic
 from tests.integration.node_logs import assert_quiet
 from tests.integration.security.login_node import ADMIN_PASSWORD, CANARY, LoginNode
@@ -35,6 +35,7 @@ MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER")
 PASSWORD = f"{CANARY}-of-bob, with ü"
 ADMIN = basic("admin", ADMIN_PASSWORD)
 PUBLISH, HELLO = "/ottla.v1.MessagingService/Publish", b'{"topic":"orders","records":[{"valueText":"hello"}]}'
+CONSUME = "/ottla.v1.MessagingService/Consume"
 UNAUTHENTICATED = grpc.StatusCode.UNAUTHENTICATED
 
 
@@ -193,8 +194,13 @@ def test_streams_end_with_their_token_or_their_user(node: LoginNode) -> None:
             for call in calls:
                 await call.write(log_pb2.StreamProduceRequest().SerializeToString())
                 await call.read()
+            consumes: Any = channel.stream_stream(CONSUME)(metadata=[("authorization", headers[1])])
+            subscription = messaging_pb2.Subscription(group="expires", topics=["orders"])
+            await consumes.write(messaging_pb2.ConsumeRequest(subscribe=subscription).SerializeToString())
+            with pytest.raises(grpc.aio.AioRpcError):
+                _ = [each async for each in consumes]
             await admin.delete_user("leaves")
-            for call, reason in ((deleted, "the user was deleted"), (expires, "the session has expired")):
+            for call, reason in ((deleted, "user was deleted"), (expires, "has expired"), (consumes, "has expired")):
                 assert await call.code() is UNAUTHENTICATED
                 assert reason in await call.details()
             assert await stream(metadata=[("authorization", headers[1])]).code() is UNAUTHENTICATED
