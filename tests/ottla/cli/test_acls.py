@@ -10,9 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import confluent_kafka
+import confluent_kafka.admin
 import pytest
-from confluent_kafka import admin
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -123,7 +122,8 @@ def test_http_needs_the_same_rights(ottla: Ottla, cluster: LocalCluster) -> None
 
 def test_librdkafka_manages_acls_and_users_and_sees_a_denial(ottla: Ottla, cluster: LocalCluster) -> None:
     config: dict[str, Any] = {"bootstrap.servers": cluster.nodes[0].kafka}
-    client: Any = admin.AdminClient(config)
+    admin: Any = confluent_kafka.admin
+    client = admin.AdminClient(config)
     fields: Any = ("TOPIC", "vault", "LITERAL", "User:ANONYMOUS", "*", "DESCRIBE", "ALLOW")
     assert ottla("topics create vault").code == 0
     (created,) = client.create_acls([admin.AclBinding(*fields)]).values()
