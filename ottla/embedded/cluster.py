@@ -138,7 +138,7 @@ class Embedded:
             self._clients = None
         if self._nodes is not None:
             embedded_addresses.difference_update(_addresses(self._nodes))
-            await self._nodes.close()
+            await self._nodes.close_nodes()
         if self._temporary is not None:
             self._temporary.cleanup()
 

@@ -150,7 +150,7 @@ class EmbeddedNodes:
                 + "; ".join(line.text for line in self.journal.since(self.journal.written - 3))
             ) from None
 
-    async def close(self) -> None:
+    async def close_nodes(self) -> None:
         """Stop all nodes. In-memory data is lost."""
         await self.kill(*self._nodes)
         grpc.aio.shutdown_grpc_aio()

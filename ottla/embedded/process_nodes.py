@@ -98,7 +98,7 @@ class ProcessNodes(OutsideNodes):
         self._cluster.resume(node)
         self._paused.discard(node)
 
-    async def close(self) -> None:
+    async def close_nodes(self) -> None:
         """Stop all nodes."""
         await self.kill(*self.ids)
         if self._temporary is not None:

@@ -2,7 +2,9 @@
 
 from collections.abc import Sequence
 
+from ottla.client.errors import NoBrokerError
 from ottla.client.kafka.connection import BrokerConnection
+from ottla.errors import ErrorCode
 from ottla.wire.messages.describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -25,7 +27,7 @@ async def grpc_address(listener: BrokerConnection, brokers: Sequence[MetadataRes
     """Return the gRPC address of the connected node, or "" if it is not an Ottla node. brokers: as advertised by this
     listener.
 
-    Raises WireError, IncompleteReadError, ConnectionError.
+    Raises WireError, IncompleteReadError, ConnectionError, and NoBrokerError if the client lacks the right.
     """
     resources = tuple(
         DescribeConfigsResource(resource_type=BROKER, resource_name=str(each.node_id), configuration_keys=(GRPC, KAFKA))
@@ -38,6 +40,11 @@ async def grpc_address(listener: BrokerConnection, brokers: Sequence[MetadataRes
         values = {each.name: each.value or "" for each in result.configs}
         if values.get(GRPC):
             return beside(addresses[result.resource_name], values.get(KAFKA, ""), values[GRPC])
+    if any(each.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED for each in answer.results):
+        raise NoBrokerError(
+            "finding the gRPC address through a Kafka listener needs the right DESCRIBE_CONFIGS on the cluster: give "
+            "the address of a gRPC listener instead"
+        )
     return ""
 
 

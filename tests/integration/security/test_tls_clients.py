@@ -117,3 +117,40 @@ def test_the_node_reports_when_its_certificates_expire(node: TlsCluster) -> None
         text = page.read().decode()
     for listener in ("GRPC_TLS", "KAFKA_TLS", "PEER"):
         assert f'ottla_tls_expiry_days{{listener="{listener}",kind="certificate"}} 36' in text
+
+
+def test_kafkas_commands_log_in_at_a_kafka_listener(tmp_path: Path) -> None:
+    node = TlsCluster(tmp_path, 1)
+    node.configure(
+        {
+            "listener.security.protocol.map": "GRPC_TLS:SASL_SSL,KAFKA_TLS:SASL_SSL",
+            "first.admin.password": "a long password",
+            "authorizer.class.name": "standard",
+            "super.users": "User:admin;User:ANONYMOUS",
+        }
+    )
+    login = {"ssl.ca.location": str(node.certs.ca), "sasl.username": "admin", "sasl.password": "a long password"}
+
+    def topics(address: str, settings: dict[str, str]) -> str:
+        file = write_toml(tmp_path / "client.toml", login | settings)
+        done = CliRunner().invoke(
+            app, ["kafka-topics", "--list", "--bootstrap-server", address, f"--client-config={file}"]
+        )
+        return done.stderr if done.exit_code else "listed"
+
+    try:
+        asyncio.run(node.local.up())
+        for mechanism in ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"):
+            assert topics(node.kafka[1], {"sasl.mechanism": mechanism}) == "listed"
+        assert "refuses the login" in topics(node.kafka[1], {"sasl.password": "wrong"})
+        password = tmp_path / "password"
+        password.write_text(login["sasl.password"], encoding="utf-8")
+        admin = write_toml(tmp_path / "admin.toml", login | {"bootstrap.servers": node.grpc[1]})
+        added = CliRunner().invoke(
+            app, ["users", "create", "bob", f"--password-file={password}", f"--client-config={admin}"]
+        )
+        assert added.exit_code == 0, added.stderr
+        assert "give the address of a gRPC listener" in topics(node.kafka[1], {"sasl.username": "bob"})
+        assert topics(node.grpc[1], {"sasl.username": "bob"}) == "listed"
+    finally:
+        node.local.down()
