@@ -88,7 +88,7 @@ def test_only_partition_data_share_a_queue_with_grpc_clients() -> None:
 def test_a_node_whose_port_nobody_can_reach_is_spoken_to_over_grpc(monkeypatch: pytest.MonkeyPatch) -> None:
     tried: list[int] = []
 
-    def closed(_self: TcpStreams, _peer: Peer, port: int, _method: str) -> NoReturn:
+    def closed(_self: TcpStreams, _peer: Peer, port: int, _method: str, _tls: None) -> NoReturn:
         tried.append(port)
         raise TimeoutError
 

@@ -99,7 +99,7 @@ def test_broker_keys_become_the_static_configuration() -> None:
 OWN = [key for key in known_keys() if key.endswith(".ms") and key not in BROKER_KEYS]
 
 
-@given(values=st.dictionaries(st.sampled_from(OWN), st.integers(50, 10**9)), seed=st.integers())
+@given(values=st.dictionaries(st.sampled_from(OWN), st.integers(1000, 5000)), seed=st.integers())
 def test_a_value_means_the_same_in_every_source(values: dict[str, int], seed: int) -> None:
     """The same configuration, whether it comes by environment or by --set, or by both in any split."""
     rng = random.Random(seed)

@@ -100,7 +100,9 @@ def test_heartbeats_continue_while_the_event_loop_is_blocked(coordinator: Coordi
 def test_a_heartbeat_that_races_with_stop_raises_nothing(coordinator: Coordinator) -> None:
     member = Mock(settings=MemberSettings("g", None, "c", "", 10_000, 0, 1_000))
     member.last_request = pb.ConsumerGroupHeartbeatRequest(member_id="m")
-    heartbeats = BlockedHeartbeats(member, Mock(address=f"127.0.0.1:{coordinator.port}"), Mock(known_addresses=()))
+    heartbeats = BlockedHeartbeats(
+        member, Mock(address=f"127.0.0.1:{coordinator.port}"), Mock(known_addresses=(), config=None)
+    )
     heartbeats.blocked(0)
     heartbeats.stop()
     heartbeats.blocked(0)
