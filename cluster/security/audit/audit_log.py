@@ -23,6 +23,8 @@ FREQUENT = frozenset({AuditKind.LOGIN, AuditKind.LOGIN_FAILED, AuditKind.SESSION
 """The events that clients can cause without any right."""
 FREQUENT_MAX = 1000
 """The number of waiting lines for each of these kinds. A flood of one kind cannot displace another."""
+RESERVE_MAX, RESERVE_OF_CLIENT = 1000, 10
+"""Further lines of these kinds for clients with few waiting lines. A flood of one client cannot hide another."""
 CHANGES_MAX = 20_000
 LINES_AT_ONCE = 200
 BRIEFLY_S = 1.0
@@ -55,6 +57,7 @@ class AuditLog:
         self._lines: list[_WaitingLine] = []
         self._repeatable: dict[AuditEvent, _WaitingLine] = {}
         self._waiting: Counter[AuditKind] = Counter()
+        self._of_client: Counter[tuple[AuditKind, str, str]] = Counter()
         self._has_lines = asyncio.Event()
         self._reported_drops = 0
         self._has_failed = False
@@ -69,15 +72,21 @@ class AuditLog:
         event = event.bounded()
         if (same := self._repeatable.get(event)) is not None:
             same.count += 1
-        elif self._waiting[kind] >= (FREQUENT_MAX if kind in FREQUENT else CHANGES_MAX):
+        elif self._waiting[kind] >= self._room_for(event):
             self.counters.dropped += 1
         else:
             line = _WaitingLine(event, self._clock.wall_ms())
             self._lines.append(line)
             self._waiting[kind] += 1
+            self._of_client[_client_of(event)] += 1
             if kind in FREQUENT:
                 self._repeatable[event] = line
             self._has_lines.set()
+
+    def _room_for(self, event: AuditEvent) -> int:
+        if event.event not in FREQUENT:
+            return CHANGES_MAX
+        return FREQUENT_MAX + (RESERVE_MAX if self._of_client[_client_of(event)] < RESERVE_OF_CLIENT else 0)
 
     async def run_audit_writer(self) -> None:
         """Write the events until cancelled."""
@@ -124,8 +133,14 @@ class AuditLog:
         await sink.write_lines([self._encoded(line) for line in oldest])
         del self._lines[: len(oldest)]
         self._waiting.subtract(line.event.event for line in oldest)
+        self._of_client -= Counter(_client_of(line.event) for line in oldest)
 
     def _encoded(self, line: _WaitingLine) -> bytes:
         time = datetime.fromtimestamp(line.wall_ms / 1000, UTC).isoformat(timespec="milliseconds")
         count = {"count": line.count} if line.count > 1 or line.event.event is AuditKind.DROPPED else {}
         return msgspec.json.encode({"time": time, "node": self._node_id, **msgspec.to_builtins(line.event), **count})
+
+
+def _client_of(event: AuditEvent) -> tuple[AuditKind, str, str]:
+    """Leave out all that a client can choose freely."""
+    return event.event, event.principal, event.host

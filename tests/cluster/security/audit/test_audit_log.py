@@ -128,3 +128,17 @@ def test_only_the_audit_writer_may_write_the_topic() -> None:
     ):
         with pytest.raises(InternalTopicError):
             check_not_internal(topic, writer)
+
+
+def test_a_flood_of_one_client_does_not_hide_another() -> None:
+    async def run() -> None:
+        sink = LinesInMemory()
+        audit = AuditLog(1, SetClock(), sink)
+        for number in range(3 * FREQUENT_MAX):
+            audit.record_event(AuditEvent.of_caller(AuditKind.LOGIN, ANYBODY._replace(client_id=str(number))))
+        audit.record_event(AuditEvent.of_caller(AuditKind.LOGIN, ANYBODY._replace(principal="User:admin")))
+        await audit.flush_events()
+        assert "User:admin" in [each.get("principal") for each in sink.lines]
+        assert not audit._of_client
+
+    simulate(run())
