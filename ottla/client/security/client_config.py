@@ -67,7 +67,11 @@ class ClientConfig:
     def _read(self, earlier: ClientCredentials | None) -> tuple[dict[str, Secret], ClientCredentials]:
         try:
             settings = checked_settings({**self._from_file(), **self._given}, self._folder)
-            return settings, ClientCredentials(settings, earlier)
+            credentials = ClientCredentials(settings, earlier)
+            # A file is empty for a moment while it is rewritten, and an empty file means plain text.
+            if earlier is not None and earlier.tls is not None and credentials.tls is None:
+                raise ClientConfigError("it no longer uses TLS: restart the client if that is intended")
+            return settings, credentials
         except (ClientConfigError, CertificateError) as error:
             raise ClientConfigError(f"{self._file or 'client configuration'}: {error}") from None
 

@@ -85,6 +85,9 @@ def _open(api: Any, address: str, credentials: ClientCredentials | None, options
     """Open a channel with `grpc` or `grpc.aio`."""
     if credentials is not None:
         credentials.check_address(address)
+        if credentials.logs_in and credentials.tls is None:
+            # gRPC would use the proxy in `http_proxy` even for loopback.
+            options = [*options, ("grpc.enable_http_proxy", 0)]
     if credentials is None or credentials.tls is None:
         return api.insecure_channel(address, options=options)
     tls = credentials.tls

@@ -150,3 +150,26 @@ def test_a_renewed_token_is_sent_and_an_invalid_file_is_not(tmp_path: Path, monk
                 assert await admin.topics() == []
 
     asyncio.run(run())
+
+
+def test_a_running_client_never_changes_to_plain_text(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(config_module, "CHECK_FILES_S", 0.0)
+    file = tmp_path / "client.toml"
+    file.write_text('security.protocol = "SSL"', encoding="utf-8")
+    config = ClientConfig.from_file(file)
+    file.write_text("", encoding="utf-8")
+    assert config.credentials().tls is not None
+
+
+def test_a_login_without_tls_does_not_go_to_a_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("grpc_proxy", "http://127.0.0.1:1")
+    monkeypatch.setenv("no_grpc_proxy", "nothing.invalid")
+
+    async def run() -> None:
+        async with (
+            guarded(_Guard("Bearer a")) as settings,
+            Admin(ClientConfig(settings | {"sasl.oauthbearer.token": "a"})) as admin,
+        ):
+            assert await admin.topics() == []
+
+    asyncio.run(run())
