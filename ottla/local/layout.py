@@ -127,6 +127,9 @@ def write_configs(
     load(None, {}, (f"{key}={value}" for key, value in contents[0].items()))
     if secure:
         security.create_secrets(node.node_id for node in made)
+        for node in made:
+            # The folder may have existed and be public. The data includes records and SCRAM credentials.
+            (node.folder / f"node{node.node_id}").mkdir(mode=0o700, exist_ok=True)
     folder.mkdir(parents=True, exist_ok=True)
     for node, values in zip(made, contents, strict=True):
         lines = [f"{json.dumps(key)} = {json.dumps(value)}" for key, value in values.items()]

@@ -42,3 +42,9 @@ def test_special_characters_of_a_password_survive() -> None:
     login = UserLogin("anna", Secret(password), Path("ca.pem"), "node:9090")
     assert tomllib.loads(toml_text(login.sdk_settings()))["sasl.password"] == password
     assert security_properties(login.java_settings())["sasl.password"] == password
+
+
+def test_the_data_of_a_secure_cluster_is_private_in_a_public_folder(tmp_path: Path) -> None:
+    tmp_path.chmod(0o755)
+    data = load(init(tmp_path, secure=True).node(1).config, {}, ()).log_dir
+    assert (tmp_path / data).stat().st_mode & 0o077 == 0
