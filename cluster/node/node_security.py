@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from ottla.cluster.counters import TlsCounters
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.access.first_admin import has_first_admin
-from ottla.cluster.settings.endpoints import PEER, Endpoint, listeners
+from ottla.cluster.settings.endpoints import PEER, Endpoint, is_loopback, listeners
 from ottla.cluster.settings.node_config import NodeConfig, SettingsSources
 from ottla.cluster.settings.sasl_mechanisms import sasl_settings
 from ottla.cluster.settings.security_protocols import (
@@ -51,6 +51,17 @@ class NodeSecurity:
             or config.audit_log_destination in ("file", "topic")
         )
         """Whether the node has any security setting."""
+        self._warn_of_open_peers(listeners(config)[PEER])
+
+    def _warn_of_open_peers(self, peer: Endpoint) -> None:
+        """The image allows insecure listeners, so a forgotten peer listener does not stop the node."""
+        is_open = not (self._protocols[PEER].uses_tls or is_loopback(peer.host))
+        if is_open and any(each.requires_login for each in self.listeners.values()):
+            log.warning(
+                "the peer listener has no TLS: whoever reaches it needs no login and has all rights",
+                address=peer.address,
+                hint="add PEER:SSL to listener.security.protocol.map; see docs/tls.md",
+            )
 
     @property
     def tls_counters(self) -> dict[str, TlsCounters]:

@@ -16,14 +16,14 @@ from grpc_health.v1 import health, health_pb2
 from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call
 from ottla.cluster.listeners.grpc.caller import Context, caller_of, set_principal
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.stream_limiter import TooManyStreamsError
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.security.authentication.errors import LoginFailedError
 from ottla.cluster.security.authentication.login import Login
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 
-WATCHERS_MAX = 256
+WATCHERS_MAX = 32
+"""Each can make gRPC's transport buffer 4 MiB for as long as it likes."""
 WATCH_PAUSE_S = 0.5
 
 
@@ -172,7 +172,9 @@ class AnonymousHealth:
     async def _watch(self, requests: object, context: Any) -> Any:
         """Poll the state. The library's Watch holds a lock while it writes, so one client could block all updates."""
         if self._watchers >= WATCHERS_MAX:
-            await abort(context, TooManyStreamsError(f"this node already serves {WATCHERS_MAX} Watch calls: use Check"))
+            # After any other code, gRPC's clients take the node for unhealthy (gRFC A17), which anybody could cause.
+            reason = f"this node already serves {WATCHERS_MAX} Watch calls: use Check"
+            await context.abort(grpc.StatusCode.UNIMPLEMENTED, reason)
         self._watchers += 1
         try:
             told = None

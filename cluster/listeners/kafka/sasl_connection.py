@@ -27,6 +27,8 @@ log = get_logger("kafka")
 
 SASL_KEYS = (ApiKey.SASL_HANDSHAKE.to_bytes(2), ApiKey.SASL_AUTHENTICATE.to_bytes(2))
 QUEUED_BEFORE_LOGIN_MAX = 16
+READ_BEFORE_LOGIN_BYTES = 1024
+"""A full buffer could contain 50,000 frames, and cutting them would block the event loop."""
 INVALID_TOKEN = b'{"status":"invalid_token"}'
 
 
@@ -86,6 +88,11 @@ class SaslConnection(KafkaConnection):
         self._end_login()
         self._authenticator.sessions.forget_session(self)
         super().connection_lost(exc)
+
+    def get_buffer(self, _sizehint: int) -> memoryview:
+        """Return the buffer for the next bytes; a short one before the login."""
+        buffer = super().get_buffer(_sizehint)
+        return buffer if self._state.principal else buffer[:READ_BEFORE_LOGIN_BYTES]
 
     def end_session(self, reason: str) -> None:
         """Close the connection at once: not even a waiting Fetch may be answered."""

@@ -5,12 +5,13 @@ import logging
 import secrets
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from ottla.clock import Clock
 from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.cluster.security.audit.audit_log import AuditLog
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
+from ottla.cluster.security.authentication.checked_logins import CheckedLogin, CheckedLogins
 from ottla.cluster.security.authentication.errors import LoginFailedError
 from ottla.cluster.security.authentication.login import OAUTHBEARER, PLAIN, Login, SaslExchange, SaslStep
 from ottla.cluster.security.authentication.login_limiter import LoginLimiter
@@ -37,8 +38,6 @@ log = get_logger("security")
 
 BASIC, BEARER, CERTIFICATE = "Basic", "Bearer", "certificate"
 """The names of the other ways to log in, for the audit log."""
-CONNECTIONS_MAX = 20_000
-"""The number of gRPC and HTTP connections whose last login is remembered."""
 
 
 class NodeLogins:
@@ -54,13 +53,6 @@ class NodeLogins:
         self.failure_lines = RepeatedLines(log, LASTING_S)
 
 
-class _CheckedLogin(NamedTuple):
-    """A login, with the versions of the users and of the token keys at the time of its check."""
-
-    login: Login
-    versions: tuple[int, int]
-
-
 class Authenticator:
     """Checks the SASL messages and `authorization` headers that one listener receives."""
 
@@ -70,7 +62,7 @@ class Authenticator:
         self.sessions = node.sessions
         self._node = node
         self._tokens = tokens
-        self._checked: dict[tuple[str, bytes], _CheckedLogin] = {}
+        self._checked = CheckedLogins()
         has_passwords = any(each != OAUTHBEARER for each in settings.mechanisms)
         self.schemes = (BASIC,) * has_passwords + (BEARER,) * (tokens is not None)
         """The schemes of the `authorization` header that this listener accepts."""
@@ -105,11 +97,12 @@ class Authenticator:
         """Return the identity that an `authorization` header proves. connection: the client's address and port.
 
         Only a header that has already succeeded on this connection skips the limits; otherwise the cache would let
-        anybody test passwords without them. Raises LoginFailedError, LoginUnavailableError.
+        anybody test passwords without them. A proxy or a reused port gives a guesser the connection of somebody else,
+        so a check that does not succeed ends this privilege. Raises LoginFailedError, LoginUnavailableError.
         """
-        key = connection, hashlib.blake2b(header.encode(errors="replace"), digest_size=32).digest()
+        digest = hashlib.blake2b(header.encode(errors="replace"), digest_size=32).digest()
         versions = self._node.users.version, 0 if self._tokens is None else self._tokens.version
-        known = self._checked.get(key)
+        known = self._checked.find_login(connection, digest)
         if known is not None and known.versions == versions and not self._has_expired(known.login):
             return known.login
         scheme, _, credentials = header.partition(" ")
@@ -118,27 +111,29 @@ class Authenticator:
             error = LoginFailedError(f"this listener needs a login: send `authorization: {' or '.join(self.schemes)}`")
             self.report_failure(caller, "", error)
             raise error
-        async with self.login_attempt(caller, scheme):
-            if self._tokens is not None and scheme == BEARER:
-                login = await self._tokens.verify_token(credentials.strip())
-            else:
-                login = await self._node.passwords.verify_password(*parse_basic(credentials.strip()))
-        self._remember(caller, scheme, key, _CheckedLogin(login, versions))
+        try:
+            async with self.login_attempt(caller, scheme):
+                if self._tokens is not None and scheme == BEARER:
+                    login = await self._tokens.verify_token(credentials.strip())
+                else:
+                    login = await self._node.passwords.verify_password(*parse_basic(credentials.strip()))
+        except BaseException:
+            self._checked.forget_connection(connection)
+            raise
+        self._remember(caller, scheme, connection, digest, CheckedLogin(login, versions))
         return login
 
     def note_certificate(self, caller: Caller, connection: str, login: Login) -> None:
         """Report a login with a client certificate, once for each connection."""
-        self._remember(caller, CERTIFICATE, (connection, login.principal.encode()), _CheckedLogin(login, (0, 0)))
+        self._remember(caller, CERTIFICATE, connection, login.principal.encode(), CheckedLogin(login, (0, 0)))
 
     def _has_expired(self, login: Login) -> bool:
         return login.expires_ms is not None and self._node.clock.wall_ms() >= login.expires_ms
 
-    def _remember(self, caller: Caller, mechanism: str, key: tuple[str, bytes], checked: _CheckedLogin) -> None:
-        if key not in self._checked:
+    def _remember(self, caller: Caller, mechanism: str, connection: str, key: bytes, checked: CheckedLogin) -> None:
+        if self._checked.find_login(connection, key) is None:
             self.report_login(caller._replace(principal=checked.login.principal), mechanism)
-        self._checked[key] = checked
-        if len(self._checked) > CONNECTIONS_MAX:
-            del self._checked[next(iter(self._checked))]
+        self._checked.keep_login(connection, key, checked)
 
     def report_login(self, caller: Caller, mechanism: str) -> None:
         """Write a successful login to the audit log."""

@@ -13,6 +13,7 @@ WAITING_OF_ADDRESS_MAX = 256
 SHARE_OF_FAILING = 16
 """Addresses that have used up their budget get one sixteenth of both limits, so that others still find room."""
 DELAYED_MAX = 256
+TOO_MANY = "too many logins are waiting or have failed: try again later"
 
 
 class _AddressQueue:
@@ -42,13 +43,16 @@ class LoginLimiter:
         queue = self._queues.get(address) or _AddressQueue()
         share = SHARE_OF_FAILING if self._budget.wait_s(address, self._clock.now_s()) else 1
         if share * queue.length >= WAITING_OF_ADDRESS_MAX or share * self._waiting >= WAITING_MAX:
-            raise LoginUnavailableError("too many logins are waiting or have failed: try again later")
+            raise LoginUnavailableError(TOO_MANY)
         self._queues[address] = queue
         queue.length += 1
         self._waiting += 1
         try:
             async with queue.lock:
                 if wait_s := self._budget.wait_s(address, self._clock.now_s()):
+                    # The queue may have filled before the first failure, and each gRPC call in it holds memory.
+                    if SHARE_OF_FAILING * queue.length > WAITING_OF_ADDRESS_MAX:
+                        raise LoginUnavailableError(TOO_MANY)
                     await asyncio.sleep(wait_s)
                 try:
                     yield

@@ -34,7 +34,7 @@ class TokenVerifier:
         self._next_read_s = float("-inf")
         self._has_failed = False
         self.version = 0
-        """Changes whenever the keys are replaced."""
+        """Changes whenever the keys change."""
         if settings.jwks_url.startswith("file:"):
             self._keys = _first_keys(settings.jwks_url)
 
@@ -60,7 +60,7 @@ class TokenVerifier:
                 return
             try:
                 async with asyncio.timeout(FETCH_S):
-                    self._keys = await asyncio.to_thread(read_key_set, self._settings.jwks_url)
+                    keys = await asyncio.to_thread(read_key_set, self._settings.jwks_url)
             except (OSError, ValueError, HTTPException) as error:
                 if not self._has_failed:
                     reason = str(error) or "no answer in time"
@@ -68,9 +68,15 @@ class TokenVerifier:
                 self._has_failed = True
             else:
                 self._has_failed = False
-                self.version += 1
+                # A new version makes all connections log in again, and anyone can cause a read.
+                self.version += _published(keys) != _published(self._keys)
+                self._keys = keys
             finally:
                 self._next_read_s = self._clock.now_s() + self._settings.backoff_ms / 1000
+
+
+def _published(keys: Mapping[str, SigningKey]) -> dict[str, object]:
+    return {key_id: key.as_dict() for key_id, key in keys.items()}
 
 
 def _first_keys(url: str) -> Mapping[str, SigningKey]:

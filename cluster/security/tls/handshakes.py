@@ -22,6 +22,8 @@ log = get_logger("tls")
 HANDSHAKE_S = 10.0
 PENDING_MAX = 2048
 """Unfinished handshakes of one listener. Above it, the oldest one of the host with the most is closed."""
+READ_BYTES = 8 << 10
+"""This much is received at a time during a handshake. A waiting or refused connection keeps it in memory."""
 BURST_S = 0.005
 """After the handshakes of a listener have taken this much time, they pause for as long as they took."""
 
@@ -134,7 +136,8 @@ class TlsConnection(asyncio.BufferedProtocol):
 
     def get_buffer(self, _sizehint: int) -> memoryview:
         """Return the buffer for encrypted bytes."""
-        return self._acceptor.scratch
+        scratch = self._acceptor.scratch
+        return scratch[:READ_BYTES] if self._transport is None else scratch
 
     def buffer_updated(self, nbytes: int) -> None:
         """Decrypt the received bytes, or continue the handshake with them."""

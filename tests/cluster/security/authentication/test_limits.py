@@ -1,24 +1,30 @@
 """The limits on failed logins and the ends of sessions, in virtual time."""
 
 import asyncio
+from base64 import urlsafe_b64encode
 from contextlib import suppress
-from unittest.mock import Mock
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
+import grpc.aio
 import pytest
 
 from ottla.clock import wall_ms
 from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.listeners.grpc import logins
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.sessions import OpenSessions
-from ottla.cluster.security.authentication.settings import SaslSettings
+from ottla.cluster.security.authentication.settings import SaslSettings, TokenSettings
+from ottla.cluster.security.authentication.token_verifier import TokenVerifier
 from ottla.cluster.settings.node_config import load
 from ottla.cluster.settings.sasl_mechanisms import sasl_settings
 from ottla.cluster.settings.security_protocols import SecurityProtocol
 from ottla.lab.loop import simulate
 from tests.callers import ANYBODY
 from tests.cluster.security.authentication.logins_lab import LoginsLab, WallLoopClock
+from tests.cluster.security.authentication.provider import AUDIENCE, ISSUER, write_key_set
 
 
 async def attempt_s(lab: LoginsLab, host: str, *, fails: bool) -> float:
@@ -122,3 +128,37 @@ def test_invalid_settings_are_named(settings: list[str], said: str) -> None:
     with pytest.raises(ConfigurationError, match=f"listener KAFKA: .*{said}") as raised:
         sasl_settings("KAFKA", load(None, {}, settings), SecurityProtocol.SASL_SSL)
     assert "canary" not in str(raised.value)
+
+
+def test_a_burst_of_guesses_does_not_keep_its_places_in_the_queue() -> None:
+    async def run() -> None:
+        lab, now = LoginsLab(SaslSettings(("PLAIN",))), asyncio.get_running_loop().time
+        began_s = now()
+        await asyncio.gather(*(attempt_s(lab, "10.0.0.1", fails=True) for _ in range(256)), return_exceptions=True)
+        assert now() - began_s < 2
+
+    simulate(run())
+
+
+def test_unknown_key_ids_do_not_make_other_connections_log_in_again(tmp_path: Path) -> None:
+    async def run() -> None:
+        file = tmp_path / "jwks.json"
+        settings = TokenSettings(write_key_set(file, "ec"), ISSUER, (AUDIENCE,), backoff_ms=0)
+        verifier, versions = TokenVerifier(settings, WallLoopClock()), []
+        unknown = urlsafe_b64encode(b'{"alg":"ES256","kid":"none"}').decode() + ".."
+        for _ in range(2):
+            with pytest.raises(LoginFailedError):
+                await verifier.verify_token(unknown)
+            versions.append(verifier.version)
+            file.write_text('{"keys": []}', encoding="utf-8")
+        assert versions == [0, 1]
+
+    asyncio.run(run())
+
+
+def test_anonymous_health_watchers_are_few_and_further_ones_do_without(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(logins, "WATCHERS_MAX", 0)
+    context = Mock(abort=AsyncMock(side_effect=grpc.aio.AbortError))
+    with pytest.raises(grpc.aio.AbortError):
+        asyncio.run(logins.AnonymousHealth(Mock())._watch(None, context))
+    assert context.abort.call_args.args[0] is grpc.StatusCode.UNIMPLEMENTED

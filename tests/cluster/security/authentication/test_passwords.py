@@ -134,7 +134,7 @@ def test_a_checked_password_is_remembered_until_it_changes() -> None:
         assert (set(logins), work.call_count) == ({Login.of_user("anna")}, 1)
         assert [(each["event"], each["count"]) for each in await lab.audited()] == [("login", 2)]
         with pytest.raises(LoginFailedError):
-            await lab.authenticator.check_header(ANYBODY, "a", basic("anna", "wrong"))
+            await lab.authenticator.check_header(ANYBODY, "b", basic("anna", "wrong"))
         for users in ({"anna": "new"}, {}):
             lab.set_users(**users)
             with pytest.raises(LoginFailedError):
@@ -161,3 +161,17 @@ def test_the_formats_of_credentials() -> None:
     for bearer in (b"\x01", b"n,,\x01auth=Basic x\x01\x01", b"n,,\x01auth=Bearer a\x01auth=Bearer b\x01\x01"):
         with pytest.raises(LoginFailedError):
             parse_oauthbearer(bearer)
+
+
+def test_the_connection_of_somebody_else_gives_no_free_guesses() -> None:
+    async def run() -> None:
+        lab, right = LoginsLab(AT_ONCE), basic("anna", "anna-secret")
+        for connection in ("shared", "own"):
+            await lab.authenticator.check_header(ANYBODY, connection, right)
+        with patch.object(lab.node.limiter, "checking", side_effect=LoginUnavailableError("too many")):
+            for guess in (basic("anna", "wrong"), right):
+                with pytest.raises(LoginUnavailableError):
+                    await lab.authenticator.check_header(ANYBODY, "shared", guess)
+            assert await lab.authenticator.check_header(ANYBODY, "own", right) == Login.of_user("anna")
+
+    asyncio.run(run())

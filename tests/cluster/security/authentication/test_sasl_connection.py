@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeVar
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -23,6 +23,7 @@ from ottla.records.buffer import Buffer
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.api_versions import MESSAGES
 from ottla.wire.codec import decode, encode
+from ottla.wire.frames import FrameAssembler
 from ottla.wire.headers import RequestHeader
 from ottla.wire.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
@@ -293,5 +294,17 @@ def test_a_token_limits_the_session_and_an_invalid_one_gets_a_challenge(tmp_path
             refusal = await expired.send(message(token(now_s + 1000)))
             assert (refusal.error_code, await expired.rest()) == (ErrorCode.SASL_AUTHENTICATION_FAILED, b"")
             assert "expired" in (refusal.error_message or "")
+
+    asyncio.run(run())
+
+
+def test_tiny_frames_before_the_login_are_not_all_cut() -> None:
+    async def run() -> None:
+        async with sasl_lab() as lab:
+            with patch.object(FrameAssembler, "received", autospec=True, side_effect=FrameAssembler.received) as reads:
+                wire = await lab.connect()
+                wire.writer.write((LENGTH.pack(1) + b"x") * 50_000)
+                assert await wire.rest() == b""
+            assert 0 < sum(call.args[1] for call in reads.call_args_list) <= 2048
 
     asyncio.run(run())

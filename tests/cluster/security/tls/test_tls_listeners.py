@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import grpc
 import grpc.aio
@@ -384,3 +385,26 @@ def test_grpc_callers_have_principals_and_certificates_are_renewed(certs: Certif
             await listener.close_listener()
 
     asyncio.run(run())
+
+
+def test_a_refused_handshake_keeps_little_of_its_data(certs: CertificateFolder) -> None:
+    security = secured(certs, "KAFKA")
+    assert security.tls is not None
+    acceptor = security.tls._acceptor
+
+    async def run() -> None:
+        async with kafka(security) as listener, connection(listener.port, None) as (_, writer):
+            writer.write(b"\x16" * 200_000)
+            await until(lambda: acceptor.identity.counters.failed_handshakes)
+            (refused,) = acceptor._pending[HOST]
+            assert refused._incoming.pending <= 8192
+
+    asyncio.run(run())
+
+
+def test_a_plain_peer_listener_next_to_logins_is_reported(certs: CertificateFolder) -> None:
+    for host, warnings in (("0.0.0.0", 1), (HOST, 0)):
+        listeners = f"listeners=KAFKA://{HOST}:0,PEER://{host}:0"
+        with patch("ottla.cluster.node.node_security.log") as log:
+            secured(certs, "KAFKA", REQUIRED, listeners, "allow.insecure.listeners=true")
+        assert log.warning.call_count == warnings

@@ -1,0 +1,38 @@
+"""Remembers the credentials that gRPC and HTTP connections have proved. Pure."""
+
+from typing import NamedTuple
+
+from ottla.cluster.security.authentication.login import Login
+
+LOGINS_MAX = 20_000
+
+
+class CheckedLogin(NamedTuple):
+    """A login, with the versions of the users and of the token keys at the time of its check."""
+
+    login: Login
+    versions: tuple[int, int]
+
+
+class CheckedLogins:
+    """Keeps logins by connection and by a hash of their credential. At the limit, the oldest connection is removed."""
+
+    def __init__(self) -> None:
+        self._by_connection: dict[str, dict[bytes, CheckedLogin]] = {}
+        self._count = 0
+
+    def find_login(self, connection: str, credential: bytes) -> CheckedLogin | None:
+        """Return the result of the last check, if it is remembered."""
+        return self._by_connection.get(connection, {}).get(credential)
+
+    def keep_login(self, connection: str, credential: bytes, checked: CheckedLogin) -> None:
+        """Remember a successful check."""
+        logins = self._by_connection.setdefault(connection, {})
+        self._count += credential not in logins
+        logins[credential] = checked
+        if self._count > LOGINS_MAX:
+            self.forget_connection(next(iter(self._by_connection)))
+
+    def forget_connection(self, connection: str) -> None:
+        """Remove all logins of a connection."""
+        self._count -= len(self._by_connection.pop(connection, ()))
