@@ -124,7 +124,9 @@ class Embedded:
         await nodes.start(*nodes.ids)
         grpc = ",".join(each.grpc for each in nodes.addresses)
         kafka = ",".join(each.kafka for each in nodes.addresses)
-        users = security and ClusterUsers(thread, nodes, security.admin_login(grpc, kafka), security.clients)
+        users = None
+        if security is not None:
+            users = ClusterUsers(thread, nodes, security.admin_login(grpc, kafka), security.clients)
         clients = self._clients = Clients(grpc if users is None else users.admin.config)
         return Cluster(thread, nodes, clients, grpc, kafka, self._name, users=users)
 
