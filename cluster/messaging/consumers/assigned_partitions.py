@@ -5,6 +5,7 @@ import logging
 from collections.abc import Iterable, Sequence
 from uuid import UUID
 
+from ottla.cluster.groups.topics import compiled
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies, NodeDueClock
@@ -96,7 +97,7 @@ class AssignedPartitions:
         """Start a worker for each newly assigned partition, unless the client lacks the rights for its topic."""
         for each in partitions:
             source = SourcePartition(self._options.subscription.group, self._topic(each.topic_id), each.partition)
-            if not self._rights.may_consume(source.topic):
+            if self._node.authorizer.enabled and not self._may_read(source.topic):
                 continue
             owner = NodePartitionOwner(
                 source,
@@ -112,6 +113,16 @@ class AssignedPartitions:
             self._workers[each] = worker
             self._worker_tasks[each] = self._tasks.create_task(self._run(worker))
         self._changed()
+
+    def _may_read(self, topic: str) -> bool:
+        """Return whether the client has subscribed to a topic and has the rights for it.
+
+        The assignment proves neither: any client with READ for the group can send a heartbeat in this member's name,
+        and the member for Pull has the broker's rights.
+        """
+        wanted = self._options.subscription
+        is_subscribed = bool(compiled(wanted.pattern).fullmatch(topic)) if wanted.pattern else topic in wanted.topics
+        return is_subscribed and self._rights.may_consume(topic)
 
     def _topic(self, topic_id: UUID) -> str:
         found = self._node.admin.image.topics_by_id.get(topic_id)

@@ -51,8 +51,11 @@ class ConsumerRights:
 
     def _needed(self, topic: str) -> Iterator[tuple[str, str]]:
         """Yield the requests whose rights are needed for a topic, each with the topic that it concerns."""
-        retry_log, dead_letters = topic_names.retry_log(self._group, topic), topic_names.dead_letters(self._group)
         yield self._request, topic
+        if len(topic) > topic_names.NAME_MAX:
+            # No such topic exists, and deriving a name from megabytes would block the event loop.
+            return
+        retry_log, dead_letters = topic_names.retry_log(self._group, topic), topic_names.dead_letters(self._group)
         yield "Fetch", retry_log
         for name in (retry_log, dead_letters):
             yield "Produce", name

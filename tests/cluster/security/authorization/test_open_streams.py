@@ -14,7 +14,7 @@ from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import AclFields, Operation, ResourceKind
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
-from ottla.v1 import log_pb2
+from ottla.v1 import groups_pb2, log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.cluster.security.authorization.secured import (
     BOOTSTRAP,
@@ -149,9 +149,41 @@ def test_a_node_creates_and_reads_nothing_that_its_client_may_not() -> None:
             await grant_role(node, handler_acls(ANONYMOUS, "billing", ["orders"]))
             with pytest.raises(grpc.aio.AioRpcError, match="no topic matches"):
                 await node.call("Consume", subscription("s.*t"))
+            await node.add_acls(allow(Operation.READ, TOPIC, "?" * 1000))
+            with pytest.raises(grpc.aio.AioRpcError, match="there is no topic"):
+                await node.call("Pull", pb.PullRequest(group="billing", topics=["?" * 1000]))
             stream = node.open_call("Consume", subscription("orders|secret"))
             assert [each.topic for each in await next_records(stream)] == ["orders"]
             assert not (await stream.read()).records
+            assert [each for each in node.broker.image.topics_by_name if "secret" in each] == ["secret"]
+
+    simulate(run())
+
+
+def test_a_forged_heartbeat_does_not_make_pull_read_a_hidden_topic() -> None:
+    async def run() -> None:
+        async with secured_node() as node, asyncio.timeout(60):
+            await node.create("secret")
+            await node.set_acls(EVERYTHING)
+            for topic in ("secret", "orders"):
+                await node.call("Publish", publication(topic))
+            await grant_role(node, handler_acls(ANONYMOUS, "billing", ["orders"]))
+            pull = pb.PullRequest(group="billing", topics=["orders"], max_wait_ms=5000)
+            assert len((await node.call("Pull", pull)).records) == 1
+            described = await node.call("DescribeGroups", groups_pb2.DescribeGroupsRequest(group_ids=["billing"]))
+            (member,) = described.groups[0].members
+            forged = groups_pb2.ConsumerGroupHeartbeatRequest(
+                group_id="billing",
+                member_id=member.member_id,
+                member_epoch=member.member_epoch,
+                rebalance_timeout_ms=9000,
+                topics=["orders"],
+                topic_regex=".*cret",
+            )
+            assert (await node.call("ConsumerGroupHeartbeat", forged)).member_epoch > member.member_epoch
+            # The member learns of its new partition with its next heartbeat.
+            node.broker.pulls._groups["billing"]._consumer.wake()
+            assert "secret" not in str(await node.call("Pull", pull))
             assert [each for each in node.broker.image.topics_by_name if "secret" in each] == ["secret"]
 
     simulate(run())
