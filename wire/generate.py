@@ -31,6 +31,8 @@ FOLDER = Path(__file__).parent / "messages"
 KINDS = {"error_code": "int16", "timedelta_i32": "int32", "timedelta_i64": "int64", "datetime_i64": "int64"}
 TYPES = {"bool": "bool", "bytes": "bytes", "records": "bytes", "string": "str", "uuid": "UUID", "float64": "float"}
 ZEROS = {"bool": "False", "bytes": 'b""', "str": '""', "UUID": "UUID(int=0)", "float": "0.0"}
+SECRETS = ("auth_bytes", "salted_password")
+"""The fields that suffice for a login. A class with one of them does not show its fields."""
 
 
 class Seen(NamedTuple):
@@ -193,6 +195,10 @@ def class_source(name: str, merged: list[Merged], base: str, root: tuple[int, in
             extra += f", item={seen.item}"
         yield f'        Field("{seen.name}", "{seen.kind}", {each.since}, {each.until}{extra}),'
     yield "    )"
+    if any(each.seen.name in SECRETS for each in merged):
+        yield ""
+        yield "    def __repr__(self) -> str:"
+        yield f'        return "{name}([hidden])"'
     yield ""
     yield ""
 

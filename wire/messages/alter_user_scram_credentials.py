@@ -31,6 +31,9 @@ class ScramCredentialUpsertion(KafkaMessage):
         Field("salted_password", "bytes", 0, 0),
     )
 
+    def __repr__(self) -> str:
+        return "ScramCredentialUpsertion([hidden])"
+
 
 class AlterUserScramCredentialsRequest(Request):
     """Kafka's AlterUserScramCredentialsRequest."""

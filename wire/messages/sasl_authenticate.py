@@ -15,6 +15,9 @@ class SaslAuthenticateRequest(Request):
     FLEXIBLE: ClassVar[int] = 2
     FIELDS: ClassVar[tuple[Field, ...]] = (Field("auth_bytes", "bytes", 0, 2),)
 
+    def __repr__(self) -> str:
+        return "SaslAuthenticateRequest([hidden])"
+
 
 class SaslAuthenticateResponse(Response):
     """Kafka's SaslAuthenticateResponse."""
@@ -33,3 +36,6 @@ class SaslAuthenticateResponse(Response):
         Field("auth_bytes", "bytes", 0, 2),
         Field("session_lifetime_ms", "int64", 1, 2),
     )
+
+    def __repr__(self) -> str:
+        return "SaslAuthenticateResponse([hidden])"
