@@ -41,7 +41,7 @@ async def serve(publish: GrpcPublish, caller: Caller, context: Context) -> None:
     try:
         async with asyncio.TaskGroup() as tasks:
             session = _PublishStream(publish, caller, context, tasks, memory)
-            reading = tasks.create_task(session.read())
+            reading = tasks.create_task(session.read_publications())
             refusal = await session.answer()
             reading.cancel()
             session.close_publish_stream()
@@ -66,7 +66,7 @@ class _PublishStream:
         self._waiting: asyncio.Queue[_PendingPublish | None] = asyncio.Queue(MAX_IN_FLIGHT)
         self._in_flight = memory
 
-    async def read(self) -> None:
+    async def read_publications(self) -> None:
         """Read requests until the client ends the stream or one is invalid."""
         while True:
             await self._in_flight.room()
