@@ -66,7 +66,10 @@ class AdminService:
         follower: MetadataFollower,
         advertised_metadata: AdvertisedMetadata,
         quotas: ClientQuotas | None = None,
+        *,
+        has_authorizer: bool = False,
     ) -> None:
+        self._has_authorizer = has_authorizer
         self._node_id = node_id
         self._controller = controller
         self._static = static
@@ -110,6 +113,20 @@ class AdminService:
             return False
         return True
 
+    async def confirm_acls(self, timeout_s: float = READ_INDEX_S) -> None:
+        """Make sure that the ACLs that have just allowed a request are not outdated, as they may be without a lease.
+
+        Raises ControllerUnavailableError.
+        """
+        if not (self._has_authorizer and self.advertised_metadata.stale):
+            return
+        acls = self.image.acls
+        await self._controller.ask(ReadIndex(), timeout_s)
+        if self.image.acls is not acls:
+            raise ControllerUnavailableError(
+                f"the ACLs have changed while node {self._node_id} had no contact with the controller: try again"
+            )
+
     async def change(self, caller: Caller, request: ControllerRequest, time_left_s: float | None) -> Reply:
         """Return when the change is committed and visible on this node. The listeners have authorized it.
 
@@ -119,8 +136,10 @@ class AdminService:
         ends_s = loop.time() + _max_wait_s(time_left_s)
         done = []
         yield_budget = YieldBudget()
-        if self._quotas is not None and not self._quotas.none and not is_broker(caller):
-            self._quotas.take_mutations(caller, self._mutations(request))
+        if not is_broker(caller):
+            await self.confirm_acls(_max_wait_s(time_left_s))
+            if self._quotas is not None and not self._quotas.none:
+                self._quotas.take_mutations(caller, self._mutations(request))
         for part in split_request(request):
             done.append(await self._ask(caller, part, max(ends_s - loop.time(), 0)))
             # A controller in this process may refuse a part without suspending.

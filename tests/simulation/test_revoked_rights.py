@@ -5,6 +5,8 @@ from collections import Counter
 
 import pytest
 
+from ottla.cluster.failover.controller_client import ControllerUnavailableError
+from ottla.cluster.messaging.delays.due_time import DueTime
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.errors import OttlaError
@@ -93,6 +95,34 @@ def test_a_denial_holds_on_all_nodes_within_a_session(seed: int) -> None:
         assert rights.seen.keys() == {"AuthorizationError", "NotCaughtUpError", "NotLeaderOrFollowerError"}
         for broker in cluster.brokers():
             broker.partitions.find(ANYBODY, "Produce", TOPIC, 0)
+        await cluster.stop()
+
+    simulate(run())
+
+
+def test_a_node_that_was_cut_off_passes_on_nothing_that_its_old_acls_allowed() -> None:
+    """Otherwise a former administrator could give itself new rights when the network heals."""
+
+    async def run() -> None:
+        rights = Revocations(1)
+        cluster = rights.cluster
+        cluster.start_all()
+        await create_topic(cluster, rights.rng, 1, min_isr=2)
+        victim, *others = cluster.ids
+        broker = cluster.node(victim).broker
+        assert broker is not None
+        for other in others:
+            cluster.cut(victim, other)
+            cluster.cut(other, victim)
+        await rights.create(deny(Operation.ALTER, ResourceKind.CLUSTER), others)
+        await asyncio.sleep(2 * SESSION_S)
+        with pytest.raises(ControllerUnavailableError):
+            await call(cluster, rights.rng, broker, broker.delays.check(TOPIC, b"", DueTime(0, 1000)))
+        wanted = allow(Operation.ALL, ResourceKind.TOPIC, "*")
+        asyncio.get_running_loop().call_later(0.2, cluster.heal_all)
+        with pytest.raises(ControllerUnavailableError, match="the ACLs have changed"):
+            await call(cluster, rights.rng, broker, broker.acls.create_acls(ANYBODY, [wanted], None))
+        assert wanted.pattern not in broker.image.acls
         await cluster.stop()
 
     simulate(run())

@@ -100,8 +100,9 @@ class DelayService:
 
     async def check(self, topic: str, batch: bytes, due: DueTime) -> None:
         """Raise the error with which the topic's leader would refuse the batch: when it is due, it is too late to
-        report it.
+        report it. No other node authorizes the batch, so this also raises the error of `AdminService.confirm_acls`.
         """
+        await self._admin.confirm_acls()
         if len(batch) > LARGEST_BYTES:
             raise BatchTooLargeError(
                 f"a batch of {len(batch)} bytes cannot be delayed; the largest that can has {LARGEST_BYTES}"
