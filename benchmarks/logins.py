@@ -7,7 +7,6 @@ producer's p99 does not double.
 
 import argparse
 import asyncio
-import itertools
 import multiprocessing
 import random
 import statistics
@@ -52,21 +51,25 @@ def acknowledgement_ms(producer: confluent_kafka.Producer, seconds: float) -> li
     return took_ms
 
 
-def log_in_repeatedly(address: str, settings: dict[str, str], per_minute: int, seconds: float) -> int:
-    """Return the number of successful logins. It runs in another process."""
+def log_in_repeatedly(address: str, settings: dict[str, str], per_minute: int, seconds: float) -> float:
+    """Return the logins per minute that have succeeded. It runs in another process."""
     return asyncio.run(_log_in(address, ClientConfig(settings), per_minute, seconds))
 
 
-async def _log_in(address: str, config: ClientConfig, per_minute: int, seconds: float) -> int:
+async def _log_in(address: str, config: ClientConfig, per_minute: int, seconds: float) -> float:
     COMMAND_CONFIG.set(config)
-    began_s = time.perf_counter()
-    for count in itertools.count():
-        await asyncio.sleep(began_s + count * 60 / per_minute - time.perf_counter())
-        if time.perf_counter() - began_s >= seconds:
-            break
-        async with logged_in(address):
-            pass
-    return count
+    began_s, count = time.perf_counter(), int(seconds * per_minute / 60)
+    # A slow login must not delay the next one.
+    async with asyncio.TaskGroup() as logins:
+        for number in range(count):
+            await asyncio.sleep(began_s + number * 60 / per_minute - time.perf_counter())
+            logins.create_task(_log_in_once(address))
+    return count * 60 / max(seconds, time.perf_counter() - began_s)
+
+
+async def _log_in_once(address: str) -> None:
+    async with logged_in(address):
+        pass
 
 
 def measure(cluster: LocalCluster, login: UserLogin, asked: argparse.Namespace) -> None:
@@ -85,7 +88,7 @@ def measure(cluster: LocalCluster, login: UserLogin, asked: argparse.Namespace) 
             logins = other.submit(log_in_repeatedly, leader, settings, asked.per_minute, asked.seconds)
             busy = _p99(acknowledgement_ms(producer, asked.seconds))
             ratios.append(busy / quiet)
-            rate = logins.result() * 60 / asked.seconds
+            rate = logins.result()
             print(f"p99 {quiet:.2f} ms without logins, {busy:.2f} ms with {rate:,.0f} logins a minute")
     ratio = statistics.median(ratios)
     print(f"median ratio {ratio:.2f}, target < {TARGET:g}{'' if ratio < TARGET else ': missed'}")
