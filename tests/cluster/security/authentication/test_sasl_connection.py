@@ -1,4 +1,4 @@
-"""SASL on a Kafka listener: invalid input before the login, re-authentication, and the end of sessions (row A8)."""
+"""SASL on a Kafka listener: invalid input before the login, re-authentication, and the end of sessions."""
 
 import asyncio
 import random
