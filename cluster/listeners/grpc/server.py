@@ -1,5 +1,6 @@
 """The gRPC listeners: each has its own server with the log, admin, group, messaging, health and reflection services."""
 
+import resource
 from typing import Any
 
 import grpc.aio
@@ -72,6 +73,15 @@ def register_services(
     messaging_pb2_grpc.add_MessagingServiceServicer_to_server(bounded(messaging, memory), careful)
 
 
+def secure_connections_max() -> int:
+    """Return how many connections a listener with TLS or logins accepts: a quarter of the files that may be open.
+
+    Clients without a login could otherwise use up the file descriptors that the logs need.
+    """
+    files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    return (files if 0 < files < 2**31 else 2**31) // 4
+
+
 class GrpcListener:
     """One gRPC listener. `serving` and `stopping` set its health status."""
 
@@ -84,7 +94,10 @@ class GrpcListener:
         self._memory = memory or RequestMemory()
         self.endpoint = endpoint
         self.security = security or ListenerSecurity()
-        self._server = grpc.aio.server(options=OPTIONS)
+        options = list(OPTIONS)
+        if self.security.requires_login or self.security.tls is not None:
+            options.append(("grpc.max_allowed_incoming_connections", secure_connections_max()))
+        self._server = grpc.aio.server(options=options)
         what = f"the listener {endpoint.name}"
         self.port = bind_grpc(self._server, endpoint.address, what, self.security.tls)
         self._health = health.aio.HealthServicer()

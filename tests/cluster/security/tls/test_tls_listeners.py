@@ -5,7 +5,7 @@ import random
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -381,6 +381,43 @@ def test_grpc_callers_have_principals_and_certificates_are_renewed(certs: Certif
             assert (
                 await ask(listener.port, other.ca.read_bytes(), other.create_client("bob").read_bytes()) == "User:bob"
             )
+        finally:
+            await listener.close_listener()
+
+    asyncio.run(run())
+
+
+def test_a_grpc_listener_limits_connections_and_frees_those_that_have_ended(certs: CertificateFolder) -> None:
+    async def is_accepted(port: int) -> bool:
+        context = client_context(certs.ca)
+        context.set_alpn_protocols(["h2"])
+        try:
+            _, writer = await asyncio.open_connection(HOST, port, ssl=context)
+        except OSError:
+            return False
+        writer.transport.abort()
+        return True
+
+    async def run() -> None:
+        with patch("resource.getrlimit", return_value=(8, 8)):
+            listener = GrpcListener(Endpoint("GRPC", HOST, 0), secured(certs, "GRPC"))
+        kinds: Any = (log_pb2_grpc.LogServiceServicer, _SaysPrincipal, groups_pb2_grpc.GroupServiceServicer)
+        nobody: Any = None
+        log, admin, groups = [kind() for kind in kinds]
+        await listener.start(log, admin, groups, GrpcMessaging("GRPC", nobody, nobody, nobody))
+        try:
+            for _ in range(3):
+                async with asyncio.timeout(LIMIT_S):
+                    while not await is_accepted(listener.port):
+                        pass
+                with ExitStack() as silent:
+                    async with asyncio.timeout(LIMIT_S):
+                        for _ in range(5):
+                            silent.enter_context(socket.create_connection((HOST, listener.port)))
+                            if not await is_accepted(listener.port):
+                                break
+                        else:
+                            pytest.fail("five connections without a handshake were accepted")
         finally:
             await listener.close_listener()
 
