@@ -1,8 +1,8 @@
 """Measures how logins delay other clients: `python -m benchmarks.logins`.
 
-A producer sends 200 records per second to a secure cluster. In every second phase, another process opens 1,000
-connections a minute to the partition's leader, each with a TLS handshake and a login. The target is that the
-producer's p99 does not double.
+A producer sends 200 records per second to a secure cluster. Another process opens 1,000 connections a minute to the
+partition's leader, each with a TLS handshake and a login. The target is that the producer's p99 does not double. In a
+control phase, the logins go to an unrelated node on the same machine, so they only compete for its cores.
 """
 
 import argparse
@@ -12,7 +12,9 @@ import random
 import statistics
 import tempfile
 import time
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -22,7 +24,6 @@ import confluent_kafka
 from benchmarks.secured import secure_ottla_login
 from ottla.client.kafka.login import logged_in
 from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
-from ottla.client.security.user_login import UserLogin
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.sync import Admin
@@ -72,30 +73,49 @@ async def _log_in_once(address: str) -> None:
         pass
 
 
-def measure(cluster: LocalCluster, login: UserLogin, asked: argparse.Namespace) -> None:
-    """Print the p99 of each pair of phases, and the median of their ratios."""
+def measure(cluster: LocalCluster, unrelated: LocalCluster, asked: argparse.Namespace) -> None:
+    """Print the p99 of each phase, and the medians of their ratios."""
+    login, control_login = secure_ottla_login(cluster), secure_ottla_login(unrelated)
     with Admin(cluster.admin_access()) as admin:
         admin.create_topic(TOPIC, partitions=1, replication_factor=3)
         leader = cluster.node(admin.topics([TOPIC])[0].partitions[0].leader_id).kafka
     producer = confluent_kafka.Producer({**login.librdkafka_settings(), "acks": "all", "linger.ms": 0})
-    settings = {**login.sdk_settings(), "sasl.mechanism": asked.mechanism}
-    ratios = []
+    mechanism = {"sasl.mechanism": asked.mechanism}
+    settings = login.sdk_settings() | mechanism
+    phases = {
+        "the leader": (leader, settings),
+        "an unrelated node": (control_login.kafka, control_login.sdk_settings() | mechanism),
+    }
+    ratios: dict[str, list[float]] = {name: [] for name in phases}
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as other:
         other.submit(log_in_repeatedly, leader, settings, asked.per_minute, 1).result()
         acknowledgement_ms(producer, 1)
         for _ in range(asked.repeats):
             quiet = _p99(acknowledgement_ms(producer, asked.seconds))
-            logins = other.submit(log_in_repeatedly, leader, settings, asked.per_minute, asked.seconds)
-            busy = _p99(acknowledgement_ms(producer, asked.seconds))
-            ratios.append(busy / quiet)
-            rate = logins.result()
-            print(f"p99 {quiet:.2f} ms without logins, {busy:.2f} ms with {rate:,.0f} logins a minute")
-    ratio = statistics.median(ratios)
-    print(f"median ratio {ratio:.2f}, target < {TARGET:g}{'' if ratio < TARGET else ': missed'}")
+            print(f"p99 {quiet:.2f} ms without logins")
+            for name, target in phases.items():
+                logins = other.submit(log_in_repeatedly, *target, asked.per_minute, asked.seconds)
+                busy = _p99(acknowledgement_ms(producer, asked.seconds))
+                ratios[name].append(busy / quiet)
+                print(f"p99 {busy:.2f} ms with {logins.result():,.0f} logins a minute at {name}")
+    ratio, control = map(statistics.median, ratios.values())
+    print(f"median ratio {ratio:.2f}, target < {TARGET:g}{'' if ratio < TARGET else ': missed'}; control {control:.2f}")
 
 
 def _p99(values: list[float]) -> float:
     return statistics.quantiles(values, n=100)[98]
+
+
+@contextmanager
+def _secure_cluster(nodes: int) -> Iterator[LocalCluster]:
+    with tempfile.TemporaryDirectory() as folder:
+        base_port = free_base_port(nodes, random.Random())
+        cluster = LocalCluster.init(Path(folder) / "c", nodes=nodes, base_port=base_port, secure=True)
+        try:
+            asyncio.run(cluster.up())
+            yield cluster
+        finally:
+            cluster.down()
 
 
 def main() -> None:
@@ -106,13 +126,8 @@ def main() -> None:
     parser.add_argument("--per-minute", type=int, default=1000)
     parser.add_argument("--mechanism", default="SCRAM-SHA-512", choices=("SCRAM-SHA-512", "PLAIN"))
     asked = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        cluster = LocalCluster.init(Path(folder) / "c", base_port=free_base_port(3, random.Random()), secure=True)
-        try:
-            asyncio.run(cluster.up())
-            measure(cluster, secure_ottla_login(cluster), asked)
-        finally:
-            cluster.down()
+    with _secure_cluster(3) as cluster, _secure_cluster(1) as unrelated:
+        measure(cluster, unrelated, asked)
 
 
 if __name__ == "__main__":
