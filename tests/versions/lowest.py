@@ -13,10 +13,12 @@ import tomllib
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-TOOLS = ("pytest", "pytest-timeout", "hypothesis")
+TOOLS = ("pytest", "pytest-timeout", "hypothesis", "trustme")
 TESTS = (
     "tests/records/test_compression.py",
     "tests/cluster/listeners/test_kafka_connection.py",
+    "tests/cluster/security/authentication/test_tokens.py",
+    "tests/ottla/cli/test_certs.py",
     "tests/integration/test_api.py",
     "tests/integration/test_nodes.py::test_client_mistakes_are_named_in_the_error",
     "tests/ottla/cli/test_messages.py::test_a_cluster_without_a_majority_is_described_as_what_it_is",
