@@ -89,7 +89,7 @@ class RecoveryServer:
                 async with asyncio.timeout(REQUEST_S):
                     request: RecoveryRequest = msgspec.json.decode(await reader.readline(), type=RecoveryRequest)
                 writer.write(msgspec.json.encode(await self._recover(request)) + b"\n")
-        except (OSError, ValueError) as error:
+        except (OSError, ValueError, msgspec.DecodeError) as error:
             log.warning("recovery request not served", reason=type(error).__name__)
             # Accepting fails again at once while the process has too many open files.
             await asyncio.sleep(0.1)

@@ -54,7 +54,7 @@ def parse_key_set(document: bytes) -> dict[str, SigningKey]:
     """Return the usable keys of a JWKS by their id. Raises ValueError if the document is not a JWKS."""
     try:
         entries = msgspec.json.decode(document, type=_KeySetDocument).keys
-    except (ValueError, RecursionError):
+    except (msgspec.DecodeError, ValueError, RecursionError):
         raise ValueError('it is not a JSON object with a list "keys"') from None
     if len(entries) > KEYS_MAX:
         raise ValueError(f"it has {len(entries)} keys; the maximum is {KEYS_MAX}")
@@ -85,7 +85,7 @@ def key_id_of(token: str) -> str:
         raise InvalidTokenError(f"it is not a signed JWT of at most {TOKEN_BYTES_MAX} bytes")
     try:
         header = msgspec.json.decode(_decoded(token.partition(".")[0]), type=_TokenHeader)
-    except (ValueError, RecursionError):
+    except (msgspec.DecodeError, ValueError, RecursionError):
         raise InvalidTokenError("its header is not a JSON object with alg and kid") from None
     if header.alg not in ALGORITHMS:
         raise InvalidTokenError(f"its algorithm is not {' or '.join(ALGORITHMS)}")
