@@ -56,9 +56,15 @@ class LossyFileSystem:
 
     def unmount(self) -> None:
         """Unmount it if it is mounted, and wait until its loop device is free."""
-        if self.folder.is_mount():
-            _run("umount", str(self.folder))
         deadline_s = real_time.monotonic() + LIMIT_S
+        while self.folder.is_mount():
+            try:
+                _run("umount", str(self.folder))
+            except OSError:
+                # A program that another thread starts has our handle from `cut_power` until its exec.
+                if real_time.monotonic() > deadline_s:
+                    raise
+                real_time.sleep(0.01)
         while _run("losetup", "--associated", str(self._image)):
             if real_time.monotonic() > deadline_s:
                 raise OSError(f"{self._image} is still on a loop device {LIMIT_S:g} s after its umount")
