@@ -5,6 +5,7 @@ from ottla.cluster.groups.errors import GroupIdNotFoundError
 from ottla.cluster.groups.views import GroupView
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint
 from ottla.cluster.listeners.kafka.apis.producers import REASON, REFUSAL
+from ottla.cluster.listeners.kafka.group_versions import GROUP_KEY, MANY_KEYS, TRANSACTION_KEY
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService
@@ -20,9 +21,6 @@ from ottla.wire.messages.describe_groups import (
 from ottla.wire.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from ottla.wire.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
 
-GROUP_KEY = 0
-TRANSACTION_KEY = 1
-MANY_KEYS = 4
 NOT_FOUND_IS_AN_ERROR = 6
 # Bit n stands for Kafka's AclOperation n: READ, DELETE, DESCRIBE.
 GROUP_OPERATIONS = sum(1 << bit for bit in (3, 6, 8))

@@ -5,6 +5,7 @@ from uuid import UUID
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
+from ottla.cluster.listeners.kafka.group_versions import GROUP_ERROR_FROM, MANY_GROUPS, TOPIC_IDS
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.groups import GroupService
@@ -35,9 +36,6 @@ from ottla.wire.messages.offset_fetch import (
     OffsetFetchResponseTopics,
 )
 
-TOPIC_IDS = 10
-MANY_GROUPS = 8
-GROUP_ERROR_FROM = 2
 MISSING_GROUP_FROM = 9
 
 

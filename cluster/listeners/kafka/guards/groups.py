@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
+from ottla.cluster.listeners.kafka.group_versions import MANY_KEYS, TRANSACTION_KEY
 from ottla.cluster.listeners.kafka.guards.guarded_request import GuardedRequest, KafkaGuard, error_fields
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER, RequestAccess
@@ -19,9 +20,6 @@ from ottla.wire.messages.leave_group import LeaveGroupResponse
 from ottla.wire.messages.list_groups import ListGroupsRequest, ListGroupsResponse
 from ottla.wire.messages.sync_group import SyncGroupResponse
 from ottla.wire.schema import Response
-
-TRANSACTION_KEY = 1
-MANY_KEYS = 4
 
 
 def _member(response_type: type[Response], **fields: Any) -> KafkaGuard:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, TypeVar
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
+from ottla.cluster.listeners.kafka.group_versions import GROUP_ERROR_FROM, MANY_GROUPS, TOPIC_IDS
 from ottla.cluster.listeners.kafka.guards.guarded_request import GuardedRequest, KafkaGuard
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
 from ottla.errors import ErrorCode
@@ -11,10 +12,6 @@ from ottla.wire.messages import offset_commit as commit
 from ottla.wire.messages import offset_delete as delete
 from ottla.wire.messages import offset_fetch as fetch
 from ottla.wire.schema import Response
-
-TOPIC_IDS = 10
-MANY_GROUPS = 8
-GROUP_ERROR_FROM = 2
 
 TopicT = TypeVar("TopicT", bound=Any)
 
