@@ -97,6 +97,8 @@ def main() -> None:
     parser.add_argument("--out", type=Path, default=Path("chaos-report/failover-gaps"))
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a node setting; no chart")
     options = parser.parse_args()
+    # Finished rounds are reused, so each combination of settings needs its own directory.
+    options.out = options.out.joinpath(*sorted(options.set))
     options.out.mkdir(parents=True, exist_ok=True)
     series = measure_gaps("kill", options.kills, options.out, options.set)
     series |= measure_gaps("pause", options.pauses, options.out, options.set)
