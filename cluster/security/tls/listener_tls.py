@@ -1,6 +1,6 @@
 """The certificates of one listener, and their renewal. Import it only when TLS is configured: it loads `cryptography`.
 
-A renewal builds everything anew and then replaces one reference. Loading a wrong key into a context that is in use
+A renewal creates a new SSL context and then switches to it. Loading a wrong key into a context that is in use
 would break all later handshakes, and a CA cannot be removed from a context.
 """
 
