@@ -1,0 +1,137 @@
+"""Declares the operations of the console's JSON API, and finds the one that answers a request.
+
+An operation is a method with `@route`. Its annotations are its schema:
+
+    @route("GET", "/topics/{topic}")
+    async def describe_topic(self, caller: Caller, request: TopicRequest) -> TopicView: ...
+
+The fields of `request` come from the path, and from the query of a GET or else from the JSON body. An operation returns
+a struct or a `Download`, or it is an asynchronous generator of structs, which are sent as server-sent events. The node
+and its console worker both use this module.
+"""
+
+import inspect
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
+from typing import Any, NamedTuple, TypeVar, get_origin, get_type_hints
+from urllib.parse import parse_qs, unquote
+
+import msgspec
+
+from ottla.cluster.security.caller import Caller
+from ottla.kraft.metadata.errors import InvalidRequestError
+
+PREFIX = "/api/v1"
+QUERY_FIELDS_MAX = 64
+
+MethodT = TypeVar("MethodT", bound=Callable[..., Any])
+
+
+class ApiRequest(msgspec.Struct, frozen=True):
+    """A request of a caller who has been identified. path: after PREFIX. Path and query are still percent-encoded."""
+
+    method: str
+    path: str
+    query: str
+    body: bytes
+    caller: Caller
+
+
+class NoParameters(msgspec.Struct, frozen=True):
+    """The request of an operation without parameters."""
+
+
+class Download(NamedTuple):
+    """A file that is sent while it is made."""
+
+    file_name: str
+    content_type: str
+    chunks: AsyncGenerator[bytes, None]
+
+
+class ApiRoute(NamedTuple):
+    """One operation. name: that of its method. request, response: the method's annotations."""
+
+    method: str
+    pattern: str
+    name: str
+    request: type[msgspec.Struct]
+    response: Any
+    description: str
+
+    def path_fields(self, method: str, path: str) -> dict[str, str] | None:
+        """Return the variable parts of a path, or None if the request is not for this operation."""
+        expected, given = self.pattern.split("/"), path.split("/")
+        if method != self.method or len(expected) != len(given):
+            return None
+        pairs = list(zip(expected, given, strict=True))
+        if any(part != value for part, value in pairs if not part.startswith("{")):
+            return None
+        return {part.strip("{}"): unquote(value) for part, value in pairs if part.startswith("{")}
+
+    def decode_request(self, request: ApiRequest, path_fields: dict[str, str]) -> msgspec.Struct:
+        """Return the validated parameters. Raises InvalidRequestError."""
+        try:
+            if request.method == "GET":
+                return msgspec.convert(self._query_fields(request.query) | path_fields, self.request, strict=False)
+            body = msgspec.json.decode(request.body or b"{}", type=dict[str, Any])
+            return msgspec.convert(body | path_fields, self.request, strict=False)
+        except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+            raise InvalidRequestError(
+                f"invalid request for {self.method} {PREFIX}{self.pattern}: {str(error)[:300]}; "
+                f"{PREFIX}/openapi.json describes it"
+            ) from None
+
+    def _query_fields(self, query: str) -> dict[str, Any]:
+        """Return all values of a repeated parameter for a field that is a list, and the last value for others."""
+        lists = {each.encode_name for each in msgspec.structs.fields(self.request) if get_origin(each.type) is list}
+        found = parse_qs(query, max_num_fields=QUERY_FIELDS_MAX)
+        return {name: values if name in lists else values[-1] for name, values in found.items()}
+
+
+def route(method: str, pattern: str) -> Callable[[MethodT], MethodT]:
+    """Mark a method as an operation of the API. pattern: the path after PREFIX, with `{field}` for a variable part."""
+
+    def mark(function: MethodT) -> MethodT:
+        vars(function)["api_route"] = (method, pattern)
+        return function
+
+    return mark
+
+
+def routes_of(owner: type) -> Iterator[ApiRoute]:
+    """Return the operations of a class."""
+    for name, function in vars(owner).items():
+        if marked := getattr(function, "api_route", None):
+            hints = get_type_hints(function, include_extras=True)
+            yield ApiRoute(
+                marked[0], marked[1], name, hints["request"], hints["return"], inspect.getdoc(function) or ""
+            )
+
+
+class ApiCall(NamedTuple):
+    """An operation together with one request for it."""
+
+    route: ApiRoute
+    owner: object
+    request: ApiRequest
+    path_fields: dict[str, str]
+
+    async def call_operation(self) -> msgspec.Struct | Download | AsyncGenerator[msgspec.Struct, None]:
+        """Return the operation's result. The caller must close a generator. Raises OttlaError."""
+        parameters = self.route.decode_request(self.request, self.path_fields)
+        result = getattr(self.owner, self.route.name)(self.request.caller, parameters)
+        return result if inspect.isasyncgen(result) else await result
+
+
+class ApiRoutes:
+    """Holds the operations of several objects."""
+
+    def __init__(self, owners: Iterable[object]) -> None:
+        self._routes = [(each, owner) for owner in owners for each in routes_of(type(owner))]
+
+    def find_call(self, request: ApiRequest) -> ApiCall | None:
+        """Return the first operation that matches a request, if any."""
+        for each, owner in self._routes:
+            if (fields := each.path_fields(request.method, request.path)) is not None:
+                return ApiCall(each, owner, request, fields)
+        return None
