@@ -1,0 +1,1 @@
+"""Samples a node once a second and keeps its last hour in bounded memory."""

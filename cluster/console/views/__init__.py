@@ -1,0 +1,1 @@
+"""Shows the state of the cluster: joins what all nodes report, and answers the routes of the console."""

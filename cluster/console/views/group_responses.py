@@ -1,0 +1,77 @@
+"""The responses of `GET /groups`, `/groups/{group}/lag` and `/groups/{group}/history`.
+
+They cover only the topics that the caller may describe. A value is None if it is unknown.
+"""
+
+from typing import Literal
+
+from msgspec import Struct
+
+LagTrend = Literal["unknown", "steady", "rising", "falling"]
+
+
+class GroupSummary(Struct, frozen=True):
+    """The figures of one group.
+
+    state: with Kafka's name. lag: records. lag_s: the age of the oldest record that the group has not committed.
+    lag_change_per_s, consumed_per_s: records, over the last minute. caught_up_in_s: None unless the lag falls.
+    stuck: a partition has had lag for half a minute, and its committed offset has not moved. retries: records that wait
+    for a retry. is_outage: the handlers fail for most keys. dead_letters: those that wait for a decision.
+    """
+
+    group: str
+    state: str
+    coordinator: int
+    members: int
+    topics: list[str]
+    lag: int
+    lag_s: float | None
+    trend: LagTrend
+    lag_change_per_s: float | None
+    consumed_per_s: float | None
+    caught_up_in_s: float | None
+    stuck: bool
+    retries: int
+    is_outage: bool
+    dead_letters: int | None
+
+
+class GroupList(Struct, frozen=True):
+    """The groups that the caller may describe, by name. missing_nodes: the groups that they coordinate are missing."""
+
+    groups: list[GroupSummary]
+    missing_nodes: list[int]
+
+
+class PartitionLag(Struct, frozen=True):
+    """A group's position in one partition. committed_ms: the time of the last commit."""
+
+    topic: str
+    partition: int
+    committed_offset: int
+    committed_ms: int
+    high_watermark: int | None
+    lag: int | None
+    lag_s: float | None
+    stuck: bool
+
+
+class GroupLagDetail(Struct, frozen=True):
+    """One group with the partitions in which it has committed offsets."""
+
+    summary: GroupSummary
+    partitions: list[PartitionLag]
+    missing_nodes: list[int]
+
+
+class GroupHistory(Struct, frozen=True):
+    """The last hour of a group as columns of equal length, oldest first. None marks a time without samples.
+
+    lag, consumed_per_s, produced_per_s: records, in all topics of the group.
+    """
+
+    times_ms: list[int]
+    lag: list[float | None]
+    consumed_per_s: list[float | None]
+    produced_per_s: list[float | None]
+    missing_nodes: list[int]
