@@ -13,6 +13,7 @@ from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
 from ottla.cluster.listeners.grpc.admin import GrpcAdmin
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.fetch import GrpcFetch
+from ottla.cluster.listeners.grpc.forwarded import serve_forwarded_calls
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
 from ottla.cluster.listeners.grpc.guards.call_guard import guarded
 from ottla.cluster.listeners.grpc.log import GrpcLog
@@ -101,7 +102,7 @@ class Node:
                 watching = tasks.create_task(watch.serve_endpoints(endpoints))
                 renewing = tasks.create_task(self.security.run_renewals())
                 try:
-                    await self._serve(environment, node_listeners, endpoints, watch)
+                    await self._serve(environment, node_listeners, endpoints, watch, network)
                 finally:
                     for listener in node_listeners.kafka:
                         listener.free_port()
@@ -130,6 +131,7 @@ class Node:
         node_listeners: NodeListeners,
         endpoints: dict[str, Endpoint],
         watch: HttpEndpoints,
+        network: NodeNetwork,
     ) -> None:
         broker = self.broker = await Broker.open(self._config, environment, endpoints)
         watch.opened(broker, environment.disk, node_listeners.kafka)
@@ -137,6 +139,8 @@ class Node:
             if self.security.is_configured:
                 self._access = NodeAccess(broker, self.security)
             services = kafka_services(broker, environment, endpoints)
+            for_consoles = grpc_services(broker, PEER, watch.counters.requests, services.log_dir, self._request_memory)
+            serve_forwarded_calls(network.grpc, self._request_memory, *for_consoles)
             await self._live(broker, node_listeners, services, watch.counters)
         finally:
             await run_uncancelled(self._end_calls(node_listeners, watch))

@@ -8,7 +8,7 @@ import asyncio
 import logging
 import re
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -126,11 +126,16 @@ class GrpcPeerNetwork:
         self._lines = RepeatedLines(log, LASTING_S)
         self._channels: dict[_PeerChannel, grpc.aio.Channel] = {}
         self._server: grpc.aio.Server | None = None
+        self._other_services: list[grpc.GenericRpcHandler] = []
+
+    def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
+        """Add services to the peer listener, before `serve`. They must use `check_caller`."""
+        self._other_services += handlers
 
     async def serve(self, service: PeerService) -> None:
         """Listen on the peer address. Raises ListenerError."""
         server = grpc.aio.server(options=SERVER_OPTIONS)
-        server.add_generic_rpc_handlers((_Handlers(self, service),))
+        server.add_generic_rpc_handlers((_Handlers(self, service), *self._other_services))
         bind_grpc(server, self._listen, "the peer listener", self.listener_tls)
         self._server = server
         await run_uncancelled(server.start())
@@ -197,6 +202,35 @@ class GrpcPeerNetwork:
         for channel in self._channels.values():
             await channel.close(grace=0)
         self._channels.clear()
+
+    async def check_caller(self, context: "Context", method: str) -> Greeting:
+        """Return the node that makes a call, or end the call if its caller is no node of this cluster."""
+        values = dict(context.invocation_metadata() or ())
+        try:
+            greeting = Greeting(
+                source=int(values["ottla-source"]),
+                target=int(values["ottla-target"]),
+                cluster_id=str(values.get("ottla-cluster", "")),
+                address=str(values.get("ottla-address", "")),
+            )
+        except (KeyError, ValueError):
+            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "this is a peer listener; clients use another port")
+        refusal = await self._false_claim(context, greeting) or self.refusal(greeting, method)
+        if refusal is not None:
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, refusal)
+        return greeting
+
+    async def _false_claim(self, context: "Context", greeting: Greeting) -> str | None:
+        """Return the reason to refuse a caller whose certificate is for another node, or None."""
+        tls = self.listener_tls
+        if tls is None:
+            return None
+        try:
+            principal = tls.grpc_client_of(context).principal
+        except CertificateError as error:
+            # After this code the caller opens a new channel, with a renewed certificate if it has one.
+            await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
+        return tls.check_claim(principal, greeting.source)
 
     def refusal(self, greeting: Greeting, method: str) -> str | None:
         """Return the reason to refuse this caller, or None."""
@@ -347,7 +381,7 @@ class _Handlers(grpc.GenericRpcHandler):
 
     def _call(self, method: str) -> Callable[[bytes, Context], Awaitable[bytes]]:
         async def handle(request: bytes, context: Context) -> bytes:
-            greeting = await self._greeted(context, method)
+            greeting = await self._network.check_caller(context, method)
             try:
                 return await self._service.call(greeting.source, method, request)
             except OttlaError as error:
@@ -357,7 +391,7 @@ class _Handlers(grpc.GenericRpcHandler):
 
     def _stream(self, method: str) -> Callable[[object, Context], Awaitable[None]]:
         async def handle(_requests: object, context: Context) -> None:
-            greeting = await self._greeted(context, method)
+            greeting = await self._network.check_caller(context, method)
             await until_caller_leaves(self._serve(method, greeting, context))
 
         return handle
@@ -367,34 +401,6 @@ class _Handlers(grpc.GenericRpcHandler):
         await self._service.stream(method, _ServerStream(caller, context))
         # The service returns when the peer has disconnected.
         await cancelled()
-
-    async def _greeted(self, context: Context, method: str) -> Greeting:
-        values = dict(context.invocation_metadata() or ())
-        try:
-            greeting = Greeting(
-                source=int(values["ottla-source"]),
-                target=int(values["ottla-target"]),
-                cluster_id=str(values.get("ottla-cluster", "")),
-                address=str(values.get("ottla-address", "")),
-            )
-        except (KeyError, ValueError):
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "this is a peer listener; clients use another port")
-        refusal = await self._false_claim(context, greeting) or self._network.refusal(greeting, method)
-        if refusal is not None:
-            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, refusal)
-        return greeting
-
-    async def _false_claim(self, context: Context, greeting: Greeting) -> str | None:
-        """Return the reason to refuse a caller whose certificate is for another node, or None."""
-        tls = self._network.listener_tls
-        if tls is None:
-            return None
-        try:
-            principal = tls.grpc_client_of(context).principal
-        except CertificateError as error:
-            # After this code the caller opens a new channel, with a renewed certificate if it has one.
-            await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
-        return tls.check_claim(principal, greeting.source)
 
 
 def _translate(peer: Peer, error: grpc.aio.AioRpcError) -> PeerGoneError | PeerRefusedError:

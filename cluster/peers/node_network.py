@@ -78,8 +78,8 @@ class NodeNetwork:
     ) -> None:
         """listen: the address of the peer listener. advertised: the address at which other nodes reach this node."""
         self._host = listen.rpartition(":")[0]
-        self._grpc = GrpcPeerNetwork(node_id, listen, cluster_id, tls, advertised=advertised)
-        self._tcp = TcpStreams(node_id, cluster_id, self._grpc.listener_tls, advertised)
+        self.grpc = GrpcPeerNetwork(node_id, listen, cluster_id, tls, advertised=advertised)
+        self._tcp = TcpStreams(node_id, cluster_id, self.grpc.listener_tls, advertised)
         self._ports: dict[Peer, int] = {}
         self._blocked: dict[Peer, float] = {}
         """Loop time until which a peer's TCP port is not tried."""
@@ -91,7 +91,7 @@ class NodeNetwork:
         served = _Served(service, self._tcp)
         try:
             await self._tcp.serve(self._host, served)
-            await self._grpc.serve(served)
+            await self.grpc.serve(served)
         except BaseException:
             await run_uncancelled(self.close_network())
             raise
@@ -102,7 +102,7 @@ class NodeNetwork:
         """Send one request over the peer's request stream and return the reply."""
         if method == INTRODUCE:
             # The two nodes may not know each other yet, and streams require that they do.
-            return await self._grpc.call(peer, method, request, timeout_s)
+            return await self.grpc.call(peer, method, request, timeout_s)
         if self._closed:
             raise PeerGoneError("this node has stopped and sends no more requests")
         key = peer, traffic.value
@@ -122,7 +122,7 @@ class NodeNetwork:
                     return
                 except OSError as error:
                     failure = error
-            stream = await until_end.enter_async_context(self._grpc.open_stream(peer, method))
+            stream = await until_end.enter_async_context(self.grpc.open_stream(peer, method))
             if failure is not None:
                 self._block(peer, failure)
             yield stream
@@ -132,13 +132,11 @@ class NodeNetwork:
         known = self._ports.get(peer)
         if known is not None:
             with suppress(OSError):
-                return await until_end.enter_async_context(
-                    self._tcp.open(peer, known, method, self._grpc.tls_for(peer))
-                )
+                return await until_end.enter_async_context(self._tcp.open(peer, known, method, self.grpc.tls_for(peer)))
         # The port is unknown, or the peer has restarted with another one.
         self._ports.pop(peer, None)
-        port = int(await self._grpc.call(peer, PORT, b"", PORT_S))
-        stream = await until_end.enter_async_context(self._tcp.open(peer, port, method, self._grpc.tls_for(peer)))
+        port = int(await self.grpc.call(peer, PORT, b"", PORT_S))
+        stream = await until_end.enter_async_context(self._tcp.open(peer, port, method, self.grpc.tls_for(peer)))
         self._ports[peer] = port
         return stream
 
@@ -157,7 +155,7 @@ class NodeNetwork:
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
         """Check the peer's listener with a TCP connect."""
-        return await self._grpc.probe(peer, timeout_s)
+        return await self.grpc.probe(peer, timeout_s)
 
     async def close_network(self) -> None:
         """End all request streams and listeners."""
@@ -165,4 +163,4 @@ class NodeNetwork:
         for each in self._exchanges.values():
             await each.close_request_stream()
         await self._tcp.close_streams()
-        await self._grpc.close_network()
+        await self.grpc.close_network()

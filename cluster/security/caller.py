@@ -4,6 +4,8 @@ from typing import NamedTuple
 
 ANONYMOUS = "User:ANONYMOUS"
 """Kafka's principal for clients without authentication."""
+CALLER_KEY = "ottla-caller-bin"
+"""The gRPC metadata in which a node names the `Caller` of a forwarded call, as JSON."""
 
 
 class Caller(NamedTuple):

@@ -192,7 +192,7 @@ class FeatureUpdateFailedError(MetadataError):
 
 
 class ResourceNotFoundError(MetadataError):
-    """A user does not have the SCRAM credential that the request names."""
+    """Something that the request names does not exist, such as a SCRAM credential of a user."""
 
     code = ErrorCode.RESOURCE_NOT_FOUND
 

@@ -12,11 +12,13 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 _PRINCIPAL: ContextVar[str] = ContextVar("ottla_principal", default=ANONYMOUS)
 """The principal of the call that this task serves."""
+_FORWARDED: ContextVar[Caller | None] = ContextVar("ottla_forwarded_caller", default=None)
+"""The user in whose name another node makes the call that this task serves."""
 
 
 def caller_of(context: Context, listener: str) -> Caller:
     """Return the client's identity."""
-    return Caller(_PRINCIPAL.get(), host_of(context.peer()), "", listener)
+    return _FORWARDED.get() or Caller(_PRINCIPAL.get(), host_of(context.peer()), "", listener)
 
 
 def host_of(peer: str) -> str:
@@ -27,3 +29,8 @@ def host_of(peer: str) -> str:
 def set_principal(principal: str) -> None:
     """Name the client of the call that this task serves."""
     _PRINCIPAL.set(principal)
+
+
+def set_forwarded_caller(caller: Caller) -> None:
+    """Serve the call of this task as one of a user whom another node has identified."""
+    _FORWARDED.set(caller)

@@ -30,6 +30,7 @@ _STATUS = {
     ErrorCode.UNKNOWN_TOPIC_ID: grpc.StatusCode.NOT_FOUND,
     ErrorCode.VOTER_NOT_FOUND: grpc.StatusCode.NOT_FOUND,
     ErrorCode.BROKER_ID_NOT_REGISTERED: grpc.StatusCode.NOT_FOUND,
+    ErrorCode.RESOURCE_NOT_FOUND: grpc.StatusCode.NOT_FOUND,
     ErrorCode.TOPIC_ALREADY_EXISTS: grpc.StatusCode.ALREADY_EXISTS,
     ErrorCode.DUPLICATE_VOTER: grpc.StatusCode.ALREADY_EXISTS,
     ErrorCode.GROUP_ID_NOT_FOUND: grpc.StatusCode.NOT_FOUND,

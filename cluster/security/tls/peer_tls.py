@@ -40,6 +40,11 @@ class PeerTls(ListenerTls):
             return None
         return f"the caller claims to be node {node_id}, but its certificate is for {principal}"
 
+    @property
+    def key_material(self) -> KeyMaterial:
+        """The current key and certificates."""
+        return self._loaded.material
+
     def grpc_channel_credentials(self) -> grpc.ChannelCredentials:
         """Return the current credentials for a new channel."""
         material = self._loaded.material

@@ -105,7 +105,7 @@ def test_a_listener_cannot_claim_another_id(certs: CertificateFolder) -> None:
         async with pair(tls_of(certs, 1), tls_of(certs, 3)) as (network, peer, port):
             with pytest.raises(PeerGoneError):
                 await network.call(peer, INTRODUCE, b"", LIMIT_S)
-            assert network._grpc._lines._counts, "the operator is told"
+            assert network.grpc._lines._counts, "the operator is told"
             with pytest.raises(OSError, match="mismatch"):
                 await open_tcp(tls_of(certs, 1), peer, port)
 

@@ -1,0 +1,244 @@
+"""Runs the console worker (`ottla/console`) as a child process, and relays requests to it.
+
+The worker decodes and searches records, so that hostile contents can neither block the node's event loop nor use up its
+memory. It starts with the first request, again after a crash, and ends when it is idle.
+"""
+
+import asyncio
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, closing, suppress
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from ottla.cluster.console.routes import ApiRequest, Download
+from ottla.cluster.console.worker_protocol import (
+    NodeCertificate,
+    OperationFailure,
+    PeerAccess,
+    PeerListener,
+    RelayedError,
+    ReplyHead,
+    WorkerFrame,
+    WorkerFrameKind,
+    WorkerRequest,
+    WorkerSettings,
+    read_worker_frame,
+)
+from ottla.cluster.settings.endpoints import PEER
+from ottla.cluster.settings.memory_limit import memory_limit
+from ottla.cluster.settings.node_config import NodeConfig
+from ottla.concurrency import run_uncancelled
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata_cache import Metadata
+from ottla.node_log import get_logger
+
+if TYPE_CHECKING:
+    from ottla.cluster.security.tls.peer_tls import PeerTls
+
+log = get_logger("console")
+
+REQUESTS_MAX = 64
+IDLE_S = 60.0
+FIRST_REPLY_S = 120.0
+MEMORY_BYTES_MIN = 256 << 20
+"""The limit also counts the stacks of gRPC's threads, of which they use little."""
+MEMORY_BYTES_MAX = 1 << 30
+
+
+class WorkerUnavailableError(OttlaError):
+    """The worker has ended, cannot start, or does not answer."""
+
+    code = ErrorCode.BROKER_NOT_AVAILABLE
+    retriable = True
+
+
+class WorkerBusyError(OttlaError):
+    """The worker already runs as many operations as it may."""
+
+    code = ErrorCode.THROTTLING_QUOTA_EXCEEDED
+    retriable = True
+
+
+class ConsoleWorker:
+    """Relays the requests of one node. Call `close_worker` when the node stops."""
+
+    def __init__(self, config: NodeConfig, metadata: Metadata, peer_tls: "PeerTls | None") -> None:
+        self._config = config
+        self._metadata = metadata
+        self._peer_tls = peer_tls
+        self._process: _WorkerChild | None = None
+        self._starting = asyncio.Lock()
+        self._requests = 0
+        self._idle_timer: asyncio.TimerHandle | None = None
+        self._is_closed = False
+
+    async def relay(self, request: ApiRequest) -> bytes | AsyncGenerator[bytes, None] | Download:
+        """Return an operation's JSON, a generator of the JSON of its events, or its file.
+
+        The caller must close a generator, which cancels the operation. Raises OttlaError, and so do the generators.
+        """
+        payloads = self._exchange(request)
+        head = msgspec.json.decode(await anext(payloads), type=ReplyHead)
+        if head.kind == "events":
+            return payloads
+        if head.kind == "download":
+            return Download(head.file_name, head.content_type, payloads)
+        async with aclosing(payloads):
+            return await anext(payloads)
+
+    async def close_worker(self) -> None:
+        """End the process, and refuse further requests."""
+        self._is_closed = True
+        async with self._starting:
+            if self._idle_timer is not None:
+                self._idle_timer.cancel()
+            if self._process is not None:
+                await self._process.kill_and_wait()
+
+    async def _exchange(self, request: ApiRequest) -> AsyncGenerator[bytes, None]:
+        """Yield the head of the reply, then its data."""
+        self._begin_request()
+        try:
+            message = msgspec.json.encode(WorkerRequest(request, self._peer_access()))
+            reader, writer = await (await self._running_process()).open_connection()
+            with closing(writer):
+                async with asyncio.timeout(FIRST_REPLY_S):
+                    await WorkerFrame(WorkerFrameKind.REQUEST, message).write_frame(writer)
+                    frame = await read_worker_frame(reader)
+                while frame.kind is not WorkerFrameKind.END:
+                    if frame.kind is WorkerFrameKind.ERROR:
+                        raise RelayedError(msgspec.json.decode(frame.payload, type=OperationFailure))
+                    yield frame.payload
+                    frame = await read_worker_frame(reader)
+        except TimeoutError:
+            raise WorkerUnavailableError(
+                f"the console worker of node {self._config.node_id} has not answered in {FIRST_REPLY_S:.0f} s: check "
+                f"whether the action has taken effect before you try again"
+            ) from None
+        except (EOFError, OSError) as error:
+            reason = "it has ended" if isinstance(error, EOFError | ConnectionError) else str(error)
+            raise WorkerUnavailableError(
+                f"the console worker of node {self._config.node_id} has failed ({reason}): try again; the node's log "
+                f"may say more"
+            ) from None
+        finally:
+            self._end_request()
+
+    def _begin_request(self) -> None:
+        if self._requests >= REQUESTS_MAX:
+            raise WorkerBusyError(
+                f"the console of node {self._config.node_id} already runs {REQUESTS_MAX} operations: close some tabs, "
+                f"or use another node"
+            )
+        self._requests += 1
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+
+    def _end_request(self) -> None:
+        self._requests -= 1
+        if not self._requests and self._process is not None and not self._is_closed:
+            self._idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._process.kill_child)
+
+    async def _running_process(self) -> "_WorkerChild":
+        async with self._starting:
+            if self._is_closed:
+                raise WorkerUnavailableError(f"node {self._config.node_id} is stopping: use another one")
+            if self._process is None or not self._process.is_usable:
+                await run_uncancelled(self._start_process())
+            assert self._process is not None
+            return self._process
+
+    async def _start_process(self) -> None:
+        config = self._config
+        memory = min(max((memory_limit() or 2 * MEMORY_BYTES_MAX) // 2, MEMORY_BYTES_MIN), MEMORY_BYTES_MAX)
+        settings = WorkerSettings(config.log_level, config.log_format, memory)
+        self._process = _WorkerChild(*await asyncio.to_thread(_spawn, settings))
+
+    def _peer_access(self) -> PeerAccess:
+        """List this node first and fenced nodes last: the SDK tries them in this order."""
+        image, tls, own = self._metadata.image, self._peer_tls, self._config.node_id
+        peers = [
+            PeerListener(each.node_id, f"{found.host}:{found.port}", tls.name_of(each.node_id) if tls else "")
+            for each in sorted(image.brokers.values(), key=lambda each: (each.fenced, each.node_id != own))
+            if (found := each.listeners.get(PEER)) is not None
+        ]
+        if not peers:
+            raise WorkerUnavailableError(f"node {own} has not joined its cluster yet: wait, or use another node")
+        certificate = None
+        if tls is not None:
+            keys = tls.key_material
+            certificate = NodeCertificate(keys.trusted_pem, keys.key_pem, keys.chain_pem, tls.migrates)
+        return PeerAccess(own, image.cluster_id, peers, certificate)
+
+
+class _WorkerChild:
+    """One process. Each side notices the end of the other when the control socket closes."""
+
+    def __init__(self, process: subprocess.Popen[bytes], control: socket.socket) -> None:
+        self._process = process
+        self._control = control
+        self._ended = asyncio.Event()
+        self.is_usable = True
+        control.setblocking(False)
+        asyncio.get_running_loop().add_reader(control, self._reap)
+
+    async def open_connection(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        ours, theirs = socket.socketpair()
+        try:
+            with theirs:
+                socket.send_fds(self._control, [b"."], [theirs.fileno()])
+        except OSError:
+            ours.close()
+            raise
+        return await asyncio.open_unix_connection(sock=ours)
+
+    def kill_child(self) -> None:
+        if self.is_usable:
+            self.is_usable = False
+            self._process.kill()
+
+    async def kill_and_wait(self) -> None:
+        self.kill_child()
+        await self._ended.wait()
+
+    def _reap(self) -> None:
+        """The kernel closes the socket after it has freed the memory of the process, so the wait is short."""
+        asyncio.get_running_loop().remove_reader(self._control)
+        self._control.close()
+        was_expected = not self.is_usable
+        self.kill_child()
+        status = self._process.wait()
+        if not was_expected:
+            log.warning("the console worker has ended; the next request starts a new one", status=status)
+        self._ended.set()
+
+
+def _spawn(settings: WorkerSettings) -> tuple[subprocess.Popen[bytes], socket.socket]:
+    """Start a worker that inherits only its control socket and standard error. Raises OSError."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("OTTLA_")}
+    environment |= {"PYTHONPATH": os.pathsep.join(sys.path), "MALLOC_ARENA_MAX": "2"}
+    ours, theirs = socket.socketpair()
+    with theirs:
+        command = [sys.executable, "-P", "-m", "ottla.console", str(theirs.fileno())]
+        try:
+            process = subprocess.Popen(
+                command,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                env=environment,
+                pass_fds=[theirs.fileno()],
+                process_group=0,
+            )
+        except OSError:
+            ours.close()
+            raise
+    assert process.stdin is not None
+    # If the worker has already ended, its control socket reports that.
+    with suppress(BrokenPipeError), process.stdin:
+        process.stdin.write(msgspec.json.encode(settings))
+    return process, ours
