@@ -63,10 +63,11 @@ def reassign(
 
     async def work() -> list[dict[str, Any]]:
         from ottla.client.admin import Admin
+        from ottla.client.maintenance.reassignment_plan import plan_moves
 
         async with Admin(bootstrap) as admin:
             planned = moves is None
-            wanted = await _planned(admin, topic, move_off, replication_factor) if planned else moves
+            wanted = await plan_moves(admin, topic, move_off, replication_factor) if planned else moves
             rows = await _start_moves(admin, wanted or {})
             if wait:
                 await _wait(admin, await _awaited(admin, rows, topic, planned=planned))
@@ -174,38 +175,6 @@ async def _ongoing(admin: "Admin") -> list[dict[str, Any]]:
         for each in topic.partitions
         if each.adding_replicas or each.removing_replicas
     ]
-
-
-async def _planned(admin: "Admin", topic: str, move_off: int | None, replication_factor: int | None) -> Moves:
-    """Plan moves for one topic or all. Ongoing moves count as complete."""
-    from ottla.cli.move_off import moves_off
-    from ottla.cli.replication_factor import moves_to_factor
-    from ottla.cli.room import PlacedPartition, TooFewBrokersError
-
-    brokers = (await admin.describe_cluster()).brokers
-    registered = [each.node_id for each in brokers]
-    racks = {each.node_id: each.rack for each in brokers if not each.fenced}
-    chosen = {each.name for each in await admin.topics([topic])} if topic else None
-    everything = [
-        PlacedPartition(
-            each.name, one.partition, [broker for broker in one.replicas if broker not in one.removing_replicas]
-        )
-        for each in await admin.topics()
-        for one in each.partitions
-    ]
-    held = [each for each in everything if chosen is None or each.topic in chosen]
-    try:
-        if replication_factor is not None:
-            return moves_to_factor(replication_factor, held, racks, registered, everything)
-        assert move_off is not None
-        # An unregistered node may still have replicas.
-        if move_off not in {*registered}.union(*(each.replicas for each in everything)):
-            common.fail(
-                f"--move-off {move_off}: there is no node {move_off} in the cluster; there are {_text(registered)}"
-            )
-        return moves_off(move_off, held, racks, registered, everything)
-    except TooFewBrokersError as error:
-        common.fail(str(error))
 
 
 async def _wait(admin: "Admin", waited_for: set[tuple[str, int]]) -> None:

@@ -150,83 +150,23 @@ def _time_ms(to_datetime: str, by_duration: str) -> int:
 async def moves(bootstrap: str, asked: WantedReset) -> list[Any]:
     """Return the plan, and carry it out if requested. Raises ClientError for groups with members."""
     from ottla.client.admin import Admin
-    from ottla.client.offset_reset import imported, planned
+    from ottla.client.maintenance.group_reset import ResetTarget, plan_reset, require_inactive
+    from ottla.client.offset_reset import imported
 
     async with Admin(bootstrap) as admin:
         chosen = await names(admin, asked.groups)
         files = imported(asked.file, chosen) if asked.file is not None else {}
         found: list[Any] = []
         for name in chosen:
-            await _require_inactive(admin, name)
-            committed = await admin.group_offsets(name)
-            wanted = (
-                list(files.get(name, {}))
-                if asked.file is not None
-                else await _partitions(admin, asked.topics, committed)
-            )
-            known = await _known(admin, name, wanted, committed, asked.time_ms)
-            found += planned(name, asked.scenario, known, number=asked.number, offsets=files.get(name))
+            await require_inactive(admin, name)
+            offsets = None if asked.file is None else files.get(name, {})
+            target = ResetTarget(asked.scenario, asked.topics, asked.number, asked.time_ms, offsets)
+            found += await plan_reset(admin, name, target)
         for name in chosen if asked.execute else ():
             after = {each.where: each.after for each in found if each.group_id == name}
             if after:
                 await admin.alter_group_offsets(name, after)
         return found
-
-
-async def _require_inactive(admin: Any, name: str) -> None:
-    from ottla.client.errors import BrokerError, ClientError
-    from ottla.errors import ErrorCode
-
-    try:
-        state = (await admin.describe_group(name)).state
-    except BrokerError as error:
-        if error.code == ErrorCode.GROUP_ID_NOT_FOUND:
-            # A new group can be created with offsets.
-            return
-        raise
-    if state not in ("Empty", "Dead"):
-        raise ClientError(
-            f"group {name} is {state}: offsets can only be changed without active members; stop them first"
-        )
-
-
-async def _partitions(admin: Any, topics: Mapping[str, list[int] | None], committed: Mapping[Any, Any]) -> list[Any]:
-    from ottla.client.records import TopicPartition
-
-    if not topics:
-        return list(committed)
-    found = []
-    for topic in await admin.topics(list(topics)):
-        numbers = topics[topic.name]
-        if numbers is None:
-            numbers = [each.partition for each in topic.partitions]
-        found += [TopicPartition(topic.name, each) for each in numbers]
-    return found
-
-
-async def _known(
-    admin: Any, name: str, wanted: list[Any], committed: Mapping[Any, Any], time_ms: int
-) -> dict[Any, Any]:
-    from ottla.client.errors import ClientError
-    from ottla.client.group_survey import partitions
-    from ottla.client.offset_reset import Known
-
-    found = await partitions(admin, wanted, committed, {})
-    for each in found:
-        if each.leader < 0:
-            state = "has no leader at the moment" if each.exists else "does not exist"
-            raise ClientError(
-                f"{each.where.topic}-{each.where.partition} {state}; choose others with --topic (group {name})"
-            )
-    by_time = {}
-    if time_ms >= 0 and wanted:
-        by_time = await admin.offsets(dict.fromkeys(wanted, time_ms))
-    return {
-        each.where: Known(
-            each.committed, each.start, each.end, by_time[each.where].offset if each.where in by_time else -1
-        )
-        for each in found
-    }
 
 
 def _show(found: list[Any], csv: str, export: bool, json: bool) -> None:

@@ -1,6 +1,6 @@
 """`ottla topics trim`: deletes old records of a topic."""
 
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -42,12 +42,11 @@ def trim(
 
     async def work() -> list[tuple[int, int]]:
         from ottla.client.admin import Admin
+        from ottla.client.maintenance.trimming import trim_topic
 
+        before_offset = int(offset) if offset.isdigit() else -1
         async with Admin(bootstrap) as admin:
-            (found,) = await admin.topics([topic])
-            chosen = partition or [each.partition for each in found.partitions]
-            ends = await _ends(admin, topic, chosen, offset, before_ms)
-            return [(each, await admin.delete_records(topic, each, ends[each])) for each in chosen]
+            return await trim_topic(admin, topic, partition or [], before_offset=before_offset, before_ms=before_ms)
 
     starts = common.ask(work())
     common.report(
@@ -55,15 +54,3 @@ def trim(
         [{"topic": topic, "partition": each, "log_start_offset": start} for each, start in starts],
         *(f"{topic}-{each} now begins at offset {start}" for each, start in starts),
     )
-
-
-async def _ends(admin: Any, topic: str, partitions: list[int], offset: str, before_ms: int | None) -> dict[int, int]:
-    """Return the first offset to keep; -1 to delete all."""
-    from ottla.client.offsets import OffsetSpec
-
-    if before_ms is None:
-        return dict.fromkeys(partitions, -1 if offset == "latest" else int(offset))
-    # Get the end offsets first: records that arrive later are new, and are kept even if all others are old.
-    ends = await admin.offsets({(topic, each): OffsetSpec.LATEST for each in partitions})
-    found = await admin.offsets({(topic, each): before_ms for each in partitions})
-    return {each: (found if found[topic, each].offset >= 0 else ends)[topic, each].offset for each in partitions}

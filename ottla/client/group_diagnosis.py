@@ -14,6 +14,11 @@ COMMITS_EVERY_S = 5
 
 def diagnose(now: GroupFacts, earlier: GroupFacts | None = None) -> list[str]:
     """Return at least one sentence. `earlier`: a previous state of the group, to measure its progress."""
+    return findings(now, earlier) or [_plain(now)]
+
+
+def findings(now: GroupFacts, earlier: GroupFacts | None) -> list[str]:
+    """Return the sentences of `diagnose`, but none for a group about which there is nothing special to say."""
     rules: list[Callable[[], Iterable[str]]] = [
         lambda: _nobody(now),
         lambda: _rebalancing(now),
@@ -30,8 +35,7 @@ def diagnose(now: GroupFacts, earlier: GroupFacts | None = None) -> list[str]:
         lambda: _idle_members(now),
         lambda: _at_the_end(now),
     ]
-    found = [sentence for rule in rules for sentence in rule()]
-    return found or [_plain(now)]
+    return [sentence for rule in rules for sentence in rule()]
 
 
 def _nobody(now: GroupFacts) -> Iterable[str]:

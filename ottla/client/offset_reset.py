@@ -10,10 +10,17 @@ from typing import NamedTuple
 
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
+from ottla.errors import ErrorCode
 
 _DURATION = re.compile(
     r"P(?:(?P<days>\d+)D)?(?:T(?:(?P<hours>\d+)H)?(?:(?P<minutes>\d+)M)?(?:(?P<seconds>\d+(?:\.\d+)?)S)?)?"
 )
+
+
+class OffsetResetError(ClientError):
+    """The offsets cannot be reset as requested."""
+
+    code = ErrorCode.INVALID_REQUEST
 
 
 class Scenario(Enum):
@@ -76,7 +83,7 @@ def planned(
                 after = number
             case Scenario.SHIFT:
                 if found.committed < 0:
-                    raise ClientError(
+                    raise OffsetResetError(
                         f"{where.topic}-{where.partition} has no committed offset to shift: use another option, or "
                         f"exclude this partition with --topic"
                     )

@@ -13,7 +13,8 @@ from ottla.dead_letters.errors import RetryNotFoundError
 from ottla.dead_letters.retry_log_view import RetryLogView
 from ottla.records.record import Record
 from ottla.retries import topic_names
-from ottla.retries.core.attempts import Attempts
+from ottla.retries.core.attempts import ALONE, OUTAGE, RUNNING, Attempts
+from ottla.retries.core.key_scheduler import NEVER_MS
 from ottla.retries.core.redrive import Redrive
 from ottla.retries.core.retry_log_records import read, without_retry_headers
 from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
@@ -29,6 +30,33 @@ class PendingRetry(NamedTuple):
     tries: Attempts
     place: RecordLocation
     behind: int = 0
+
+    @property
+    def state(self) -> str:
+        """One of running, blocked (until its dead letter is redriven or discarded), outage and waiting."""
+        if self.tries.how in (RUNNING, ALONE):
+            return RUNNING
+        if self.tries.due_ms >= NEVER_MS:
+            return "blocked"
+        return OUTAGE if self.tries.how == OUTAGE else "waiting"
+
+    @property
+    def due_ms(self) -> int | None:
+        """The time of the next attempt; None if it is due at once or is blocked."""
+        return self.tries.due_ms if 0 < self.tries.due_ms < NEVER_MS else None
+
+
+def first_of_each_key(where: TopicPartition, retry_state: RetryLogState) -> list[PendingRetry]:
+    """Return the first waiting record of each key in the retry log of a partition."""
+    firsts: dict[bytes | int, PendingRetry] = {}
+    for each in retry_state.waiting():
+        name = each.offset if each.key is None else each.key
+        first = firsts.get(name)
+        if first is None:
+            firsts[name] = PendingRetry(where, each.offset, each.key, each.tries, each.place)
+        else:
+            firsts[name] = first._replace(behind=first.behind + 1)
+    return list(firsts.values())
 
 
 class PendingRetries:
@@ -59,15 +87,7 @@ class PendingRetries:
             except RecordGoneError:
                 # The log was cleaned in the meantime: read it from its new start.
                 continue
-        firsts: dict[bytes | int, PendingRetry] = {}
-        for each in retry_state.waiting():
-            name = each.offset if each.key is None else each.key
-            first = firsts.get(name)
-            if first is None:
-                firsts[name] = PendingRetry(where, each.offset, each.key, each.tries, each.place)
-            else:
-                firsts[name] = first._replace(behind=first.behind + 1)
-        return list(firsts.values())
+        return first_of_each_key(where, retry_state)
 
     async def _state(self, where: TopicPartition) -> RetryLogState:
         retry_state, log = RetryLogState(), self._log(where)

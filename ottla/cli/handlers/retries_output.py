@@ -10,7 +10,7 @@ from ottla.cli.handlers.dead_letters_output import as_line, as_time, key_text, s
 from ottla.client.json_records import plain
 from ottla.dead_letters.pending_retries import PendingRetry
 from ottla.records.record import Record
-from ottla.retries.core.attempts import ALONE, OUTAGE, RUNNING
+from ottla.retries.core.attempts import OUTAGE
 from ottla.retries.core.key_scheduler import NEVER_MS
 
 
@@ -21,12 +21,12 @@ def print_list(group: str, retries: Sequence[PendingRetry], now_ms: int) -> None
         [
             (
                 *(each.offset, _partition(each), as_line(key_text(each.key)), each.tries.calls, _next(each, now_ms)),
-                *(_state(each), each.behind, as_line(each.tries.reason) or "-"),
+                *(each.state, each.behind, as_line(each.tries.reason) or "-"),
             )
             for each in retries
         ],
     )
-    if any(_state(each) == OUTAGE for each in retries):
+    if any(each.state == OUTAGE for each in retries):
         typer.echo(
             "The handler fails for most keys. This is treated as an outage: one record at a time is tried, and none is "
             f"given up; `ottla retries give-up {group}` does so."
@@ -36,7 +36,7 @@ def print_list(group: str, retries: Sequence[PendingRetry], now_ms: int) -> None
 def format_retry(retry: PendingRetry, record: Record, now_ms: int) -> Iterator[str]:
     """Return the lines that describe a waiting record."""
     yield f"record     {_partition(retry)}@{retry.offset}, key {as_line(key_text(retry.key))}"
-    yield f"state      {_state(retry)}, next attempt {_next(retry, now_ms)}; later records of its key: {retry.behind}"
+    yield f"state      {retry.state}, next attempt {_next(retry, now_ms)}; later records of its key: {retry.behind}"
     if retry.tries.failed_ms >= 0:
         yield f"attempts   {retry.tries.calls}, the first failure at {as_time(retry.tries.failed_ms)}"
         yield f"because    {as_line(retry.tries.reason) or '-'}"
@@ -55,9 +55,9 @@ def facts(retry: PendingRetry, record: Record | None = None) -> dict[str, Any]:
         "offset": retry.offset,
         "key": plain(retry.key),
         "attempts": tries.calls,
-        "due_ms": tries.due_ms if 0 < tries.due_ms < NEVER_MS else None,
+        "due_ms": retry.due_ms,
         "failed_ms": tries.failed_ms if tries.failed_ms >= 0 else None,
-        "state": _state(retry),
+        "state": retry.state,
         "reason": tries.reason,
         "behind": retry.behind,
     }
@@ -69,14 +69,6 @@ def facts(retry: PendingRetry, record: Record | None = None) -> dict[str, Any]:
 
 def _partition(retry: PendingRetry) -> str:
     return f"{retry.where.topic}-{retry.where.partition}"
-
-
-def _state(retry: PendingRetry) -> str:
-    if retry.tries.how in (RUNNING, ALONE):
-        return RUNNING
-    if retry.tries.due_ms >= NEVER_MS:
-        return "blocked"  # Until its dead letter is redriven or discarded.
-    return OUTAGE if retry.tries.how == OUTAGE else "waiting"
 
 
 def _next(retry: PendingRetry, now_ms: int) -> str:

@@ -2,14 +2,14 @@
 
 import asyncio
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 from typer.testing import CliRunner
 
 from ottla import Consumer
-from ottla.cli import trim
 from ottla.cli.main.program import app
+from ottla.client.maintenance import trimming
 from ottla.client.offsets import OffsetAndTime, OffsetSpec
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
@@ -93,7 +93,7 @@ def test_records_that_arrive_during_a_deletion_are_kept() -> None:
             answer = {OffsetSpec.LATEST: 7, 1000: -1}
             return {where: OffsetAndTime(answer[what], -1) for where, what in queries.items()}
 
-    assert asyncio.run(trim._ends(Admin(), "t", [0, 1], "", 1000)) == {0: 7, 1: 7}
+    assert asyncio.run(trimming._first_offsets_to_keep(cast("Any", Admin()), "t", [0, 1], 1000)) == {0: 7, 1: 7}
 
 
 def test_records_are_picked_by_key_and_by_what_is_in_them(ottla: Ottla) -> None:

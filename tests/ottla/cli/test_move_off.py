@@ -4,8 +4,8 @@ from collections.abc import Collection
 
 import pytest
 
-from ottla.cli.move_off import moves_off
-from ottla.cli.room import PlacedPartition, TooFewBrokersError
+from ottla.client.maintenance.move_off import moves_off
+from ottla.client.maintenance.replica_placement import PlacedPartition, TooFewBrokersError
 
 NO_RACKS = {1: "", 2: "", 3: "", 4: ""}
 

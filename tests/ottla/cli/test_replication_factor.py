@@ -3,8 +3,8 @@
 import pytest
 
 from ottla.cli.advice import growth_advice
-from ottla.cli.replication_factor import moves_to_factor
-from ottla.cli.room import PlacedPartition, TooFewBrokersError
+from ottla.client.maintenance.replica_placement import PlacedPartition, TooFewBrokersError
+from ottla.client.maintenance.replication_factor import moves_to_factor
 
 NO_RACKS = {1: "", 2: "", 3: "", 4: ""}
 

@@ -3,6 +3,8 @@
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from ottla.errors import ErrorCode, OttlaError
+
 
 class PlacedPartition(NamedTuple):
     """A partition with its replicas, the preferred leader first."""
@@ -12,8 +14,10 @@ class PlacedPartition(NamedTuple):
     replicas: Sequence[int]
 
 
-class TooFewBrokersError(ValueError):
+class TooFewBrokersError(OttlaError):
     """There are too few live brokers."""
+
+    code = ErrorCode.INVALID_REPLICATION_FACTOR
 
 
 class ReplicaPlacement:

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Mapping
 
-from ottla.cli.room import PlacedPartition, ReplicaPlacement, TooFewBrokersError
+from ottla.client.maintenance.replica_placement import PlacedPartition, ReplicaPlacement, TooFewBrokersError
 
 
 def moves_off(

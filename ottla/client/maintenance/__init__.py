@@ -1,0 +1,1 @@
+"""Changes to topics and groups that take several requests. The command line and the console share them."""
