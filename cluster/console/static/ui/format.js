@@ -1,0 +1,83 @@
+// Formats numbers and times. Every function returns a dash for an unknown value: null, or a negative number.
+import { Store } from "./preact.js";
+
+export const UNKNOWN = "–";
+
+/** "local" or "utc". */
+export const zone = new Store(localStorage.getItem("zone") === "utc" ? "utc" : "local");
+
+const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const THREE_DIGITS = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+
+const ifKnown = (format) => (value, ...more) => (value == null || !(value >= 0) ? UNKNOWN : format(value, ...more));
+const short = (value) => (value >= 100 ? WHOLE : THREE_DIGITS).format(value);
+const padded = (value, digits = 2) => String(value).padStart(digits, "0");
+
+/** 1,234,567 */
+export const number = ifKnown((value) => WHOLE.format(value));
+
+/** 1.23M */
+export const compact = ifKnown((value) => COMPACT.format(value < 10 ? Math.round(value * 10) / 10 : value));
+
+/** 1.23K/s */
+export const rate = ifKnown((value) => `${compact(value)}/s`);
+
+/** 45 %, from 0.45 */
+export const percent = ifKnown((share) => `${WHOLE.format(share * 100)}\u00a0%`);
+
+/** 1.23 MB */
+export const bytes = ifKnown((value) => {
+  const power = Math.min(Math.floor(Math.log10(Math.max(value, 1) / 0.9995) / 3), 5);
+  return `${short(power ? value / 1000 ** power : Math.round(value))}\u00a0${["B", "kB", "MB", "GB", "TB", "PB"][power]}`;
+});
+
+/** 1.23 MB/s */
+export const byteRate = ifKnown((value) => `${bytes(value)}/s`);
+
+/** 37 ms, 1.6 s, 4 min 10 s, 3 h 5 min or 2 d 4 h, from milliseconds. */
+export const duration = ifKnown((ms) => {
+  const rounded = (value) => (value < 10 ? Math.round(value * (value < 1 ? 100 : 10)) / (value < 1 ? 100 : 10) : Math.round(value));
+  if (ms < 999.5) return `${rounded(ms)}\u00a0ms`;
+  if (ms < 59_500) return `${rounded(ms / 1000)}\u00a0s`;
+  const s = Math.round(ms / 1000);
+  const units = [["d", 86400], ["h", 3600], ["min", 60], ["s", 1]];
+  const first = units.findIndex(([, size]) => s >= size);
+  const [[large, largeS], [small, smallS]] = units.slice(first);
+  const rest = Math.floor((s % largeS) / smallS);
+  return `${Math.floor(s / largeS)}\u00a0${large}${rest ? ` ${rest}\u00a0${small}` : ""}`;
+});
+
+/** "3 topics", "1 topic" */
+export function plural(count, noun, nouns = `${noun}s`) {
+  return `${number(count)} ${count === 1 ? noun : nouns}`;
+}
+
+/** Returns a date whose UTC fields show the time in the chosen zone. */
+function shifted(ms) {
+  return new Date(zone.value === "utc" ? ms : ms - new Date(ms).getTimezoneOffset() * 60_000);
+}
+
+/** 13:05:09, or 13:05:09.123 */
+export const clock = ifKnown((ms, { millis = false } = {}) => {
+  const date = shifted(ms);
+  if (Number.isNaN(date.getTime())) return String(ms);
+  const time = [date.getUTCHours(), date.getUTCMinutes(), date.getUTCSeconds()].map((each) => padded(each)).join(":");
+  return millis ? `${time}.${padded(date.getUTCMilliseconds(), 3)}` : time;
+});
+
+/** 2026-12-26 13:05:09. A record's timestamp may be beyond all dates; it is then shown as a number. */
+export const dateTime = ifKnown((ms, options) => {
+  const date = shifted(ms);
+  return Number.isNaN(date.getTime()) ? String(ms) : `${date.toISOString().split("T")[0]} ${clock(ms, options)}`;
+});
+
+/** Returns the milliseconds for the value of a `datetime-local` input, read in the chosen zone. */
+export function parseDateTime(text) {
+  return new Date(zone.value === "utc" ? `${text}Z` : text).getTime();
+}
+
+/** Returns a message of the node as a sentence. */
+export function sentence(text) {
+  return text.replace(/^[a-z]+(?= )/, (word) => word[0].toUpperCase() + word.slice(1)).replace(/[^.!?]$/, "$&.");
+}

@@ -1,0 +1,45 @@
+// The URL holds the whole state of a view.
+import { Store, useStore } from "./preact.js";
+
+export const currentUrl = new Store(new URL(location.href));
+
+/** Shows another view. replace: without a new entry in the browser's history. */
+export function navigate(url, { replace = false } = {}) {
+  history[replace ? "replaceState" : "pushState"](null, "", url);
+  currentUrl.set(new URL(location.href));
+}
+
+/** Encodes the values in a path: path`/topics/${name}`. */
+export function path(parts, ...values) {
+  return String.raw({ raw: parts }, ...values.map(encodeURIComponent));
+}
+
+/** Returns a path with a query. It leaves out empty values and repeats a parameter for an array. */
+export function withQuery(base, parameters) {
+  const query = new URLSearchParams();
+  for (const [name, values] of Object.entries(parameters)) {
+    for (const value of [values].flat()) if (value !== "" && value != null && value !== false) query.append(name, value);
+  }
+  return query.size ? `${base}?${query}` : base;
+}
+
+/** Returns the URL's parameters as an object, and a function that changes some of them. */
+export function useQuery() {
+  return [Object.fromEntries(useStore(currentUrl).searchParams), changeQuery];
+}
+
+function changeQuery(changes, { replace = true } = {}) {
+  const parameters = { ...Object.fromEntries(currentUrl.value.searchParams), ...changes };
+  navigate(withQuery(location.pathname, parameters), { replace });
+}
+
+addEventListener("popstate", () => currentUrl.set(new URL(location.href)));
+addEventListener("click", (event) => {
+  const link = event.target.closest?.("a[href]");
+  const isPlainClick = !(event.defaultPrevented || event.button || event.metaKey || event.ctrlKey || event.shiftKey);
+  if (!link || !isPlainClick || link.hasAttribute("download") || link.hasAttribute("target")) return;
+  const url = new URL(link.getAttribute("href"), location.href);
+  if (url.origin !== location.origin || url.hash || url.pathname.startsWith("/api/")) return;
+  event.preventDefault();
+  navigate(url);
+});
