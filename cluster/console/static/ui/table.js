@@ -24,6 +24,11 @@ function classOf({ numeric, optional, wrap }) {
   return [numeric && "numeric", optional && "optional", wrap && "wrap"].filter(Boolean).join(" ");
 }
 
+function contentOf(row, { key, cell, format }) {
+  if (cell) return cell(row);
+  return format ? format(row[key]) : row[key];
+}
+
 function Heading({ column, sort, onSort }) {
   const { key, label, numeric, width, hint, sortable = true } = column;
   const order = sort === key ? "ascending" : sort === `-${key}` ? "descending" : undefined;
@@ -57,7 +62,6 @@ export function Table({ label, columns, rows, rowKey, rowTone, sort: firstSort, 
   const shown = ordered.slice(first, first + count);
   const gap = (key, size) => size > 0 && html`<tr key=${key} aria-hidden="true" style=${{ height: `${size * ROW_PX}px` }} />`;
   const onSort = firstSort !== undefined && ((next) => setQuery({ [sortParameter]: next }));
-  const cell = (row, column) => column.cell?.(row) ?? (column.format ? column.format(row[column.key]) : column.cell ? null : row[column.key]);
   return html`<div class="table ${isLong ? "long" : ""}" tabindex="0" role="group" aria-label=${label}
     onScroll=${(event) => setStep(Math.floor(event.currentTarget.scrollTop / ROW_PX / STEP_ROWS))}>
     <table aria-label=${label} aria-rowcount=${rows.length + 1}>
@@ -68,7 +72,7 @@ export function Table({ label, columns, rows, rowKey, rowTone, sort: firstSort, 
         ${gap("before", first)}
         ${shown.map(
           (row, index) => html`<tr key=${rowKey(row)} class=${rowTone?.(row) || undefined} aria-rowindex=${first + index + 2}>
-            ${columns.map((column) => html`<td class=${classOf(column)}>${cell(row, column)}</td>`)}
+            ${columns.map((column) => html`<td class=${classOf(column)}>${contentOf(row, column)}</td>`)}
           </tr>`,
         )}
         ${gap("after", rows.length - first - shown.length)}
