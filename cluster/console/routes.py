@@ -12,7 +12,8 @@ and its console worker both use this module.
 
 import inspect
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
-from typing import Any, NamedTuple, TypeVar, get_origin, get_type_hints
+from functools import cache
+from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
 from urllib.parse import parse_qs, unquote
 
 import msgspec
@@ -83,9 +84,13 @@ class ApiRoute(NamedTuple):
 
     def _query_fields(self, query: str) -> dict[str, Any]:
         """Return all values of a repeated parameter for a field that is a list, and the last value for others."""
-        lists = {each.encode_name for each in msgspec.structs.fields(self.request) if get_origin(each.type) is list}
+        lists = {each.encode_name for each in msgspec.structs.fields(self.request) if _is_list(each.type)}
         found = parse_qs(query, max_num_fields=QUERY_FIELDS_MAX)
         return {name: values if name in lists else values[-1] for name, values in found.items()}
+
+
+def _is_list(annotation: Any) -> bool:
+    return get_origin(get_args(annotation)[0] if get_origin(annotation) is Annotated else annotation) is list
 
 
 def route(method: str, pattern: str) -> Callable[[MethodT], MethodT]:
@@ -98,8 +103,13 @@ def route(method: str, pattern: str) -> Callable[[MethodT], MethodT]:
     return mark
 
 
-def routes_of(owner: type) -> Iterator[ApiRoute]:
+@cache
+def routes_of(owner: type) -> tuple[ApiRoute, ...]:
     """Return the operations of a class."""
+    return tuple(_marked_methods(owner))
+
+
+def _marked_methods(owner: type) -> Iterator[ApiRoute]:
     for name, function in vars(owner).items():
         if marked := getattr(function, "api_route", None):
             hints = get_type_hints(function, include_extras=True)

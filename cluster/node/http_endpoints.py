@@ -18,6 +18,7 @@ from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.metrics_pages import ClusterMetrics, MetricsPage, NodeMetrics, RedpandaMetrics, TargetsPage
+from ottla.cluster.node.node_console import NodeConsole
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
@@ -42,13 +43,14 @@ class HttpEndpoints:
         starting: HttpPage = ReadyStatePage() if self._hides_reasons else StartingPage()
         self._pages: dict[str, HttpPage] = {"/livez": LivePage(), "/readyz": starting}
         self._calls = ConnectCalls()
+        self.console = NodeConsole(config, security)
 
     async def serve_endpoints(self, advertised: Mapping[str, Endpoint]) -> None:
         """Serve until cancelled. advertised: the advertised endpoints, whose host names requests may use."""
         names = [each.host for each in advertised.values()]
         hosts = AllowedHosts([*names, *self._config.http_allowed_hosts.split(",")])
         origins = AllowedOrigins(self._config.http_allowed_origins.replace(",", " ").split())
-        site = HttpRouter(hosts, self._pages, self._calls, origins, self._logins)
+        site = HttpRouter(hosts, self._pages, self._calls, origins, self._logins, self.console)
         async with asyncio.TaskGroup() as tasks:
             for listener in self.listeners:
                 tasks.create_task(listener.run_listener(site))
@@ -68,6 +70,7 @@ class HttpEndpoints:
             "/metrics/targets": TargetsPage(broker.metadata),
             "/public_metrics": MetricsPage(RedpandaMetrics(node, broker.survey)),
         }
+        self.console.open_console(broker)
         self._pages |= guarded_pages(pages, broker.authorizer)
         publish = GrpcPublish(broker.publish, broker.clock, self.counters.requests, broker.delays)
         pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer)
@@ -80,4 +83,5 @@ class HttpEndpoints:
 
     async def end_http_calls(self) -> None:
         """End all calls, so that their clients move to other nodes. Pages are still served."""
+        await self.console.end_console_requests()
         await self._calls.end_connect_calls()

@@ -100,6 +100,7 @@ class Node:
             )
             async with asyncio.TaskGroup() as tasks:
                 watching = tasks.create_task(watch.serve_endpoints(endpoints))
+                closing = tasks.create_task(self._close_console_when_asked(watch))
                 renewing = tasks.create_task(self.security.run_renewals())
                 try:
                     await self._serve(environment, node_listeners, endpoints, watch, network)
@@ -107,6 +108,7 @@ class Node:
                     for listener in node_listeners.kafka:
                         listener.free_port()
                 watching.cancel()
+                closing.cancel()
                 renewing.cancel()
         finally:
             disk.close_disk()
@@ -150,6 +152,10 @@ class Node:
         await watch.end_http_calls()
         for listener in node_listeners.grpc:
             await listener.close_listener()
+
+    async def _close_console_when_asked(self, watch: HttpEndpoints) -> None:
+        await self._stop_asked.wait()
+        await watch.console.end_console_requests()
 
     def stop(self) -> None:
         """Request a controlled shutdown."""

@@ -193,6 +193,19 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             "anyone who can open such a page can publish and consume. None by default.",
         ),
     ] = ""
+    console_enable: Annotated[
+        bool, Meta(description="Whether the HTTP listeners serve the web console and its API under `/api/v1/`.")
+    ] = True
+    console_read_only: Annotated[
+        bool, Meta(description="Whether the web console refuses all changes, whatever the rights of its user are.")
+    ] = False
+    lab_enable: Annotated[
+        bool,
+        Meta(
+            description="Whether the web console has the page `/lab`, which kills, pauses and isolates nodes. Never "
+            "set it in production. `ottla local` sets it."
+        ),
+    ] = False
     authorizer_class_name: Annotated[
         str,
         Meta(

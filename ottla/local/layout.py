@@ -152,6 +152,7 @@ def _values(node: LocalNode, base_port: int, nodes: int, settings: Mapping[str, 
         "controller.quorum.voters": voters(base_port, nodes),
         "listeners": listeners,
         "log.dir": str(node.folder / f"node{node.node_id}"),
+        "lab.enable": True,
         **safe_defaults(nodes),
         **settings,
     }

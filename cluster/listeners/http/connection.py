@@ -2,13 +2,13 @@
 
 import asyncio
 from contextlib import suppress
-from email.utils import formatdate
 from http import HTTPStatus
 
 import h11
 
 from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.peer import READ_BYTES, HttpPeer, HttpPeerError
+from ottla.cluster.listeners.http.response_writer import ResponseWriter
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, refusal
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.security.tls.tls_transport import certified_principal
@@ -21,7 +21,7 @@ FIRST_REQUEST_S = 10.0
 NEXT_REQUEST_S = 120.0
 """By default, Prometheus scrapes once a minute and keeps its connection."""
 ANSWER_S = 30.0
-"""Maximum time for the client to read a response."""
+"""Maximum time for the client to read a response, or one part of a stream."""
 LAST_BYTES_S = 2.0
 
 
@@ -51,8 +51,9 @@ class HttpConnection:
 
     @property
     def asked(self) -> bool:
-        """Whether a complete request is being answered."""
-        return self._sender is not None and not self._sender.sending
+        """Whether a complete request is being answered, and the node does not wait for the client to read."""
+        is_unread = self._writer.transport.get_write_buffer_size() > 0
+        return self._sender is not None and not self._sender.sending and not is_unread
 
     async def serve_requests(self) -> None:
         """Serve until either end closes the connection. Raises OSError (including TimeoutError) for errors of the
@@ -68,13 +69,15 @@ class HttpConnection:
                 return
             if request is None:
                 return
-            sender = HttpPeer(self._http, self._reader, self._writer, self._caller, self._budget)
+            response = ResponseWriter(self._http, self._writer, ANSWER_S)
+            sender = HttpPeer(self._http, self._reader, self._writer, self._caller, self._budget, response)
             self._sender = sender
             try:
                 answer = await self._answer(request, sender)
                 # If the handler did not read the whole body, the connection ends with the response.
                 last = not self._is_whole()
-                await self._send(answer, last=last, head_only=request.method == "HEAD")
+                if answer is not None:
+                    await self._send(answer, last=last, head_only=request.method == "HEAD")
             except HttpPeerError as error:
                 await self._refuse(400, str(error))
                 return
@@ -108,14 +111,18 @@ class HttpConnection:
                 self._http.next_event()
         return self._http.their_state in (h11.DONE, h11.MUST_CLOSE)
 
-    async def _answer(self, request: HttpRequest, sender: HttpPeer) -> HttpResponse:
+    async def _answer(self, request: HttpRequest, sender: HttpPeer) -> HttpResponse | None:
         try:
             return await self._site.answer(request, sender)
         except HttpPeerError:
             raise
-        except Exception:
+        except Exception as error:
+            if isinstance(error, OSError) and sender.response.has_begun:
+                raise
             # A bug must only fail this one request.
             log.exception("request failed", path=request.path)
+            if sender.response.has_begun:
+                raise HttpPeerError("the response cannot be completed") from None
             return refusal(500, "internal error: this is a bug in Ottla; the node's log has the details")
 
     async def _refuse(self, status: int, reason: str) -> None:
@@ -123,38 +130,24 @@ class HttpConnection:
             await self._send(refusal(status, reason), last=True)
 
     async def _send(self, answer: HttpResponse, *, last: bool, head_only: bool = False) -> None:
-        headers = [
-            ("Date", formatdate(usegmt=True)),
-            ("Content-Type", answer.content_type),
-            ("Content-Length", str(sum(map(len, answer.body)))),
-            ("Cache-Control", "no-store"),
-            ("X-Content-Type-Options", "nosniff"),
-            *answer.headers,
-        ]
+        headers = list(answer.headers)
+        if answer.status != HTTPStatus.NOT_MODIFIED:
+            headers.append(("Content-Length", str(sum(map(len, answer.body)))))
         if last:
             headers.append(("Connection", "close"))
-        phrase = HTTPStatus(answer.status).phrase.encode()
+        response = ResponseWriter(self._http, self._writer, ANSWER_S)
         try:
             if answer.undelivered is not None and self._reader.at_eof():
                 raise ConnectionResetError("the client has disconnected")
             async with asyncio.timeout(ANSWER_S):
-                self._write(h11.Response(status_code=answer.status, headers=headers, reason=phrase))
+                response.send_head(answer.status, answer.content_type, headers)
                 for part in () if head_only else answer.body:
-                    self._write(h11.Data(data=part))
-                    await self._writer.drain()
-                    # `drain` only yields to the event loop if the client is slow.
-                    await asyncio.sleep(0)
-                self._write(h11.EndOfMessage())
-                await self._writer.drain()
+                    await response.send_part(part)
+                await response.send_end()
         except BaseException:
             if answer.undelivered is not None:
                 answer.undelivered()
             raise
-
-    def _write(self, event: h11.Event) -> None:
-        data = self._http.send(event)
-        if data:
-            self._writer.write(data)
 
     async def _discard_body(self) -> None:
         """Read the rest of the body: closing the connection earlier could lose the response (RFC 9112, 9.6)."""

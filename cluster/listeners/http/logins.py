@@ -26,14 +26,8 @@ class HttpLogins:
         security = self._security[request.listener]
         if request.path in OPEN_PATHS or (security.tls is None and not security.protocol.uses_sasl):
             return None
-        tls = sender.transport.get_extra_info("ssl_object")
-        presented = PresentedCredentials(
-            str(sender.transport.get_extra_info("peername")),
-            request.headers.get("authorization", ""),
-            (tls and tls.getpeercert(True)) or b"",
-        )
         try:
-            login = await login_of_call(security, sender.caller, presented)
+            login = await login_of_call(security, sender.caller, presented_credentials(request, sender))
         except LoginUnavailableError as error:
             return refused(error)
         except LoginFailedError as error:
@@ -41,3 +35,13 @@ class HttpLogins:
             return refused(error)._replace(headers=[("WWW-Authenticate", f'{it} realm="ottla"') for it in schemes])
         sender.caller = sender.caller._replace(principal=login.principal)
         return None
+
+
+def presented_credentials(request: HttpRequest, sender: "HttpPeer") -> PresentedCredentials:
+    """Return the `authorization` header of a request and the certificate of its connection."""
+    tls = sender.transport.get_extra_info("ssl_object")
+    return PresentedCredentials(
+        str(sender.transport.get_extra_info("peername")),
+        request.headers.get("authorization", ""),
+        (tls and tls.getpeercert(True)) or b"",
+    )

@@ -9,6 +9,7 @@ import h11
 from ottla.cluster.listeners.grpc.item_limits import TooManyItemsError
 from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.errors import BusyError
+from ottla.cluster.listeners.http.response_writer import ResponseWriter
 from ottla.cluster.security.caller import Caller
 
 READ_BYTES = 16 << 10
@@ -33,7 +34,10 @@ class HttpPeer:
         writer: asyncio.StreamWriter,
         caller: Caller,
         budget: BodyBudget,
+        response: ResponseWriter,
     ) -> None:
+        """response: for a handler that streams its response."""
+        self.response = response
         self.caller = caller
         self._http = http
         self._reader = reader

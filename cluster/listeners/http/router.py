@@ -58,6 +58,18 @@ class MessageCalls(Protocol):
         ...
 
 
+class WebConsole(Protocol):
+    """Serves the console. It identifies its callers itself, and no page of another origin may use it."""
+
+    def has_path(self, path: str, /) -> bool:
+        """Return whether a path belongs to the console."""
+        ...
+
+    async def answer(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
+        """Return the response, or None if it was streamed. Raises HttpPeerError, OSError."""
+        ...
+
+
 class LoginCheck(Protocol):
     """Identifies the sender of a request."""
 
@@ -76,6 +88,7 @@ class HttpRouter:
         calls: MessageCalls | None = None,
         origins: AllowedOrigins | None = None,
         logins: LoginCheck | None = None,
+        console: WebConsole | None = None,
     ) -> None:
         """origins: web pages that may send requests; None for no pages."""
         self._hosts = hosts
@@ -83,9 +96,15 @@ class HttpRouter:
         self._origins = origins or AllowedOrigins([])
         self._pages = pages
         self._calls = calls
+        self._console = console
 
-    async def answer(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse:
-        """Answer a request, with the CORS headers for browsers. Raises HttpPeerError."""
+    async def answer(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse | None:
+        """Answer a request, with the CORS headers for browsers. Returns None if the response was streamed. Raises
+        HttpPeerError, OSError.
+        """
+        is_own_host = self._hosts.passes(request.headers.get("host", ""))
+        if is_own_host and self._console is not None and self._console.has_path(request.path):
+            return await self._console.answer(request, sender)
         answer = await self._find(request, sender)
         more = self._origins.headers(request.headers)
         return answer._replace(headers=(*answer.headers, *more)) if more else answer

@@ -1,7 +1,6 @@
 """The HTTP listener: accepts connections and closes idle ones when there are too many."""
 
 import asyncio
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ottla.cluster.listeners.http.body_budget import BodyBudget
@@ -16,8 +15,8 @@ if TYPE_CHECKING:
 
 log = get_logger("http")
 
-CONNECTIONS_MAX = 1024
-"""Slightly more than the maximum number of calls, to leave room for Prometheus, health checks and a few browsers."""
+CONNECTIONS_MAX = 1216
+"""Slightly more than all calls and requests of the console together, to leave room for Prometheus and health checks."""
 BACKLOG = 1024
 BUFFER_BYTES = 16 << 10
 """Up to twice this size is read ahead from a connection."""
@@ -68,8 +67,10 @@ class HttpListener:
         try:
             if self._has_room():
                 self._exchanges[exchange] = writer.transport
-                with suppress(OSError):
-                    await exchange.serve_requests()
+                await exchange.serve_requests()
+        except OSError:
+            # `close` would keep the socket until a client that does not read has received everything.
+            writer.transport.abort()
         except Exception:
             # A bug must only cost this client its connection.
             log.exception("request failed")

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 log = get_logger("security")
 
-BASIC, BEARER, CERTIFICATE = "Basic", "Bearer", "certificate"
+BASIC, BEARER, CERTIFICATE, CONSOLE = "Basic", "Bearer", "certificate", "console"
 """The names of the other ways to log in, for the audit log."""
 
 
@@ -60,6 +60,7 @@ class Authenticator:
         """tokens: needed if the settings enable OAUTHBEARER."""
         self.settings = settings
         self.sessions = node.sessions
+        self.users = node.users
         self._node = node
         self._tokens = tokens
         self._checked = CheckedLogins()
@@ -121,6 +122,15 @@ class Authenticator:
             self._checked.forget_connection(connection)
             raise
         self._remember(caller, scheme, connection, digest, CheckedLogin(login, versions))
+        return login
+
+    async def check_password(self, caller: Caller, user: str, password: bytes) -> Login:
+        """Return the identity that the console's login form proves. Raises LoginFailedError, LoginUnavailableError."""
+        async with self.login_attempt(caller, CONSOLE):
+            if BASIC not in self.schemes:
+                raise LoginFailedError("this listener accepts no passwords: send `authorization: Bearer`")
+            login = await self._node.passwords.verify_password(user, password)
+        self.report_login(caller._replace(principal=login.principal), CONSOLE)
         return login
 
     def note_certificate(self, caller: Caller, connection: str, login: Login) -> None:

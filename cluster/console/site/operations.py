@@ -1,0 +1,43 @@
+"""Runs an operation of the API in the node or in the worker."""
+
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+
+import msgspec
+
+from ottla.cluster.console.routes import PREFIX, ApiRequest, ApiRoutes, Download
+from ottla.cluster.console.site.errors import NoSuchOperationError
+from ottla.cluster.console.site.relay import ApiRelay, EncodedResult
+
+
+class ApiDispatcher:
+    """Finds the operation for a request and encodes its result."""
+
+    def __init__(self, tables: Sequence[ApiRoutes], worker: ApiRelay | None) -> None:
+        """worker: gets the requests that match no table."""
+        self._tables = tables
+        self._worker = worker
+
+    def with_routes(self, owner: object) -> "ApiDispatcher":
+        """Return a dispatcher that also has the operations of one more object."""
+        return ApiDispatcher([ApiRoutes([owner]), *self._tables], self._worker)
+
+    async def run_operation(self, request: ApiRequest) -> EncodedResult:
+        """Return the result. The caller must close a generator. Raises OttlaError."""
+        for table in self._tables:
+            if (call := table.find_call(request)) is not None:
+                result = await call.call_operation()
+                if isinstance(result, AsyncGenerator):
+                    return _encoded(result)
+                return result if isinstance(result, Download) else msgspec.json.encode(result)
+        if self._worker is None:
+            raise NoSuchOperationError(
+                f"there is no {request.method} {PREFIX}{request.path[:200]}; {PREFIX}/openapi.json lists the operations"
+            )
+        return await self._worker.relay(request)
+
+
+async def _encoded(events: AsyncGenerator[msgspec.Struct, None]) -> AsyncGenerator[bytes, None]:
+    async with aclosing(events):
+        async for event in events:
+            yield msgspec.json.encode(event)

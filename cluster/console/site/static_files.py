@@ -1,0 +1,68 @@
+"""Serves the files in `cluster/console/static`. They are the same for everybody and need no login."""
+
+import hashlib
+import re
+import zlib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from ottla.cluster.console.site.compression import GZIP_FORMAT, GZIP_HEADER, accepts_gzip
+from ottla.cluster.listeners.http.router import JSON, HttpResponse, refusal
+from ottla.cpu_threads import run_in_cpu_thread
+
+FOLDER = Path(__file__).parent.parent / "static"
+HTML = "text/html; charset=utf-8"
+_SCRIPT = "text/javascript; charset=utf-8"
+CONTENT_TYPES = {
+    ".html": HTML,
+    ".js": _SCRIPT,
+    ".mjs": _SCRIPT,
+    ".css": "text/css; charset=utf-8",
+    ".json": JSON,
+    ".svg": "image/svg+xml",
+    ".txt": "text/plain; charset=utf-8",
+}
+_NAME = re.compile(r"([A-Za-z0-9_][A-Za-z0-9_.-]{0,99}/){0,5}[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}")
+"""No part of a name begins with a dot, and nothing is percent-decoded, so a name cannot leave the folder."""
+
+
+class _StaticFile(NamedTuple):
+    modified_ns: int
+    etag: str
+    plain: bytes
+    compressed: bytes
+
+
+class StaticFiles:
+    """Keeps the files that were requested in memory. It reads a file again when it has changed."""
+
+    def __init__(self) -> None:
+        self._files: dict[str, _StaticFile] = {}
+        """By lower-case name: some file systems ignore the case, so that one file has many names."""
+
+    async def file_response(self, name: str, headers: Mapping[str, str]) -> HttpResponse:
+        """Return a file, 304 if the client has it, or 404. headers: those of the request."""
+        content_type = CONTENT_TYPES.get(Path(name).suffix)
+        found = await run_in_cpu_thread(self._load, name) if content_type and _NAME.fullmatch(name) else None
+        if content_type is None or found is None:
+            return refusal(404, "the console has no such file")
+        caching = [("ETag", found.etag), ("Cache-Control", "no-cache"), ("Vary", "Accept-Encoding")]
+        if found.etag in headers.get("if-none-match", ""):
+            return HttpResponse(304, content_type, [], caching)
+        if accepts_gzip(headers):
+            return HttpResponse(200, content_type, [found.compressed], [*caching, GZIP_HEADER])
+        return HttpResponse(200, content_type, [found.plain], caching)
+
+    def _load(self, name: str) -> _StaticFile | None:
+        path = FOLDER / name
+        if not path.is_file():
+            return None
+        modified_ns = path.stat().st_mtime_ns
+        found = self._files.get(name.lower())
+        if found is None or found.modified_ns != modified_ns:
+            plain = path.read_bytes()
+            etag = f'W/"{hashlib.blake2b(plain, digest_size=12).hexdigest()}"'
+            found = _StaticFile(modified_ns, etag, plain, zlib.compress(plain, wbits=GZIP_FORMAT))
+            self._files[name.lower()] = found
+        return found

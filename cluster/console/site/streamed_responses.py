@@ -1,0 +1,82 @@
+"""Sends events and files until they end, the client leaves, its login ends or the node stops."""
+
+import asyncio
+import re
+from collections.abc import AsyncGenerator
+
+from ottla.clock import Clock
+from ottla.cluster.console.routes import Download
+from ottla.cluster.console.site.browser_policy import DATA_HEADERS
+from ottla.cluster.console.site.event_stream import EventStream
+from ottla.cluster.console.site.visitor import ConsoleVisitor
+from ottla.cluster.listeners.grpc.open_calls import OpenCalls
+from ottla.cluster.listeners.http.peer import HttpPeerError
+from ottla.cluster.listeners.http.response_writer import ResponseWriter
+from ottla.concurrency import run_until_first_ends
+from ottla.errors import OttlaError
+from ottla.node_log import get_logger
+
+log = get_logger("console")
+
+TICK_S = 0.9
+"""Clients may rely on an event in every second."""
+CHECK_LOGIN_S = 1.0
+
+
+class StreamedResponse:
+    """The response to one request. Its methods raise OSError if the client does not read."""
+
+    def __init__(self, response: ResponseWriter, visitor: ConsoleVisitor, calls: OpenCalls, clock: Clock) -> None:
+        """calls: ends the response when the node stops."""
+        self._response = response
+        self._visitor = visitor
+        self._calls = calls
+        self._clock = clock
+
+    async def send_events(self, events: AsyncGenerator[bytes, None], *, is_compressed: bool) -> None:
+        """Send the events, a `tick` with the node's time in every second, and at last `end` or `failure`."""
+        stream = EventStream(self._response, is_compressed=is_compressed)
+        try:
+            await self._calls.finish(
+                run_until_first_ends(self._send_ticks(stream), _forward(events, stream), self._watch_login())
+            )
+        except OttlaError as error:
+            await stream.end_stream(error)
+        else:
+            await stream.end_stream(None)
+
+    async def send_download(self, download: Download) -> None:
+        """Send a file. Raises OttlaError if it fails before its first part, and HttpPeerError after that."""
+        try:
+            await self._calls.finish(run_until_first_ends(self._send_file(download), self._watch_login()))
+        except OttlaError as error:
+            if not self._response.has_begun:
+                raise
+            log.info("download ended early", principal=self._visitor.caller.principal, reason=str(error))
+            # The connection ends without the last chunk, so the client knows that the file is incomplete.
+            raise HttpPeerError(str(error)) from None
+
+    async def _send_file(self, download: Download) -> None:
+        first = await anext(download.chunks, b"")
+        name = re.sub(r"[^A-Za-z0-9._-]", "_", download.file_name)
+        attachment = ("Content-Disposition", f'attachment; filename="{name}"')
+        self._response.send_head(200, download.content_type, [*DATA_HEADERS, attachment])
+        await self._response.send_part(first)
+        async for chunk in download.chunks:
+            await self._response.send_part(chunk)
+        await self._response.send_end()
+
+    async def _send_ticks(self, stream: EventStream) -> None:
+        while True:
+            await stream.send_event(b"%d" % self._clock.wall_ms(), "tick")
+            await asyncio.sleep(TICK_S)
+
+    async def _watch_login(self) -> None:
+        while True:
+            await asyncio.sleep(CHECK_LOGIN_S)
+            await self._visitor.identify_caller()
+
+
+async def _forward(events: AsyncGenerator[bytes, None], stream: EventStream) -> None:
+    async for event in events:
+        await stream.send_event(event)

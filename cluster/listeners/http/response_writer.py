@@ -1,0 +1,56 @@
+"""Writes one HTTP response, at once or while it is made."""
+
+import asyncio
+from collections.abc import Sequence
+from email.utils import formatdate
+from http import HTTPStatus
+
+import h11
+
+
+class ResponseWriter:
+    """Writes the head, the parts of the body and the end of a response."""
+
+    def __init__(self, http: h11.Connection, writer: asyncio.StreamWriter, read_within_s: float) -> None:
+        """read_within_s: the time for the client to read one part."""
+        self._http = http
+        self._writer = writer
+        self._read_within_s = read_within_s
+        self.has_begun = False
+        """Whether the head was written."""
+
+    def send_head(self, status: int, content_type: str, headers: Sequence[tuple[str, str]]) -> None:
+        """Write the head. Without a Content-Length among the headers, the body is sent in chunks."""
+        standard = {
+            "Date": formatdate(usegmt=True),
+            "Content-Type": content_type,
+            "Cache-Control": "no-store",
+            "X-Content-Type-Options": "nosniff",
+        }
+        given = dict(headers)
+        all_headers = [*(each for each in standard.items() if each[0] not in given), *headers]
+        self.has_begun = True
+        self._write(h11.Response(status_code=status, headers=all_headers, reason=HTTPStatus(status).phrase.encode()))
+
+    async def send_part(self, part: bytes) -> None:
+        """Write a part of the body. Raises OSError, including TimeoutError."""
+        if part:
+            self._write(h11.Data(data=part))
+        await self._drain()
+        # `drain` only yields to the event loop if the client is slow.
+        await asyncio.sleep(0)
+
+    async def send_end(self) -> None:
+        """End the response. Raises OSError, including TimeoutError."""
+        self._write(h11.EndOfMessage())
+        await self._drain()
+
+    async def _drain(self) -> None:
+        async with asyncio.timeout(self._read_within_s):
+            await self._writer.drain()
+
+    def _write(self, event: h11.Event) -> None:
+        if self._writer.is_closing():
+            raise ConnectionResetError("the client has disconnected")
+        if data := self._http.send(event):
+            self._writer.write(data)

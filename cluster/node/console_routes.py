@@ -1,0 +1,28 @@
+"""Assembles the console's API. A node imports this module, in a thread, at the console's first request."""
+
+from typing import TYPE_CHECKING
+
+from ottla.cluster.console.routes import ApiRoutes
+from ottla.cluster.console.site.api import ConsoleApi
+from ottla.cluster.console.site.open_access import AnonymousAccess
+from ottla.cluster.console.site.operations import ApiDispatcher
+from ottla.cluster.console.site.rights import RightsRoutes
+from ottla.cluster.console.site.visitor import SiteParts
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.settings.endpoints import listeners
+
+if TYPE_CHECKING:
+    from ottla.cluster.node.node_console import NodeConsole
+
+
+def assemble_api(broker: Broker, console: "NodeConsole") -> ConsoleApi:
+    """Return the API of a node."""
+    anonymous = AnonymousAccess(listeners(broker.config), console.security)
+    parts = SiteParts(broker.config, broker.metadata, broker.clock, anonymous, console.sessions)
+    operations = ApiDispatcher([ApiRoutes(route_owners(broker, console))], worker=None)
+    return ConsoleApi(parts, console.security, operations, console.calls)
+
+
+def route_owners(broker: Broker, console: "NodeConsole") -> list[object]:  # noqa: ARG001
+    """Return the objects whose `@route` methods the node answers itself."""
+    return [RightsRoutes(broker.authorizer, is_read_only=broker.config.console_read_only)]
