@@ -8,6 +8,7 @@ from ottla.cluster.console.site.open_access import AnonymousAccess
 from ottla.cluster.console.site.operations import ApiDispatcher
 from ottla.cluster.console.site.rights import RightsRoutes
 from ottla.cluster.console.site.visitor import SiteParts
+from ottla.cluster.console.worker_process import ConsoleWorker
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.settings.endpoints import listeners
 
@@ -15,11 +16,11 @@ if TYPE_CHECKING:
     from ottla.cluster.node.node_console import NodeConsole
 
 
-def assemble_api(broker: Broker, console: "NodeConsole") -> ConsoleApi:
+def assemble_api(broker: Broker, console: "NodeConsole", worker: ConsoleWorker) -> ConsoleApi:
     """Return the API of a node."""
     anonymous = AnonymousAccess(listeners(broker.config), console.security)
     parts = SiteParts(broker.config, broker.metadata, broker.clock, anonymous, console.sessions)
-    operations = ApiDispatcher([ApiRoutes(route_owners(broker, console))], worker=None)
+    operations = ApiDispatcher([ApiRoutes(route_owners(broker, console))], worker)
     return ConsoleApi(parts, console.security, operations, console.calls)
 
 

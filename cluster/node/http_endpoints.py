@@ -15,10 +15,10 @@ from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpPage, HttpRouter
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.server import KafkaListener
-from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.metrics_pages import ClusterMetrics, MetricsPage, NodeMetrics, RedpandaMetrics, TargetsPage
 from ottla.cluster.node.node_console import NodeConsole
+from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
@@ -31,10 +31,9 @@ MESSAGING = f"/{pb.DESCRIPTOR.services_by_name['MessagingService'].full_name}"
 class HttpEndpoints:
     """Owns the HTTP listeners of a node and their pages."""
 
-    def __init__(
-        self, config: NodeConfig, endpoints: Iterable[Endpoint], security: Mapping[str, ListenerSecurity]
-    ) -> None:
-        """Bind the HTTP listeners. security: by listener. Raises ListenerError."""
+    def __init__(self, config: NodeConfig, endpoints: Iterable[Endpoint], node_security: NodeSecurity) -> None:
+        """Bind the HTTP listeners. Raises ListenerError."""
+        security = node_security.listeners
         self.counters = NodeCounters()
         self.listeners = [HttpListener(each, security[each.name]) for each in endpoints if each.is_http]
         self._config = config
@@ -43,7 +42,7 @@ class HttpEndpoints:
         starting: HttpPage = ReadyStatePage() if self._hides_reasons else StartingPage()
         self._pages: dict[str, HttpPage] = {"/livez": LivePage(), "/readyz": starting}
         self._calls = ConnectCalls()
-        self.console = NodeConsole(config, security)
+        self.console = NodeConsole(config, node_security)
 
     async def serve_endpoints(self, advertised: Mapping[str, Endpoint]) -> None:
         """Serve until cancelled. advertised: the advertised endpoints, whose host names requests may use."""

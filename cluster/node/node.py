@@ -79,7 +79,7 @@ class Node:
         config = self._config
         disk = self._machine.mount(config.log_dir)
         try:
-            watch = HttpEndpoints(config, listeners(config).values(), self.security.listeners)
+            watch = HttpEndpoints(config, listeners(config).values(), self.security)
             watch.counters.tls = self.security.tls_counters
             node_listeners = self._bind(watch)
             ports = {listener.endpoint.name: listener.port for listener in node_listeners.grpc}

@@ -4,15 +4,14 @@
 """
 
 import asyncio
-from collections.abc import Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 from ottla.cluster.console.site.paths import API, is_console_path
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
-from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.broker import Broker
+from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.endpoints import listeners
 from ottla.cluster.settings.node_config import NodeConfig
 
@@ -20,22 +19,24 @@ if TYPE_CHECKING:
     from ottla.cluster.console.site.api import ConsoleApi
     from ottla.cluster.console.site.pages import ConsolePages
     from ottla.cluster.console.site.shared_sessions import SharedSessions
+    from ottla.cluster.console.worker_process import ConsoleWorker
     from ottla.cluster.listeners.http.peer import HttpPeer
 
 
 class NodeConsole:
     """Owns the parts of the console that a node always has, and assembles the others at the first request."""
 
-    def __init__(self, config: NodeConfig, security: Mapping[str, ListenerSecurity]) -> None:
-        """security: by listener."""
+    def __init__(self, config: NodeConfig, security: NodeSecurity) -> None:
         self._config = config
-        self.security = security
+        self.security = security.listeners
+        self._peer_tls = security.peers
         self.calls = OpenCalls()
         self.sessions: SharedSessions | None = None
         self._broker: Broker | None = None
         self._loading = asyncio.Lock()
         self._pages: ConsolePages | None = None
         self._api: ConsoleApi | None = None
+        self._worker: ConsoleWorker | None = None
 
     def open_console(self, broker: Broker) -> None:
         """Create the parts that answer other nodes, once the data directory is open."""
@@ -47,8 +48,10 @@ class NodeConsole:
             self.sessions = SharedSessions(broker.rpc, broker.metadata, broker.clock)
 
     async def end_console_requests(self) -> None:
-        """End all requests and streams of the API, so that pages move to other nodes."""
+        """End all requests and streams of the API, so that pages move to other nodes; then end the worker."""
         await self.calls.end_open_calls()
+        if self._worker is not None:
+            await self._worker.close_worker()
 
     def has_path(self, path: str, /) -> bool:
         """Return whether the console is enabled and has this path."""
@@ -62,14 +65,21 @@ class NodeConsole:
                 await asyncio.to_thread(import_module, "ottla.cluster.node.console_routes")
             from ottla.cluster.console.site.node_urls import console_nodes
             from ottla.cluster.console.site.pages import OPENAPI, ConsolePages
-            from ottla.cluster.node.console_routes import assemble_api
 
             self._pages = self._pages or ConsolePages()
         if self._broker is None:
             return await self._pages.answer_page(request, None)
         if request.path.startswith(API) and request.path != OPENAPI:
-            self._api = self._api or assemble_api(self._broker, self)
-            return await self._api.answer_api(request, sender)
+            return await self._assembled_api(self._broker).answer_api(request, sender)
         uses_tls = self.security[request.listener].protocol.uses_tls
         nodes = console_nodes(self._broker.image, request.listener, uses_tls=uses_tls)
         return await self._pages.answer_page(request, [each.url for each in nodes])
+
+    def _assembled_api(self, broker: Broker) -> "ConsoleApi":
+        from ottla.cluster.console.worker_process import ConsoleWorker
+        from ottla.cluster.node.console_routes import assemble_api
+
+        if self._api is None:
+            self._worker = ConsoleWorker(broker.config, broker.metadata, self._peer_tls)
+            self._api = assemble_api(broker, self, self._worker)
+        return self._api

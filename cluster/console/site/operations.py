@@ -5,15 +5,14 @@ from contextlib import aclosing
 
 import msgspec
 
-from ottla.cluster.console.routes import PREFIX, ApiRequest, ApiRoutes, Download
-from ottla.cluster.console.site.errors import NoSuchOperationError
+from ottla.cluster.console.routes import ApiRequest, ApiRoutes, Download
 from ottla.cluster.console.site.relay import ApiRelay, EncodedResult
 
 
 class ApiDispatcher:
     """Finds the operation for a request and encodes its result."""
 
-    def __init__(self, tables: Sequence[ApiRoutes], worker: ApiRelay | None) -> None:
+    def __init__(self, tables: Sequence[ApiRoutes], worker: ApiRelay) -> None:
         """worker: gets the requests that match no table."""
         self._tables = tables
         self._worker = worker
@@ -30,10 +29,6 @@ class ApiDispatcher:
                 if isinstance(result, AsyncGenerator):
                     return _encoded(result)
                 return result if isinstance(result, Download) else msgspec.json.encode(result)
-        if self._worker is None:
-            raise NoSuchOperationError(
-                f"there is no {request.method} {PREFIX}{request.path[:200]}; {PREFIX}/openapi.json lists the operations"
-            )
         return await self._worker.relay(request)
 
 

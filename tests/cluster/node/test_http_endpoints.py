@@ -2,8 +2,8 @@
 
 import asyncio
 
-from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.http_endpoints import HttpEndpoints
+from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from tests.timeouts import LIMIT_S
@@ -29,7 +29,7 @@ def test_a_node_that_reads_its_folder_is_alive_and_says_what_it_does() -> None:
             http_allowed_origins="https://shop.example, https://d.example",
         )
         endpoint = Endpoint("HTTP", "127.0.0.1", 0)
-        watch = HttpEndpoints(config, [endpoint, Endpoint("GRPC", "127.0.0.1", 0)], {"HTTP": ListenerSecurity()})
+        watch = HttpEndpoints(config, [endpoint, Endpoint("GRPC", "127.0.0.1", 0)], NodeSecurity(config))
         told = {"HTTP": endpoint._replace(host="a.example")}
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
             running = tasks.create_task(watch.serve_endpoints(told))

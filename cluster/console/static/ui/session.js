@@ -29,7 +29,7 @@ export async function loadSession() {
   const handover = arrival.get("handover");
   arrival.delete("handover");
   // If the handover is refused, the next request either has a valid cookie or leads to the login form.
-  if (handover) await request("POST", "/session", { handover }).catch(() => {});
+  if (handover) await request("POST", "/session", { handover, referrer: document.referrer }).catch(() => {});
   session.set(await request("GET", "/session"));
 }
 
