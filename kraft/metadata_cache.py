@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from ottla.callbacks import Callbacks
 from ottla.kraft.metadata import records
@@ -14,12 +14,21 @@ from ottla.node_log import get_logger
 log = get_logger("metadata")
 
 
-def replay_entry(delta: MetadataDelta, entry: Entry) -> None:
+class AppliedEntry(NamedTuple):
+    """An entry of the metadata log with its decoded records. Only commands have records."""
+
+    offset: int
+    term: int
+    records: Sequence[records.Record]
+
+
+def replay_entry(delta: MetadataDelta, entry: Entry) -> AppliedEntry:
     """Replay a log entry of any kind into the delta."""
-    if entry.kind is EntryKind.COMMAND:
-        delta.replay_all(records.decode(entry.data))
-    elif entry.kind is EntryKind.NOOP:
+    decoded = records.decode(entry.data) if entry.kind is EntryKind.COMMAND else []
+    delta.replay_all(decoded)
+    if entry.kind is EntryKind.NOOP:
         delta.begin_term(entry.data, entry.index)
+    return AppliedEntry(entry.index, entry.term, decoded)
 
 
 class Metadata(Protocol):
@@ -34,12 +43,14 @@ class Metadata(Protocol):
 class MetadataCache:
     """Holds the latest image that this node has applied.
 
-    `on_change` is called for each new image, in order: (old, new).
+    `on_change` is called for each new image, in order: (old, new). `on_entries` is called before it with the entries
+    between the two, unless the new image comes from a snapshot.
     """
 
     def __init__(self, image: MetadataImage = EMPTY_IMAGE) -> None:
         self.image = image
         self.on_change: Callbacks[MetadataImage, MetadataImage] = Callbacks()
+        self.on_entries: Callbacks[MetadataImage, MetadataImage, Sequence[AppliedEntry]] = Callbacks()
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
 
     def apply(self, entries: Sequence[Entry]) -> None:
@@ -47,9 +58,10 @@ class MetadataCache:
         if not entries:
             return
         delta = MetadataDelta(self.image)
-        for entry in entries:
-            replay_entry(delta, entry)
-        self._become(delta.apply(entries[-1].index, entries[-1].term))
+        applied = [replay_entry(delta, entry) for entry in entries]
+        image = delta.apply(entries[-1].index, entries[-1].term)
+        self.on_entries.run(self.image, image, applied)
+        self._become(image)
 
     def restore(self, data: bytes, index: int, term: int) -> None:
         """Replace the image with a snapshot."""

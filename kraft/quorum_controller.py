@@ -134,6 +134,8 @@ class QuorumController:
         commits: Durations,
     ) -> None:
         self.on_deposed: Callbacks[()] = Callbacks()
+        self.on_fence: Callbacks[int, str] = Callbacks()
+        """Runs with a broker's id and the cause when this controller decides to fence it."""
         self.in_use: Callable[[int], frozenset[tuple[UUID, int]]] = lambda _: frozenset()
         """Returns the partitions led by a broker that receive records, as far as this node knows. They get a new leader
         before all others.
@@ -333,6 +335,7 @@ class QuorumController:
 
     async def _fence(self, broker: BrokerRegistration, cause: str) -> None:
         log.warning("fencing a broker", broker=broker.node_id, cause=cause)
+        self.on_fence.run(broker.node_id, cause)
         self._unsettled.add(broker.node_id)
         await self._settle_some(
             FenceBroker(node_id=broker.node_id, broker_epoch=broker.broker_epoch, in_use=self.in_use(broker.node_id))

@@ -120,6 +120,11 @@ class RaftLinks:
         """Return the peers without a connection."""
         return frozenset(node_id for node_id, link in self._links.items() if link.broken)
 
+    @property
+    def connected(self) -> frozenset[int]:
+        """Return the peers to which a stream is open."""
+        return frozenset(node_id for node_id, link in self._links.items() if link.open)
+
     async def verify(self, node_ids: Iterable[int]) -> None:
         """Ping these peers. This is used when a client may have noticed a dead node before this node did. Concurrent
         calls share one ping per peer.

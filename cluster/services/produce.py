@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from ottla.callbacks import Callbacks
 from ottla.clock import Clock
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import InvalidRequiredAcksError, ReplicasTimedOutError
@@ -65,6 +66,8 @@ class ProduceService:
     """Appends records to partitions that this broker leads, and waits until they are committed."""
 
     def __init__(self, partitions: ServedPartitions, clock: Clock, traffic: TrafficCounters | None = None) -> None:
+        self.on_refusal: Callbacks[OttlaError] = Callbacks()
+        """Runs with the error when a partition's batches are not appended."""
         self._traffic = traffic or TrafficCounters()
         self._find = partitions.find
         self._request_flush = partitions.request_flush
@@ -154,6 +157,7 @@ class ProduceService:
         counters = self._traffic.refused(produced.topic)
         counters.produces += 1
         counters.failed_produces += 1
+        self.on_refusal.run(error)
         return produced
 
     @staticmethod

@@ -120,6 +120,11 @@ class RaftNode:
         """This node's latest snapshot."""
         return self._core.snapshot
 
+    @property
+    def leader_contact_ms(self) -> int:
+        """When this node last heard from a leader."""
+        return self._core.leader_contact_ms
+
     def entry_at(self, index: int) -> Entry:
         """Return an entry between `first_index` and `last_index`."""
         return self._core.log.at(index)

@@ -1,0 +1,218 @@
+"""Assembles failovers from the events of all nodes. Pure.
+
+Every time in a failover was measured by a node. A step that no node has reported is None.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from math import inf
+from typing import Literal
+
+from msgspec import Struct
+
+from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind
+
+CAUSES_MS = 30_000
+"""Events this long before a broker was fenced may belong to its failover."""
+BUSY_MS = 1000
+"""A partition is busy if it had an append this shortly before the failover began."""
+CLOCK_SLACK_MS = 50
+"""Allows for the difference between the clocks of two nodes when events are matched."""
+
+FailoverTrigger = Literal["connection_lost", "silence", "shutdown", "unknown"]
+
+
+class PartitionFailover(Struct, frozen=True):
+    """The steps of one partition on its new leader. first_ack_ms: when its first new record was committed.
+
+    is_busy: it received records until the failover began. gap_ms: for a busy partition, the time from the last append
+    of the previous leader to the first acknowledgement of the new one.
+    """
+
+    topic: str
+    partition: int
+    leader: int
+    elected_ms: int
+    first_append_ms: int | None
+    first_ack_ms: int | None
+    is_busy: bool
+    gap_ms: int | None
+
+
+class FailoverElection(Struct, frozen=True):
+    """The election of the quorum's leader that a failover had to wait for."""
+
+    began_ms: int | None
+    elected_ms: int
+    leader: int
+    term: int
+
+
+class FailoverStory(Struct, frozen=True, kw_only=True):
+    """A broker has stopped serving, and others have taken over its partitions.
+
+    began_ms: the connection broke, the broker was last heard, or it began its shutdown; for the trigger `unknown`, it
+    was fenced. fencing_ms: the controller decided to fence it, because of `cause`. elected_ms: the last partition got
+    its leader. duration_ms: until the last of these steps and of the first acknowledgements of busy partitions. gap_ms:
+    the longest of the partitions. moved, leaderless: partitions that got another leader, or none. isr_shrinks: ISRs
+    that the broker left. errors: batches that nodes refused meanwhile, by error code. back_ms: it was unfenced.
+    partitions: those that were measured, busy ones first.
+    """
+
+    id: str
+    broker: int
+    trigger: FailoverTrigger
+    cause: str
+    lab_fault: str
+    began_ms: int
+    election: FailoverElection | None
+    fencing_ms: int | None
+    fenced_ms: int | None
+    elected_ms: int | None
+    duration_ms: int
+    gap_ms: int | None
+    moved: int
+    leaderless: int
+    isr_shrinks: int
+    errors: dict[str, int]
+    back_ms: int | None
+    partitions: list[PartitionFailover]
+
+
+class _Outage:
+    """The events of one broker, from the entry that fenced it or began its shutdown until it was unfenced."""
+
+    def __init__(self, first: ClusterEvent, since_ms: float) -> None:
+        """since_ms: the end of the broker's previous outage."""
+        self.first = first
+        self.since_ms = max(since_ms, first.time_ms - CAUSES_MS)
+        self.fenced_ms = first.time_ms if first.kind == "fenced" else None
+        self.back_ms: int | None = None
+        self.until_ms = inf
+        self.changes: list[ClusterEvent] = []
+
+    def before(self, events: Iterable[ClusterEvent]) -> list[ClusterEvent]:
+        """Return those of the events that may have led to the outage."""
+        return [each for each in events if self.since_ms <= each.time_ms <= self.first.time_ms + CLOCK_SLACK_MS]
+
+    def during(self, events: Iterable[ClusterEvent]) -> list[ClusterEvent]:
+        """Return those of the events between the beginning of the outage and the broker's next one."""
+        return [each for each in events if self.first.time_ms - CLOCK_SLACK_MS <= each.time_ms < self.until_ms]
+
+
+class FailoverAssembler:
+    """Finds the failovers in a list of events."""
+
+    def __init__(self, events: Sequence[ClusterEvent]) -> None:
+        """events: oldest first, without duplicates."""
+        self._events = events
+        self._by_broker: defaultdict[tuple[EventKind, int], list[ClusterEvent]] = defaultdict(list)
+        for each in events:
+            self._by_broker[each.kind, each.broker].append(each)
+        self._roles = [each for each in events if each.kind == "quorum_role"]
+
+    def latest_failovers(self, limit: int) -> list[FailoverStory]:
+        """Return the latest failovers, newest first."""
+        return [self._story(each) for each in self._outages()[::-1][:limit]]
+
+    def failover_by_id(self, failover_id: str) -> FailoverStory | None:
+        """Return one failover, if its events are still known."""
+        return next((self._story(each) for each in self._outages() if _id_of(each) == failover_id), None)
+
+    def _outages(self) -> list[_Outage]:
+        found: list[_Outage] = []
+        latest: dict[int, _Outage] = {}
+        in_log = (each for each in self._events if each.offset >= 0)
+        for event in sorted(in_log, key=lambda each: (each.offset, each.kind not in ("fenced", "shutdown"))):
+            last = latest.get(event.broker)
+            ongoing = last if last and last.back_ms is None else None
+            if ongoing and event.kind == "fenced" and ongoing.fenced_ms is None:
+                ongoing.fenced_ms = event.time_ms
+            elif event.kind == "fenced" or (event.kind == "shutdown" and not (ongoing and ongoing.fenced_ms is None)):
+                if last:
+                    last.until_ms = event.time_ms - CLOCK_SLACK_MS
+                latest[event.broker] = _Outage(event, (last.back_ms or last.first.time_ms) if last else -inf)
+                found.append(latest[event.broker])
+            elif ongoing and event.kind == "unfenced":
+                ongoing.back_ms = event.time_ms
+            elif ongoing:
+                ongoing.changes.append(event)
+        return found
+
+    def _story(self, outage: _Outage) -> FailoverStory:
+        broker = outage.first.broker
+        trigger, began_ms = self._beginning(outage)
+        fencings = outage.before(self._by_broker["fencing", broker])
+        faults = outage.before(self._by_broker["lab_fault", broker])
+        moves = [each for each in outage.changes if each.kind == "leader_change"]
+        elected_ms = max((each.time_ms for each in moves if each.count > each.leaderless), default=None)
+        partitions = self._partitions(outage, began_ms)
+        acks = [each.first_ack_ms for each in partitions if each.is_busy and each.first_ack_ms]
+        ended_ms = max(outage.first.time_ms, elected_ms or 0, *acks)
+        return FailoverStory(
+            id=_id_of(outage),
+            broker=broker,
+            trigger=trigger,
+            cause=fencings[-1].cause if fencings else "",
+            lab_fault=next((each.cause for each in reversed(faults) if each.until_ms >= began_ms), ""),
+            began_ms=began_ms,
+            election=self._election(outage, began_ms),
+            fencing_ms=fencings[-1].time_ms if fencings else None,
+            fenced_ms=outage.fenced_ms,
+            elected_ms=elected_ms,
+            duration_ms=ended_ms - began_ms,
+            gap_ms=max((each.gap_ms for each in partitions if each.gap_ms is not None), default=None),
+            moved=sum(each.count - each.leaderless for each in moves),
+            leaderless=sum(each.leaderless for each in moves),
+            isr_shrinks=sum(each.count for each in outage.changes if each.kind == "isr_shrink"),
+            errors=self._errors(began_ms, ended_ms),
+            back_ms=outage.back_ms,
+            partitions=partitions,
+        )
+
+    def _beginning(self, outage: _Outage) -> tuple[FailoverTrigger, int]:
+        first = outage.first
+        if first.kind == "shutdown":
+            return "shutdown", first.time_ms
+        if lost := outage.before(self._by_broker["connection_lost", first.broker]):
+            return "connection_lost", min(lost[0].time_ms, first.time_ms)
+        if silences := outage.before(self._by_broker["silence", first.broker]):
+            # Heartbeats are rare, so a replicated record may be the later sign of life.
+            takeovers = outage.during(self._by_broker["takeover", first.broker])
+            appends = (each.last_append_ms for event in takeovers for each in event.partitions)
+            return "silence", min(max(silences[-1].time_ms, *appends, 0), first.time_ms)
+        return "unknown", first.time_ms
+
+    def _election(self, outage: _Outage, began_ms: int) -> FailoverElection | None:
+        roles = [each for each in outage.before(self._roles) if each.time_ms >= began_ms - CLOCK_SLACK_MS]
+        won = next((each for each in roles if each.role == "leader" and each.term == outage.first.term), None)
+        if won is None:
+            return None
+        campaigns = (each for each in roles if each.role.endswith("candidate") and each.node != outage.first.broker)
+        return FailoverElection(next((each.time_ms for each in campaigns), None), won.time_ms, won.node, won.term)
+
+    def _partitions(self, outage: _Outage, began_ms: int) -> list[PartitionFailover]:
+        broker = outage.first.broker
+        appends, acks = (
+            {each.partitions[0]: each.time_ms for each in outage.during(self._by_broker[kind, broker])}
+            for kind in ("first_append", "first_ack")
+        )
+        found = []
+        for event in outage.during(self._by_broker["takeover", broker]):
+            for each in event.partitions:
+                is_busy, ack_ms = each.last_append_ms >= began_ms - BUSY_MS, acks.get(each)
+                gap_ms = ack_ms - each.last_append_ms if is_busy and ack_ms else None
+                steps = event.time_ms, appends.get(each), ack_ms
+                found.append(PartitionFailover(each.topic, each.partition, each.leader, *steps, is_busy, gap_ms))
+        return sorted(found, key=lambda each: (not each.is_busy, each.topic, each.partition))
+
+    def _errors(self, began_ms: int, ended_ms: int) -> dict[str, int]:
+        found = Counter[str]()
+        for each in self._by_broker["produce_errors", -1]:
+            if began_ms - CLOCK_SLACK_MS <= each.time_ms <= ended_ms + CLOCK_SLACK_MS:
+                found[each.cause] += each.count
+        return dict(found)
+
+
+def _id_of(outage: _Outage) -> str:
+    return f"{outage.first.broker}-{outage.first.offset}"
