@@ -2,11 +2,12 @@
 #                       on this machine                                   in the compose network
 #   SDK and commands    127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093   node1:9090,node2:9090,node3:9090
 #   Kafka clients       127.0.0.1:19291,127.0.0.1:19292,127.0.0.1:19293   node1:9092,node2:9092,node3:9092
+#   Web console         http://127.0.0.1:19391 (also 19392 and 19393)
 # For clients on other machines, set this machine's address in the environment or in a file .env:
 #   OTTLA_HOST=192.168.1.5 docker compose up -d
 # This file has no authentication: every client that can reach that address can read, write and delete everything.
 # docker-compose.secure.yml adds TLS, logins and ACLs.
-# GRPC and KAFKA listeners are for the compose network, GRPC_HOST and KAFKA_HOST listeners for all other clients.
+# The listeners GRPC, KAFKA and HTTP are for the compose network, those with _HOST for all other clients.
 version: "3.4"
 
 x-node: &node
@@ -24,7 +25,7 @@ x-node: &node
 
 x-environment: &environment
   OTTLA_CONTROLLER_QUORUM_VOTERS: 1@node1:9190,2@node2:9190,3@node3:9190
-  OTTLA_LISTENERS: HTTP://0.0.0.0:8080,GRPC://0.0.0.0:9090,GRPC_HOST://0.0.0.0:9091,KAFKA://0.0.0.0:9092,KAFKA_HOST://0.0.0.0:9093,PEER://0.0.0.0:9190
+  OTTLA_LISTENERS: HTTP://0.0.0.0:8080,HTTP_HOST://0.0.0.0:8081,GRPC://0.0.0.0:9090,GRPC_HOST://0.0.0.0:9091,KAFKA://0.0.0.0:9092,KAFKA_HOST://0.0.0.0:9093,PEER://0.0.0.0:9190
   # No encryption and no authentication: publish the ports only on 127.0.0.1 or on a network that you trust.
   OTTLA_ALLOW_INSECURE_LISTENERS: "true"
   OTTLA_DEFAULT_REPLICATION_FACTOR: "3"
@@ -43,36 +44,36 @@ services:
     ports:
       - ${OTTLA_HOST:-127.0.0.1}:19091:9091
       - ${OTTLA_HOST:-127.0.0.1}:19291:9093
-      - ${OTTLA_HOST:-127.0.0.1}:19391:8080
+      - ${OTTLA_HOST:-127.0.0.1}:19391:8081
     volumes: ["data1:/var/lib/ottla"]
     environment:
       <<: *environment
       OTTLA_NODE_ID: "1"
-      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19091,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19291
+      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19091,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19291,HTTP_HOST://${OTTLA_HOST:-127.0.0.1}:19391
   node2:
     <<: *node
     hostname: node2
     ports:
       - ${OTTLA_HOST:-127.0.0.1}:19092:9091
       - ${OTTLA_HOST:-127.0.0.1}:19292:9093
-      - ${OTTLA_HOST:-127.0.0.1}:19392:8080
+      - ${OTTLA_HOST:-127.0.0.1}:19392:8081
     volumes: ["data2:/var/lib/ottla"]
     environment:
       <<: *environment
       OTTLA_NODE_ID: "2"
-      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19092,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19292
+      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19092,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19292,HTTP_HOST://${OTTLA_HOST:-127.0.0.1}:19392
   node3:
     <<: *node
     hostname: node3
     ports:
       - ${OTTLA_HOST:-127.0.0.1}:19093:9091
       - ${OTTLA_HOST:-127.0.0.1}:19293:9093
-      - ${OTTLA_HOST:-127.0.0.1}:19393:8080
+      - ${OTTLA_HOST:-127.0.0.1}:19393:8081
     volumes: ["data3:/var/lib/ottla"]
     environment:
       <<: *environment
       OTTLA_NODE_ID: "3"
-      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19093,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19293
+      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19093,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19293,HTTP_HOST://${OTTLA_HOST:-127.0.0.1}:19393
 
   # Two additional nodes: `docker compose up -d node4 node5`. The other nodes are not restarted.
   node4:
@@ -82,12 +83,12 @@ services:
     ports:
       - ${OTTLA_HOST:-127.0.0.1}:19094:9091
       - ${OTTLA_HOST:-127.0.0.1}:19294:9093
-      - ${OTTLA_HOST:-127.0.0.1}:19394:8080
+      - ${OTTLA_HOST:-127.0.0.1}:19394:8081
     volumes: ["data4:/var/lib/ottla"]
     environment:
       <<: *grown
       OTTLA_NODE_ID: "4"
-      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19094,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19294
+      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19094,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19294,HTTP_HOST://${OTTLA_HOST:-127.0.0.1}:19394
   node5:
     <<: *node
     profiles: [five]
@@ -95,12 +96,12 @@ services:
     ports:
       - ${OTTLA_HOST:-127.0.0.1}:19095:9091
       - ${OTTLA_HOST:-127.0.0.1}:19295:9093
-      - ${OTTLA_HOST:-127.0.0.1}:19395:8080
+      - ${OTTLA_HOST:-127.0.0.1}:19395:8081
     volumes: ["data5:/var/lib/ottla"]
     environment:
       <<: *grown
       OTTLA_NODE_ID: "5"
-      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19095,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19295
+      OTTLA_ADVERTISED_LISTENERS: GRPC_HOST://${OTTLA_HOST:-127.0.0.1}:19095,KAFKA_HOST://${OTTLA_HOST:-127.0.0.1}:19295,HTTP_HOST://${OTTLA_HOST:-127.0.0.1}:19395
 
 volumes:
   data1:

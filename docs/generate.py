@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from docs import messages
+from docs import messages, openapi
 from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.cluster.settings.login_settings import LoginSettings
 from ottla.cluster.settings.node_config import ENVIRONMENT_PREFIX, NOT_KEYS, NodeConfig
@@ -211,4 +211,5 @@ if __name__ == "__main__":
     KAFKA.write_text(kafka_page(), encoding="utf-8")
     AUTHORIZATION.write_text(authorization_page(), encoding="utf-8")
     messages.TARGET.write_text(messaging_page(), encoding="utf-8")
-    sys.stdout.write(f"wrote {TARGET}, {KAFKA}, {AUTHORIZATION} and {messages.TARGET}\n")
+    openapi.TARGET.write_text(openapi.openapi_document(), encoding="utf-8")
+    sys.stdout.write(f"wrote {TARGET}, {KAFKA}, {AUTHORIZATION}, {messages.TARGET} and {openapi.TARGET}\n")

@@ -22,8 +22,11 @@ from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.v1 import messaging_pb2 as pb
+
+log = get_logger("http")
 
 MESSAGING = f"/{pb.DESCRIPTOR.services_by_name['MessagingService'].full_name}"
 
@@ -50,6 +53,9 @@ class HttpEndpoints:
         hosts = AllowedHosts([*names, *self._config.http_allowed_hosts.split(",")])
         origins = AllowedOrigins(self._config.http_allowed_origins.replace(",", " ").split())
         site = HttpRouter(hosts, self._pages, self._calls, origins, self._logins, self.console)
+        for listener in self.listeners if self._config.console_enable else ():
+            scheme = "https" if listener.security.protocol.uses_tls else "http"
+            log.info("web console", url=f"{scheme}://{advertised[listener.endpoint.name].address}")
         async with asyncio.TaskGroup() as tasks:
             for listener in self.listeners:
                 tasks.create_task(listener.run_listener(site))

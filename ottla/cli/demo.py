@@ -17,6 +17,9 @@ def demo(
             "--file", exists=True, dir_okay=False, help="The file to stream. Default: one that comes with Python."
         ),
     ] = None,
+    web: Annotated[
+        bool, typer.Option("--web", help="Then open the web console, and keep the cluster until Ctrl-C.")
+    ] = False,
 ) -> None:
     """Stream a file through three nodes, kill the leader meanwhile, and compare the output with the file.
 
@@ -28,5 +31,5 @@ def demo(
 
     # The demo has its own cluster.
     os.environ.pop(ENVIRONMENT_VARIABLE, None)
-    if not common.guarded(lambda: demo(file or default_file(), Console(soft_wrap=True))):
+    if not common.guarded(lambda: demo(file or default_file(), Console(soft_wrap=True), web=web)):
         raise typer.Exit(1)

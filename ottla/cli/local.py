@@ -213,8 +213,11 @@ def _made(cluster: "LocalCluster") -> dict[str, Any]:
 
 def _watched(cluster: "LocalCluster") -> list[str]:
     """Return the nodes' HTTP addresses. A node's file may set listeners without HTTP."""
-    found = [f"{'https' if node.uses_tls('HTTP') else 'http'}://{node.http}" for node in cluster.nodes if node.http]
-    return [f"Health: {','.join(found)} (/readyz)"] if found else []
+    found = [node for node in cluster.nodes if node.http]
+    lines = [f"Health: {','.join(node.http_url for node in found)} (/readyz)"] if found else []
+    consoles = [node.http_url for node in found if str(node.settings().get("console.enable")).lower() != "false"]
+    login = f" (user admin, password in {cluster.security.password_file})" if cluster.is_secure else ""
+    return lines + [f"Console: {url}{login}" for url in consoles[:1]]
 
 
 def _logins(cluster: "LocalCluster") -> list[str]:

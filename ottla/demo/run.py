@@ -4,7 +4,11 @@ import asyncio
 import pydoc_data.topics
 import random
 import shutil
+import signal
 import tempfile
+import threading
+import webbrowser
+from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 
@@ -17,10 +21,12 @@ from ottla.client.producer import Producer
 from ottla.demo.source import Content, ContentCounter, content_of, records_of
 from ottla.demo.timeline import Timeline
 from ottla.demo.watch import LeaderWatch
+from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.errors import LocalClusterError
 from ottla.local.layout import LocalNode
 from ottla.local.ports import free_base_port
+from ottla.local.processes import ProcessState
 
 TOPIC = "demo"
 NODES = 3
@@ -58,9 +64,10 @@ def default_file() -> Path:
     return Path(pydoc_data.topics.__file__)
 
 
-def demo(file: Path, console: Console) -> bool:
+def demo(file: Path, console: Console, *, web: bool = False) -> bool:
     """Run the demo. Return whether the consumed bytes equal the file. Raises OttlaError, OSError.
 
+    web: then open the web console, and keep the cluster until an interrupt.
     Call this without a running event loop, because the nodes are forked from this process.
     """
     content = asyncio.run(content_of(file))
@@ -76,6 +83,8 @@ def demo(file: Path, console: Console) -> bool:
 
     try:
         equal = asyncio.run(run(cluster.start_stopped()))
+        if web:
+            _show_console(cluster, console)
     finally:
         cluster.down()
         if equal:
@@ -83,6 +92,17 @@ def demo(file: Path, console: Console) -> bool:
         else:
             console.print(f"the cluster's files are in {folder}")
     return equal
+
+
+def _show_console(cluster: LocalCluster, console: Console) -> None:
+    """Start the killed node again, show its failover in a browser, and wait for Ctrl-C or SIGTERM."""
+    url = next(node.http_url for node in cluster.nodes if processes.state(node) is ProcessState.RUNNING)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with suppress(KeyboardInterrupt):
+        cluster.start_stopped()
+        console.print(f"The killed node starts again. Console: {url}/failovers (Ctrl-C stops the cluster)")
+        webbrowser.open(f"{url}/failovers")
+        threading.Event().wait()
 
 
 async def _stream(cluster: LocalCluster, file: Path, content: Content, timeline: Timeline) -> bool:

@@ -26,7 +26,7 @@ from ottla.v1.admin_pb2 import ACL_RESOURCE_TYPE_CLUSTER
 
 NODE_IDS = range(1, 6)
 FIRST_NODES = NODE_IDS[:3]
-GRPC_PORTS, KAFKA_PORTS = 19090, 19290
+GRPC_PORTS, KAFKA_PORTS, HTTP_PORTS = 19090, 19290, 19390
 """The host reaches a node at these ports plus its id."""
 INSIDE = ",".join(f"node{each}:9090" for each in FIRST_NODES)
 PROMETHEUS = "prometheus"
@@ -131,6 +131,8 @@ def main() -> None:
     if step == "users":
         print(f"The cluster serves. Connect as {ADMIN}:")
         print("\n".join(connection_hints(clients, f"{os.environ['PUBLISHED_HOST']}:{KAFKA_PORTS + 1}")))
+        url = f"https://{os.environ['PUBLISHED_HOST']}:{HTTP_PORTS + 1}"
+        print(f"Console: {url} (the password of {ADMIN} is in {clients / f'{ADMIN}.toml'})")
 
 
 if __name__ == "__main__":

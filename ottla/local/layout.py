@@ -84,6 +84,11 @@ class LocalNode(msgspec.Struct, frozen=True):
         return f"{host}:{int(port) + KAFKA_OFFSET}"
 
     @property
+    def http_url(self) -> str:
+        """The URL of the HTTP listener, "" if the file has none."""
+        return self.http and f"{'https' if self.uses_tls('HTTP') else 'http'}://{self.http}"
+
+    @property
     def http(self) -> str:
         """The HTTP address as host:port, "" if the file has none."""
         return self.addresses().get("HTTP", "")

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.timeouts import LIMIT_S
+from tests.tracked import ROOT
 
 THEIRS = ("storage.py", "wire.py", "cluster/__init__.py", "kraft/__init__.py")
 PROGRAM = """
@@ -49,6 +50,8 @@ def test_the_wheel_installs_ottla_and_nothing_else(built: Path) -> None:
     ):
         assert f"ottla/{room}" in names
     assert "ottla/py.typed" in names
+    static = ROOT / "cluster" / "console" / "static"
+    assert {f"ottla/{each.relative_to(ROOT)}" for each in static.rglob("*") if each.is_file()} <= set(names)
 
 
 def test_the_sdist_has_what_the_wheel_is_made_of(built: Path) -> None:

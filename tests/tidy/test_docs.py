@@ -10,7 +10,7 @@ import pytest
 import typer.main
 from typer.testing import CliRunner
 
-from docs import messages
+from docs import messages, openapi
 from docs.generate import AUTHORIZATION, KAFKA, TARGET, authorization_page, document, kafka_page, messaging_page
 from ottla.cli.main.program import app
 from tests.compat.clients.programs import QUIX
@@ -31,6 +31,7 @@ def test_the_generated_pages_are_up_to_date() -> None:
     assert KAFKA.read_text(encoding="utf-8") == kafka_page(), "run `make docs`"
     assert AUTHORIZATION.read_text(encoding="utf-8") == authorization_page(), "run `make docs`"
     assert messages.TARGET.read_text("utf-8") == messaging_page(), "run `make docs`"
+    assert openapi.TARGET.read_text("utf-8") == openapi.openapi_document(), "run `make docs`"
 
 
 def test_tests_that_documents_name_exist() -> None:

@@ -26,8 +26,14 @@ class TooManyRequestsError(OttlaError):
     retriable = True
 
 
+class ApiErrorBody(msgspec.Struct, frozen=True):
+    """The response to a request that has failed. error: names the problem and its solution."""
+
+    error: str
+
+
 class ApiFailure(msgspec.Struct, frozen=True):
-    """An error. error: names the problem and its solution. status: the HTTP status."""
+    """An error and its HTTP status."""
 
     error: str
     status: int

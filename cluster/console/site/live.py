@@ -11,7 +11,7 @@ from typing import Annotated
 import msgspec
 
 from ottla.cluster.console.routes import ApiRequest, Download, route
-from ottla.cluster.console.site.errors import ApiFailure
+from ottla.cluster.console.site.errors import ApiErrorBody, ApiFailure
 from ottla.cluster.console.site.operations import ApiDispatcher
 from ottla.cluster.listeners.http.errors import LateError
 from ottla.cluster.security.caller import Caller
@@ -82,7 +82,7 @@ class LiveRoutes:
             # A bug in one view must not look like a failed node.
             log.exception("request failed", path=target[:200])
             failure = ApiFailure("internal error: this is a bug in Ottla; the node's log has the details", 500)
-        return LiveUpdate(target, failure.status, msgspec.Raw(msgspec.json.encode({"error": failure.error})))
+        return LiveUpdate(target, failure.status, msgspec.Raw(msgspec.json.encode(ApiErrorBody(failure.error))))
 
     async def _result_of(self, caller: Caller, target: str) -> bytes:
         path, _, query = target.partition("?")

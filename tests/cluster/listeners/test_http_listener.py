@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 
-from ottla.cluster.listeners.http import connection, server
+from ottla.cluster.listeners.http import connection, response_writer, server
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.router import HttpPage, HttpRequest, HttpResponse, HttpRouter, json
 from ottla.cluster.listeners.http.server import HttpListener
@@ -125,7 +125,7 @@ def test_head_has_no_body() -> None:
 def test_a_bug_costs_one_connection_and_not_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
     async def use(port: int) -> None:
         with monkeypatch.context() as broken:
-            broken.setattr(connection, "formatdate", lambda **_: 1 / 0)
+            broken.setattr(response_writer, "formatdate", lambda **_: 1 / 0)
             assert await answers(port, b"GET /page HTTP/1.0\r\n\r\n") == b""
         assert b"200 OK" in await answers(port, b"GET /page HTTP/1.0\r\n\r\n")
 

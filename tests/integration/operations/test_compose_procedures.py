@@ -60,13 +60,13 @@ def test_growing_interrupts_clients_no_longer_than_a_restart(compose: Compose) -
             await asyncio.to_thread(compose.ottla, 5, "cluster check --nodes 5 --wait 60s")
             await asyncio.to_thread(compose.ottla, 1, "topics reassign --move-off 1 --wait")
             assert await clients.leader() != 1
-            assert await asyncio.to_thread(_targets) == {f"node{node}:8080" for node in ALL}
+            assert await asyncio.to_thread(_targets) == {f"{HOST}:{19390 + node}" for node in ALL}
 
     asyncio.run(run())
 
 
 def _targets() -> set[str]:
-    """Prometheus' scrape targets from now on."""
+    """The scrape targets for a Prometheus on this machine."""
     with urllib.request.urlopen(f"http://{HOST}:19391/metrics/targets", timeout=LIMIT_S) as answer:
         (group,) = json.load(answer)
     return set(group["targets"])

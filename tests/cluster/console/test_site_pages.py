@@ -1,0 +1,76 @@
+"""The console's pages and static files, on a node whose broker is still starting."""
+
+import asyncio
+import gzip
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from ottla.cluster.console.site.static_files import FOLDER
+from ottla.cluster.node.http_endpoints import HttpEndpoints
+from ottla.cluster.node.node_security import NodeSecurity
+from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.node_config import NodeConfig
+from tests.cluster.console.served_site import SiteClients
+from tests.timeouts import LIMIT_S
+
+
+@asynccontextmanager
+async def starting_node(config: NodeConfig) -> AsyncIterator[SiteClients]:
+    endpoint = Endpoint("HTTP", "127.0.0.1", 0)
+    endpoints = HttpEndpoints(config, [endpoint], NodeSecurity(config))
+    clients = SiteClients(endpoints.listeners[0].port)
+    async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
+        serving = tasks.create_task(endpoints.serve_endpoints({"HTTP": endpoint}))
+        await endpoints.listeners[0].opened.wait()
+        try:
+            yield clients
+        finally:
+            clients.close_clients()
+            serving.cancel()
+
+
+def test_pages_say_that_the_node_is_starting() -> None:
+    async def run() -> None:
+        async with starting_node(NodeConfig()) as clients:
+            for path in ("/", "/topics/a/messages", "/api/v1/session"):
+                answer = await clients.ask(path)
+                assert (answer.status, b"The node is starting" in answer.body) == (503, True)
+            assert (await clients.ask("/lab")).status == 404
+
+    asyncio.run(run())
+
+
+def test_a_disabled_console_has_no_paths() -> None:
+    async def run() -> None:
+        async with starting_node(NodeConfig(console_enable=False, lab_enable=True)) as clients:
+            for path in ("/", "/lab", "/static/app.js", "/api/v1/session", "/api/v1/openapi.json"):
+                assert (await clients.ask(path)).status == 404
+            assert (await clients.ask("/livez")).status == 200
+
+    asyncio.run(run())
+
+
+def test_files_are_compressed_and_not_sent_twice() -> None:
+    async def run() -> None:
+        async with starting_node(NodeConfig()) as clients:
+            first = await clients.ask("/static/app.js", {"Accept-Encoding": "gzip"})
+            assert gzip.decompress(first.body) == (FOLDER / "app.js").read_bytes()
+            cached = {"If-None-Match": first.headers["etag"]}
+            assert (await clients.ask("/static/app.js", cached)).status == 304
+            assert (await clients.ask("/api/v1/openapi.json", cached)).body == (FOLDER / "openapi.json").read_bytes()
+
+    asyncio.run(run())
+
+
+def test_a_path_cannot_leave_the_folder() -> None:
+    outside = FOLDER.resolve().parents[2] / "tests" / "mutants" / "seeds.json"
+    assert outside.is_file()
+    relative = "../../../tests/mutants/seeds.json"
+    names = [relative, f"ui/../{relative}", str(outside), relative.replace("..", "%2e%2e"), relative.replace("/", "%2f")]
+
+    async def run() -> None:
+        async with starting_node(NodeConfig()) as clients:
+            for name in (*names, "", "ui", "README.md", "app.js/x.js", "app.js%00.js", "a" * 5000 + ".js"):
+                assert (await clients.ask(f"/static/{name}")).status == 404, name
+
+    asyncio.run(run())

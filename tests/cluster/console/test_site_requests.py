@@ -1,0 +1,113 @@
+"""The console's API refuses or bounds hostile requests."""
+
+import asyncio
+import gzip
+import json
+import resource
+
+import pytest
+
+from ottla.cluster.console.site import api
+from ottla.cluster.listeners.http import connection, peer, server
+from ottla.cluster.settings.node_config import NodeConfig
+from tests.cluster.console.served_site import ALLOWED_ORIGIN, served_site
+
+TEXT = "/api/v1/text"
+JSON = {"Content-Type": "application/json"}
+CHANGE = b'{"text": "second"}'
+
+
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [
+        ({}, 200),
+        ({"Sec-Fetch-Site": "same-origin", "Origin": "https://behind-a-proxy.example"}, 200),
+        ({"Sec-Fetch-Site": "none"}, 200),
+        ({"Origin": "http://localhost"}, 200),
+        ({"Host": "evil.example", "Sec-Fetch-Site": "same-origin"}, 421),
+        ({"Sec-Fetch-Site": "cross-site"}, 403),
+        ({"Sec-Fetch-Site": "same-site"}, 403),
+        ({"Origin": "http://localhost:3000"}, 403),
+        ({"Origin": "null"}, 403),
+        ({"Origin": ALLOWED_ORIGIN}, 403),
+    ],
+)
+def test_only_programs_and_the_own_pages_may_use_the_api(headers: dict[str, str], status: int) -> None:
+    async def run() -> None:
+        async with served_site() as (clients, console):
+            read, written = await clients.ask(TEXT, headers), await clients.ask(TEXT, headers | JSON, "PUT", CHANGE)
+            assert (read.status, written.status) == (status, status)
+            assert (console.routes.text == "second") == (status == 200)
+            asking = await clients.ask(TEXT, headers | {"Access-Control-Request-Method": "PUT"}, "OPTIONS")
+            assert not [name for name in read.headers | asking.headers if name.startswith("access-control")]
+
+    asyncio.run(run())
+
+
+def test_a_body_must_be_json_short_and_prompt(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run() -> None:
+        async with served_site() as (clients, console):
+            assert b"must be JSON" in (await clients.ask(TEXT, {"Content-Type": "text/plain"}, "PUT", CHANGE)).body
+            for method, path, most in (("PUT", TEXT, api.BODY_BYTES_MAX), ("POST", "/api/v1/session", 1 << 16)):
+                long = await clients.ask(path, JSON | {"Content-Length": str(most + 1)}, method)
+                assert b"exceeds the maximum" in long.body
+            assert (await clients.ask(f"{TEXT}?{'a' * 2 * connection.HEAD_BYTES_MAX}")).status == 431
+            monkeypatch.setattr(peer, "BODY_S", 0.01)
+            assert b"did not arrive" in (await clients.ask(TEXT, JSON | {"Content-Length": "99"}, "PUT", CHANGE)).body
+            assert console.routes.text == "first"
+
+    asyncio.run(run())
+
+
+def test_a_read_only_console_refuses_changes() -> None:
+    async def run() -> None:
+        async with served_site(NodeConfig(console_read_only=True)) as (clients, _):
+            assert (await clients.ask(TEXT, JSON, "PUT", CHANGE)).status == 403
+            assert json.loads((await clients.ask(TEXT)).body) == {"text": "first"}
+
+    asyncio.run(run())
+
+
+def test_an_open_http_listener_is_no_way_around_the_login_of_grpc() -> None:
+    async def run() -> None:
+        async with served_site(NodeConfig(listener_security_protocol_map="GRPC:SASL_PLAINTEXT")) as (clients, _):
+            refused = await clients.ask(TEXT)
+            assert (refused.status, b"add HTTP:SASL_SSL" in refused.body) == (403, True)
+            assert (await clients.ask("/livez")).status == 200
+
+    asyncio.run(run())
+
+
+def test_a_long_response_is_compressed() -> None:
+    async def run() -> None:
+        async with served_site() as (clients, console):
+            console.routes.text = "abc" * 100_000
+            answer = await clients.ask(TEXT, {"Accept-Encoding": "br, gzip"})
+            assert json.loads(gzip.decompress(answer.body)) == {"text": console.routes.text}
+
+    asyncio.run(run())
+
+
+def test_an_operation_ends_when_its_client_leaves() -> None:
+    async def run() -> None:
+        async with served_site() as (clients, console):
+            (await clients.begin("/api/v1/stuck")).writer.write_eof()
+            await console.routes.has_ended.wait()
+
+    asyncio.run(run())
+
+
+@pytest.mark.extended
+def test_health_checks_are_answered_among_thousands_of_connections() -> None:
+    count = 2 * server.CONNECTIONS_MAX
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, 3 * count), hard))
+
+    async def run() -> None:
+        async with served_site() as (clients, _):
+            for number in range(count):
+                await clients.begin("/api/v1/live" if number % 2 else "/api/v1/stuck")
+            assert (await clients.ask("/livez")).status == 200
+            assert (await clients.ask(TEXT)).status == 429
+
+    asyncio.run(run())
