@@ -77,6 +77,7 @@ class ConsoleApi:
     async def _run(
         self, request: ApiRequest, sender: HttpPeer, visitor: ConsoleVisitor, may_compress: bool
     ) -> HttpResponse | None:
+        self._calls.refuse_if_stopping()
         operations = self._operations.with_routes(SessionRoutes(self._parts, visitor))
         result = await self._calls.finish(operations.with_routes(LiveRoutes(operations)).run_operation(request))
         if isinstance(result, bytes):

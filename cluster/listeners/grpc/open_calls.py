@@ -13,6 +13,7 @@ from ottla.cluster.listeners.grpc.errors import abort
 from ottla.errors import ErrorCode, OttlaError
 
 LAST_WORDS_S = 1.0
+STOPPING = "this node is stopping: send the request to another node"
 
 T = TypeVar("T")
 Context = grpc.aio.ServicerContext[Any, Any]
@@ -39,6 +40,11 @@ class OpenCalls:
         except StoppingError as error:
             await abort(context, error)
 
+    def refuse_if_stopping(self) -> None:
+        """Raise StoppingError if the node stops. `finish` cannot end work that never waits."""
+        if self._closing:
+            raise StoppingError(STOPPING)
+
     async def finish(self, work: Awaitable[T]) -> T:
         """Return the result of `work`. Raises StoppingError if the node stops first."""
         task = asyncio.current_task()
@@ -53,7 +59,7 @@ class OpenCalls:
             if not self._closing:
                 raise
             task.uncancel()
-            raise StoppingError("this node is stopping: send the request to another node") from None
+            raise StoppingError(STOPPING) from None
         finally:
             self._tasks.discard(task)
             # Avoid a reference cycle: a cancellation refers to this frame, and the task to the cancellation.

@@ -47,7 +47,7 @@ class SampleRoutes:
         """Set when an endless operation was closed."""
 
     @route("GET", "/text")
-    async def get_text(self, _caller: Caller, request: NoParameters) -> SampleText:  # noqa: ARG002
+    async def get_text(self, _caller: Caller, request: NoParameters) -> SampleText:
         return SampleText(self.text)
 
     @route("PUT", "/text")
@@ -56,7 +56,7 @@ class SampleRoutes:
         return request
 
     @route("GET", "/stuck")
-    async def never_answer(self, _caller: Caller, request: NoParameters) -> SampleText:  # noqa: ARG002
+    async def never_answer(self, _caller: Caller, request: NoParameters) -> SampleText:
         try:
             await asyncio.Event().wait()
         finally:

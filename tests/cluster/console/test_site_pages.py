@@ -66,7 +66,13 @@ def test_a_path_cannot_leave_the_folder() -> None:
     outside = FOLDER.resolve().parents[2] / "tests" / "mutants" / "seeds.json"
     assert outside.is_file()
     relative = "../../../tests/mutants/seeds.json"
-    names = [relative, f"ui/../{relative}", str(outside), relative.replace("..", "%2e%2e"), relative.replace("/", "%2f")]
+    names = [
+        relative,
+        f"ui/../{relative}",
+        str(outside),
+        relative.replace("..", "%2e%2e"),
+        relative.replace("/", "%2f"),
+    ]
 
     async def run() -> None:
         async with starting_node(NodeConfig()) as clients:
