@@ -30,6 +30,7 @@ from ottla.cluster.console.worker_protocol import (
     read_worker_frame,
 )
 from ottla.cluster.settings.endpoints import PEER
+from ottla.cluster.settings.masking_rules import parse_masking_rules
 from ottla.cluster.settings.memory_limit import memory_limit
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.concurrency import run_uncancelled
@@ -156,7 +157,14 @@ class ConsoleWorker:
     async def _start_process(self) -> None:
         config = self._config
         memory = min(max((memory_limit() or 2 * MEMORY_BYTES_MAX) // 2, MEMORY_BYTES_MIN), MEMORY_BYTES_MAX)
-        settings = WorkerSettings(config.log_level, config.log_format, memory)
+        settings = WorkerSettings(
+            config.log_level,
+            config.log_format,
+            memory,
+            config.console_download_enable,
+            parse_masking_rules(config.console_masking_rules),
+            config.console_schema_registry_url.reveal(),
+        )
         self._process = _WorkerChild(*await asyncio.to_thread(_spawn, settings))
 
     def _peer_access(self) -> PeerAccess:

@@ -13,6 +13,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from ottla.cluster.console.routes import ApiRequest
+from ottla.cluster.settings.masking_rules import MaskingRule
 from ottla.errors import ErrorCode, OttlaError
 
 FRAME_BYTES_MAX = 16 << 20
@@ -25,6 +26,13 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     log_level: str = "info"
     log_format: str = "text"
     memory_bytes_max: int = 1 << 30
+    download_enable: bool = True
+    masking_rules: list[MaskingRule] = []
+    schema_registry_url: str = ""
+    """May contain a password."""
+
+    def __repr__(self) -> str:
+        return "WorkerSettings()"
 
 
 class NodeCertificate(msgspec.Struct, frozen=True):

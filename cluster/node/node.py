@@ -141,8 +141,10 @@ class Node:
             if self.security.is_configured:
                 self._access = NodeAccess(broker, self.security)
             services = kafka_services(broker, environment, endpoints)
-            for_consoles = grpc_services(broker, PEER, watch.counters.requests, services.log_dir, self._request_memory)
-            serve_forwarded_calls(network.grpc, self._request_memory, *for_consoles)
+            if self._config.console_enable:
+                memory = self._request_memory
+                for_consoles = grpc_services(broker, PEER, watch.counters.requests, services.log_dir, memory)
+                serve_forwarded_calls(network.grpc, memory, *for_consoles)
             await self._live(broker, node_listeners, services, watch.counters)
         finally:
             await run_uncancelled(self._end_calls(node_listeners, watch))

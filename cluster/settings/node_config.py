@@ -23,6 +23,7 @@ from ottla.cluster.settings.listener_overrides import (
     split_override,
 )
 from ottla.cluster.settings.login_settings import LoginSettings
+from ottla.cluster.settings.masking_rules import parse_masking_rules
 from ottla.kraft.metadata.config_definitions import BROKER_KEYS
 from ottla.secret import Secret
 
@@ -199,6 +200,23 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     console_read_only: Annotated[
         bool, Meta(description="Whether the web console refuses all changes, whatever the rights of its user are.")
     ] = False
+    console_download_enable: Annotated[
+        bool, Meta(description="Whether the web console offers the records of a search as a file.")
+    ] = True
+    console_masking_rules: Annotated[
+        str,
+        Meta(
+            description="The parts of record values that the web console does not show, as JSON: "
+            '`[{"topics": "payments*", "fields": ["card"], "patterns": ["[0-9]{16}"]}]`. Give all nodes the same rules.'
+        ),
+    ] = ""
+    console_schema_registry_url: Annotated[
+        Secret,
+        Meta(
+            description="The schema registry with which the web console decodes Avro, Protobuf and JSON Schema, such "
+            "as `https://user:password@registry:8081`."
+        ),
+    ] = Secret()
     lab_enable: Annotated[
         bool,
         Meta(
@@ -317,6 +335,7 @@ def _convert(values: Mapping[str, Any], origins: Mapping[str, str]) -> NodeConfi
             f"without both is a standalone cluster"
         )
     config = _typed(own, origins)
+    parse_masking_rules(config.console_masking_rules)
     overrides: dict[str, dict[str, Any]] = {}
     for key, value in values.items():
         name, plain = split_override(key)

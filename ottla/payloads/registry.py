@@ -1,11 +1,15 @@
 """Confluent's Schema Registry and compatible ones: Karapace, Apicurio, Redpanda."""
 
 import asyncio
+import base64
+import importlib
+import re
 import ssl
 from typing import Any
 from urllib.parse import quote
 
-from google.protobuf.message import Message
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.message import DecodeError, Message
 
 from ottla.payloads.avro import AvroSchema
 from ottla.payloads.encoding import Encoder
@@ -18,6 +22,7 @@ from ottla.payloads.subjects import SchemaText, Subjects
 KNOWN_MAX = 1000
 REFERENCES_MAX = 200
 """The maximum number of references of one schema, including indirect ones."""
+STANDARD_FILE = re.compile(r"google/(protobuf|type)/[a-z_]+\.proto")
 
 
 class SchemaRegistry(Schemas):
@@ -76,6 +81,30 @@ class SchemaRegistry(Schemas):
             task.add_done_callback(lambda done: self._answered(schema_id, done))
         return await asyncio.shield(task)
 
+    async def protobuf_files(self, schema_id: int) -> list[FileDescriptorProto]:
+        """Return the descriptor of a protobuf schema, after those of all its imports. Raises SchemaRegistryError."""
+        files: dict[str, FileDescriptorProto] = {}
+        await self._add_file(f"schema-{schema_id}.proto", f"/schemas/ids/{schema_id}", files, set())
+        return list(files.values())
+
+    async def _add_file(self, name: str, path: str, files: dict[str, FileDescriptorProto], seen: set[str]) -> None:
+        if name in seen:
+            return
+        seen.add(name)
+        if len(seen) > REFERENCES_MAX:
+            raise SchemaRegistryError(f"a schema refers to more than {REFERENCES_MAX} others")
+        text = await self._rest.get(f"{path}?format=serialized", SchemaText)
+        try:
+            file = FileDescriptorProto.FromString(base64.b64decode(text.schema, validate=True))
+        except (ValueError, DecodeError):
+            raise SchemaRegistryError(f"{self._rest.url}{path} does not support format=serialized") from None
+        for each in text.references or ():
+            await self._add_file(each.name, _version_path(each.subject, each.version), files, seen)
+        for imported in file.dependency:
+            _add_standard_file(imported, files)
+        file.name = name
+        files.setdefault(name, file)
+
     def _answered(self, schema_id: int, task: asyncio.Task[Schema]) -> None:
         del self._asked[schema_id]
         if not task.cancelled():
@@ -126,7 +155,24 @@ class SchemaRegistry(Schemas):
                 continue
             if len(others) >= REFERENCES_MAX:
                 raise SchemaRegistryError(f"a schema refers to more than {REFERENCES_MAX} others")
-            path = f"/subjects/{quote(each.subject, safe='')}/versions/{each.version}"
-            found = await self._rest.get(path, SchemaText)
+            found = await self._rest.get(_version_path(each.subject, each.version), SchemaText)
             others[each.name] = found.schema
             await self._follow(found, others)
+
+
+def _version_path(subject: str, version: int) -> str:
+    return f"/subjects/{quote(subject, safe='')}/versions/{version}"
+
+
+def _add_standard_file(name: str, files: dict[str, FileDescriptorProto]) -> None:
+    """Add one of Google's files, such as timestamp.proto. Schemas import them without a reference."""
+    if name in files or not STANDARD_FILE.fullmatch(name):
+        return
+    try:
+        module = importlib.import_module(name.removesuffix(".proto").replace("/", ".") + "_pb2")
+    except ModuleNotFoundError:
+        raise SchemaRegistryError(f"a schema imports {name}, which is neither registered nor installed") from None
+    file = FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
+    for imported in file.dependency:
+        _add_standard_file(imported, files)
+    files[name] = file

@@ -56,7 +56,7 @@ class ProtobufSchema(Schema):
 
     def read(self, payload: bytes, target: Target) -> Any:
         """Convert a message to the target type."""
-        at = _behind_indexes(payload)
+        _, at = read_message_indexes(payload)
         return target.from_protobuf(payload[at:], self._names.get(payload[:at]))
 
 
@@ -94,13 +94,16 @@ def message_indexes(path: list[int]) -> bytes:
     return b"".join(_varint(each) for each in (len(path), *path))
 
 
-def _behind_indexes(payload: bytes) -> int:
+def read_message_indexes(payload: bytes) -> tuple[list[int], int]:
+    """Return the path of a message in its .proto file, and the position of the message. Raises PayloadError."""
     count, at = _read_varint(payload, 0)
     if not 0 <= count <= INDEXES_MAX:
         raise PayloadError(f"the value names a message nested in {count} others")
+    path = []
     for _ in range(count):
-        _, at = _read_varint(payload, at)
-    return at
+        index, at = _read_varint(payload, at)
+        path.append(index)
+    return path or [0], at
 
 
 def _varint(number: int) -> bytes:

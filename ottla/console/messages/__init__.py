@@ -1,0 +1,1 @@
+"""Reads, decodes, masks, searches and produces the records of topics, for the page of their messages."""
