@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Collection, Iterable
 
+from ottla.errors import ErrorCode
 from ottla.histogram import Durations
 
 
@@ -31,6 +32,8 @@ class TrafficCounters:
         self.topics: dict[str, TopicCounters] = {}
         self.others = TopicCounters()
         """Counts failures for topics that this node does not serve, and everything for deleted topics."""
+        self.errors: Counter[ErrorCode] = Counter()
+        """The errors of produce and fetch requests, one for each partition."""
 
     def served(self, topic: str) -> TopicCounters:
         """Return the counters of a topic that a replica on this node has just served."""

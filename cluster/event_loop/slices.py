@@ -10,9 +10,12 @@ SLICE = 100
 """Items of one or two microseconds each. A scrape may hold the loop for 2 ms and should need a fraction of that."""
 
 
-async def in_slices(items: Iterable[T]) -> AsyncIterator[T]:
-    """Yield the items, with regular yields to the event loop. The items must not change during the iteration."""
+async def in_slices(items: Iterable[T], size: int = SLICE) -> AsyncIterator[T]:
+    """Yield the items, with regular yields to the event loop. The items must not change during the iteration.
+
+    size: the number of items between two yields.
+    """
     for number, each in enumerate(items, 1):
         yield each
-        if number % SLICE == 0:
+        if number % size == 0:
             await asyncio.sleep(0)

@@ -92,6 +92,11 @@ class BrokerLease:
         """
         return self._now_ms() <= self._end_ms
 
+    @property
+    def left_ms(self) -> int:
+        """Return how long the lease lasts unless it is renewed."""
+        return max(self._end_ms - self._now_ms(), 0)
+
     def deposed(self) -> None:
         """Shorten the lease because this node is no longer the controller.
 

@@ -2,6 +2,8 @@
 
 import logging
 import sys
+from collections import deque
+from typing import Any
 
 import structlog
 
@@ -10,6 +12,9 @@ from ottla.node_log import get_logger
 log = get_logger("node")
 
 _LEVELS = {"debug": 10, "info": 20, "warning": 30, "error": 40}
+LINE_KEPT_MAX = 2000
+RECENT_LINES: deque[str] = deque(maxlen=300)
+"""The last lines of this process's log, for `ottla cluster report`."""
 
 
 def configure(level: str, style: str) -> None:
@@ -25,6 +30,7 @@ def configure(level: str, style: str) -> None:
             structlog.processors.TimeStamper(fmt="iso", utc=True),
             structlog.processors.format_exc_info,
             renderer,
+            _keep_line,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(_LEVELS[level]),
         logger_factory=structlog.PrintLoggerFactory(sys.stderr),
@@ -36,6 +42,11 @@ def configure(level: str, style: str) -> None:
     # grpc warns about every call that a shutdown ends.
     logging.getLogger("grpc").setLevel(logging.ERROR)
     logging.getLogger("grpc._cython.cygrpc").addFilter(_is_worth_telling)
+
+
+def _keep_line(_logger: object, _level: str, line: Any) -> Any:
+    RECENT_LINES.append(line[:LINE_KEPT_MAX])
+    return line
 
 
 class _Lines(logging.Handler):

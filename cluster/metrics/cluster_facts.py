@@ -9,12 +9,11 @@ from typing import NamedTuple
 
 from ottla.clock import Clock
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.metrics.reports import (
-    AGES_MAX,
     ASK_REPORTER,
     CommittedPosition,
     GetNodeReport,
-    GetRecordTimestamps,
     GetScrapeAge,
     NodeReport,
     Reporter,
@@ -79,13 +78,13 @@ class ClusterSurvey:
 
     def __init__(self, reporter: Reporter, peers: PeerRpc, metadata: Metadata, clock: Clock) -> None:
         self._reporter = reporter
-        self._reporters = peers.register(ASK_REPORTER, reporter)
+        self.reporters = peers.register(ASK_REPORTER, reporter)
         self._metadata = metadata
         self._now_wall_ms = clock.wall_ms
         self._asking = asyncio.Lock()
         self._facts: ClusterFacts | None = None
         self._asked_s = 0.0
-        self._written_ms: dict[CommittedPosition, int] = {}
+        self._timestamps = NextRecordTimestamps(self.reporters, TIMEOUT_S)
 
     async def facts(self) -> ClusterFacts:
         """Return facts that are at most a second old."""
@@ -118,7 +117,7 @@ class ClusterSurvey:
         all_groups = [(report.node_id, group) for report in reports for group in report.groups]
         positions = (each for _, group in all_groups for each in group.positions)
         behind = [each async for each in in_slices(positions) if _lag(each, offsets) > 0]
-        await self._look_up(image, behind)
+        await self._timestamps.look_up(image, behind)
         groups = []
         for node_id, group in all_groups:
             lags = [self._lag(each, offsets) async for each in in_slices(group.positions)]
@@ -130,32 +129,13 @@ class ClusterSurvey:
         lag = _lag(position, offsets)
         lag_s = float(min(lag, 0))
         if lag > 0:
-            written_ms = self._written_ms.get(position, -1)
+            written_ms = self._timestamps.written_ms.get(position, -1)
             lag_s = max(self._now_wall_ms() - written_ms, 0) / 1000 if written_ms >= 0 else -1.0
         return GroupLag(position.topic, position.partition, position.offset, lag, lag_s)
 
-    async def _look_up(self, image: MetadataImage, behind: Sequence[CommittedPosition]) -> None:
-        """Look up the timestamps of the records that groups read next.
-
-        A group that makes no progress costs only one lookup.
-        """
-        known = self._written_ms
-        self._written_ms = {each: known[each] for each in behind if each in known}
-        by_leader: dict[int, list[CommittedPosition]] = {}
-        async for each in in_slices(behind):
-            partition = image.partition(each.topic, each.partition)
-            if each not in known and partition is not None:
-                by_leader.setdefault(partition.leader, []).append(each)
-        await asyncio.gather(*(self._look_up_at(*each) for each in by_leader.items()))
-
-    async def _look_up_at(self, leader: int, positions: Sequence[CommittedPosition]) -> None:
-        question = GetRecordTimestamps(tuple(positions[:AGES_MAX]))
-        found = await self._ask(leader, question)
-        self._written_ms.update(zip(question.positions, found.timestamps_ms, strict=False))
-
     async def _ask(self, node_id: int, question: ReporterQuery) -> ReporterReply:
         try:
-            return await self._reporters.ask(node_id, question, TIMEOUT_S)
+            return await self.reporters.ask(node_id, question, TIMEOUT_S)
         except OttlaError:
             # The node is down: its part is missing, and monitoring shows a gap.
             return ReporterReply()

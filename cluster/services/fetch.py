@@ -164,6 +164,7 @@ class FetchService:
         if result.error is not None:
             counters = self._traffic.refused(request.topic)
             counters.failed_fetches += 1
+            self._traffic.errors[result.error.code] += 1
         else:
             counters = self._traffic.served(request.topic)
             if size:

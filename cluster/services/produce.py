@@ -158,6 +158,7 @@ class ProduceService:
         counters.produces += 1
         counters.failed_produces += 1
         self.on_refusal.run(error)
+        self._traffic.errors[error.code] += 1
         return produced
 
     @staticmethod

@@ -47,17 +47,20 @@ def throttle_ms(seconds: float) -> int:
 class TokenBucket:
     """A bucket for one quota. left: tokens that may be used now; negative if the client has exceeded its quota."""
 
-    __slots__ = ("at_s", "left", "rate")
+    __slots__ = ("at_s", "left", "rate", "throttled_s")
 
     def __init__(self, rate: float, now_s: float) -> None:
         self.rate = rate
         self.left = rate * BURST_S
         self.at_s = now_s
+        self.throttled_s = -math.inf
 
     def take_tokens(self, count: float, rate: float, now_s: float) -> float:
         """Take tokens from the bucket. Returns how many seconds the client must wait."""
         self.left = min(rate * BURST_S, self.left + self.rate * (now_s - self.at_s)) - count
         self.at_s, self.rate = now_s, rate
+        if self.left < 0:
+            self.throttled_s = now_s
         return max(0.0, -self.left / rate)
 
 
@@ -77,6 +80,10 @@ class ClientQuotas:
     def none(self) -> bool:
         """Whether there are no quotas."""
         return not self._metadata.image.quotas
+
+    def list_buckets(self) -> list[tuple[tuple[str, str, str], TokenBucket]]:
+        """Return the buckets by quota, user and client id; the one that was used last comes last."""
+        return list(self._buckets.items())
 
     def charge_quota(self, caller: Caller, key: str, count: float) -> float:
         """Count an amount for the quota `key` of a client. Returns how many seconds the client must be throttled."""

@@ -14,8 +14,8 @@ class GroupSummary(Struct, frozen=True):
     """The figures of one group.
 
     state: with Kafka's name. lag: records. lag_s: the age of the oldest record that the group has not committed.
-    lag_change_per_s, consumed_per_s: records, over the last minute. caught_up_in_s: None unless the lag falls.
-    stuck: a partition has had lag for half a minute, and its committed offset has not moved. retries: records that wait
+    lag_change_per_s, consumed_per_s: records, over the last half minute. caught_up_in_s: None unless the lag falls.
+    stuck: a partition has had lag for that long, and its committed offset has not moved. retries: records that wait
     for a retry. is_outage: the handlers fail for most keys. dead_letters: those that wait for a decision.
     """
 

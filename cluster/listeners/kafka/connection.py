@@ -35,6 +35,7 @@ log = get_logger("kafka")
 _LENGTH = struct.Struct(">i")
 # Maximum number of unanswered requests on one connection. Above it, nothing more is read.
 MAX_IN_FLIGHT = 256
+SOFTWARE_MAX = 50
 # Maximum size of requests without records: decoding them blocks the event loop.
 OTHERS_MAX_BYTES = 8 << 20
 # Size of unsent responses above which no new request begins. Above it, they also count towards the shared limit.
@@ -123,6 +124,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         "active_s",
         "caller",
         "quiet",
+        "software",
     )  # fmt: skip
 
     def __init__(self, listener: ListenerContext) -> None:
@@ -138,6 +140,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self.active_s = 0.0
         self._fetch_due_s = 0.0
         self.quiet: IdlePoll | None = None
+        self.software = ""
+        """The name and the version that the client has sent in ApiVersions."""
         self.caller = Caller(ANONYMOUS, "", "", listener.endpoint.name)
         """The client's identity, as far as it is known. All later requests share it."""
 
@@ -430,6 +434,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             elif header.api_key == ApiKey.API_VERSIONS:
                 pieces, software = self._listener.dispatcher.api_versions(header, frame)
                 self._paced = is_librdkafka(software)
+                self.software = f"{software.name[:SOFTWARE_MAX]} {software.version[:SOFTWARE_MAX]}".strip()
             else:
                 pieces = await self._listener.dispatcher.serve(client, header, frame, slot.mute)
         except WireError as error:

@@ -1,7 +1,7 @@
 """The Kafka listener: accepts connections up to its limits and closes idle ones."""
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Coroutine, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from typing import Any, NamedTuple
 
@@ -17,7 +17,7 @@ from ottla.cluster.listeners.kafka.sasl_connection import PendingLogins, SaslCon
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import bind_socket, taken
 from ottla.cluster.security.authentication.authenticator import CERTIFICATE
-from ottla.cluster.security.caller import ANONYMOUS
+from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.node_log import get_logger
@@ -89,6 +89,10 @@ class KafkaServer:
     def connections(self) -> int:
         """Return the number of connections."""
         return len(self._connections)
+
+    def list_clients(self) -> Iterator[tuple[Caller, str]]:
+        """Return the caller and the software of each connection."""
+        return ((each.caller, each.software) for each in tuple(self._connections))
 
     def now_s(self) -> float:
         """Return the event loop's time."""

@@ -1,0 +1,73 @@
+"""Counts the dead letters that wait for a decision, by reading each record of a dead-letter topic once."""
+
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.replication.partition import Partition
+from ottla.errors import OttlaError
+from ottla.records.record import Record
+from ottla.records.stream import decode_batches
+from ottla.retries.core.dead_letter_records import DeadLetterDecision, DeadLetterVerdict, read
+
+READ_BYTES = 256 << 10
+UNPACKED_BYTES_MAX = 2 << 20
+OFFSETS_MAX = 200_000
+"""A longer topic is not counted. Each offset takes one byte."""
+
+
+class DeadLetterCount:
+    """Follows one dead-letter topic on its leader. It reads only while a page is open."""
+
+    def __init__(self, partition: Partition) -> None:
+        self._partition = partition
+        self._start = partition.log.log_start_offset
+        self._waiting = bytearray()
+        self._is_unreadable = False
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether there are records to read."""
+        partition = self._partition
+        is_countable = not self._is_unreadable and partition.high_watermark - self._log_start <= OFFSETS_MAX
+        return is_countable and max(self._end, self._log_start) < partition.high_watermark
+
+    @property
+    def waiting(self) -> int | None:
+        """The number of dead letters that wait; None until the whole topic is read."""
+        self._drop_deleted()
+        return self._waiting.count(1) if self._end >= self._partition.high_watermark else None
+
+    @property
+    def _end(self) -> int:
+        return self._start + len(self._waiting)
+
+    @property
+    def _log_start(self) -> int:
+        return self._partition.log.log_start_offset
+
+    def _drop_deleted(self) -> None:
+        if self._log_start > self._start:
+            del self._waiting[: self._log_start - self._start]
+            self._start = self._log_start
+
+    async def read_on(self) -> None:
+        """Read the next READ_BYTES."""
+        self._drop_deleted()
+        try:
+            found = self._partition.read_to_high_watermark(self._end, READ_BYTES)
+            async for record in in_slices(decode_batches(bytes(found.batches), max_bytes=UNPACKED_BYTES_MAX), 10):
+                if record.offset >= self._end:
+                    self._apply(record)
+        except OttlaError:
+            # The count stays unknown. The page of the dead letters reads the topic itself, and shows the error.
+            self._is_unreadable = True
+            return
+        self._waiting += bytes(max(found.next_offset - self._end, 0))
+
+    def _apply(self, record: Record) -> None:
+        found = read(*record)
+        self._waiting += bytes(record.offset + 1 - self._end)
+        if isinstance(found, DeadLetterDecision):
+            for number in found.about:
+                if self._start <= number < record.offset:
+                    self._waiting[number - self._start] = found.verdict is DeadLetterVerdict.EDITED
+        elif found is not None:
+            self._waiting[-1] = 1

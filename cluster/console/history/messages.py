@@ -1,0 +1,199 @@
+"""The requests and replies with which the node that serves a page asks the others."""
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from ottla.cluster.console.history.series import SeriesKey
+from ottla.cluster.peers.network import TrafficClass
+from ottla.cluster.peers.rpc import RpcMethod
+
+POINTS_MAX = 200
+KEYS_MAX = 1000
+
+
+class ReplicaState(Struct, frozen=True, array_like=True, gc=False):
+    """One replica. high_watermark_before: at `GetNodeState.before_s`, -1 if unknown. behind: on the leader, the records
+    that each follower lacks, if it has reported its position.
+    """
+
+    size_bytes: int
+    log_start: int
+    log_end: int
+    high_watermark: int
+    high_watermark_before: int = -1
+    behind: dict[int, int] = {}
+
+
+class TrafficRates(Struct, frozen=True, array_like=True, gc=False):
+    """Client traffic per second."""
+
+    records_in: float = 0.0
+    records_out: float = 0.0
+    bytes_in: float = 0.0
+    bytes_out: float = 0.0
+
+
+class TopicState(Struct, frozen=True, array_like=True, gc=False):
+    """A topic's replicas on one node, by partition. dead_letters: those that wait, if the node has counted them."""
+
+    replicas: dict[int, ReplicaState]
+    rates: TrafficRates = TrafficRates()
+    dead_letters: int | None = None
+
+
+class PositionState(Struct, frozen=True, array_like=True, gc=False):
+    """A committed offset. offset_before: at `GetNodeState.before_s`, -1 if unknown."""
+
+    topic: str
+    partition: int
+    offset: int
+    committed_ms: int = 0
+    offset_before: int = -1
+
+
+class GroupState(Struct, frozen=True, array_like=True):
+    """A group as its coordinator sees it."""
+
+    group: str
+    state: str
+    members: int
+    positions: list[PositionState]
+    retries: int = 0
+    is_outage: bool = False
+
+
+class FollowerLag(Struct):
+    """How far a follower is behind in all partitions of one leader. lag_ms: since it was last caught up, at most."""
+
+    leader: int
+    follower: int
+    partitions: int = 0
+    out_of_sync: int = 0
+    lag: int = 0
+    lag_ms: int = 0
+
+
+class NodeStatus(Struct, frozen=True, kw_only=True):
+    """The condition of one node.
+
+    not_serving: the reason, or "". cpu: the share of one core. certificate_expiry_ms: of the first of its certificates
+    and CAs to expire. certificates_invalid: the files have changed and cannot be loaded. lost_logs: after disk errors.
+    """
+
+    version: str = ""
+    started_ms: int = 0
+    not_serving: str = ""
+    lease_left_ms: int = 0
+    disk_free_bytes: int = 0
+    disk_total_bytes: int = 0
+    logs_bytes: int = 0
+    cpu: float = 0.0
+    memory_bytes: int = 0
+    open_files: int = 0
+    open_files_max: int = 0
+    connections: int = 0
+    certificate_expiry_ms: int | None = None
+    certificates_invalid: bool = False
+    lost_logs: int = 0
+    stray_logs: int = 0
+
+
+class NodeState(Struct, frozen=True):
+    """One node's part of the cluster. step_s: of its history of topics and groups. groups_left_out: for their size."""
+
+    status: NodeStatus
+    step_s: int = 5
+    before_s: int = 0
+    topics: dict[str, TopicState] = {}
+    groups: list[GroupState] = []
+    groups_left_out: int = 0
+    followers: list[FollowerLag] = []
+
+
+class ClientConnections(Struct):
+    """The connections of clients that look alike. software: name and version. hosts: the first few."""
+
+    client_id: str
+    software: str
+    principal: str
+    listener: str
+    connections: int = 0
+    hosts: list[str] = []
+
+
+class ThrottledClient(Struct, frozen=True):
+    """Clients that have exceeded a quota on a node. user, client_id: "" for all. delay_ms: the present delay."""
+
+    node_id: int
+    quota: str
+    user: str
+    client_id: str
+    rate: float
+    delay_ms: int
+    last_throttled_ms: int
+
+
+class NodeClients(Struct, frozen=True):
+    """The clients of one node. unlisted: connections beyond the list's limit. errors: by code, in the last hour."""
+
+    clients: list[ClientConnections]
+    unlisted: int
+    throttled: list[ThrottledClient]
+    errors: dict[str, int]
+
+
+class NodeSupportFiles(Struct, frozen=True):
+    """One node's part of a support bundle. settings: without secrets. metrics: in Prometheus' text format."""
+
+    settings: dict[str, str]
+    metrics: str
+    log_lines: list[str]
+
+
+class SampleGrid(Struct, frozen=True):
+    """Evenly spaced times, in seconds since the epoch."""
+
+    last_s: int
+    step_s: Annotated[int, Meta(ge=1)]
+    points: Annotated[int, Meta(ge=1, le=POINTS_MAX)]
+
+    @property
+    def times_s(self) -> range:
+        """The times, oldest first."""
+        return range(self.last_s - (self.points - 1) * self.step_s, self.last_s + 1, self.step_s)
+
+
+class GetNodeState(Struct, frozen=True, tag="state"):
+    """Request a NodeState. before_s: the time that trends compare with."""
+
+    before_s: int
+
+
+class GetSamples(Struct, frozen=True, tag="samples"):
+    """Request the samples of some series at the times of a grid."""
+
+    keys: Annotated[list[SeriesKey], Meta(max_length=KEYS_MAX)]
+    grid: SampleGrid
+
+
+class GetNodeClients(Struct, frozen=True, tag="clients"):
+    """Request NodeClients."""
+
+
+class GetSupportFiles(Struct, frozen=True, tag="support"):
+    """Request NodeSupportFiles."""
+
+
+class StateReply(Struct, frozen=True):
+    """A node's answer. Each field belongs to one request. samples: for each key and time; empty where there is none."""
+
+    state: NodeState | None = None
+    samples: list[list[list[float]]] = []
+    clients: NodeClients | None = None
+    support: NodeSupportFiles | None = None
+
+
+StateQuery = GetNodeState | GetSamples | GetNodeClients | GetSupportFiles
+ASK_STATE: RpcMethod[StateQuery, StateReply] = RpcMethod("ConsoleState", StateQuery, StateReply, TrafficClass.CLIENTS)
+"""Sent to any node."""

@@ -1,0 +1,182 @@
+"""Reports the present state of this node, its replicas and its groups."""
+
+import asyncio
+from importlib.metadata import version
+
+from ottla.cluster.console.history.dead_letter_counts import DeadLetterCount
+from ottla.cluster.console.history.messages import (
+    FollowerLag,
+    GroupState,
+    NodeState,
+    NodeStatus,
+    PositionState,
+    ReplicaState,
+    TopicState,
+    TrafficRates,
+)
+from ottla.cluster.console.history.observed_node import ObservedNode
+from ottla.cluster.console.history.sampler import (
+    NODE,
+    TOPIC_HIGH_WATERMARKS,
+    TRAFFIC,
+    NodeColumn,
+    NodeSampler,
+    coordinated_groups,
+    read_traffic,
+)
+from ottla.cluster.console.history.series import SeriesKey
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.groups.coordinator import Coordinator
+from ottla.cluster.groups.views import described, members_count
+from ottla.cluster.metrics.process import ProcessFacts, process_facts
+from ottla.cluster.metrics.reports import POSITIONS_MAX
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition_state import LeaderState
+from ottla.retries.core import retry_summary
+from ottla.retries.topic_names import DEAD_LETTERS
+
+RATE_S = 3
+"""Rates cover at least this time."""
+PROCESS_FRESH_MS = 5000
+DEAD_LETTER_READS = 4
+"""How many dead-letter topics are read for one report."""
+
+
+class StateReporter:
+    """Collects the state in steps that yield to the event loop. Only one report may be in progress."""
+
+    def __init__(self, node: ObservedNode, sampler: NodeSampler) -> None:
+        self._node = node
+        self._sampler = sampler
+        self._version = ""
+        self._process: ProcessFacts | None = None
+        self._process_ms = 0
+        self._dead_letters: dict[tuple[Partition, int], DeadLetterCount] = {}
+
+    async def report_state(self, before_s: int) -> NodeState:
+        """Return the state. before_s: the time that trends compare with."""
+        by_topic: dict[str, list[Partition]] = {}
+        lost_logs = 0
+        async for each in in_slices(list(self._node.replicas.partitions.values())):
+            by_topic.setdefault(each.topic, []).append(each)
+            lost_logs += each.offline is not None
+        dead_letters = await self._count_dead_letters(by_topic)
+        # Offsets first: a lag is then too large by the records of a moment, and never negative.
+        groups, left_out = await self._groups(before_s)
+        followers: dict[int, FollowerLag] = {}
+        topics, logs_bytes = {}, 0
+        async for topic, partitions in in_slices(by_topic.items(), 20):
+            before = self._sampler.sample_at(SeriesKey("topic", topic), before_s)[TOPIC_HIGH_WATERMARKS:]
+            replicas = {
+                it.identity.partition: self._replica(it, before, followers) async for it in in_slices(partitions, 40)
+            }
+            topics[topic] = TopicState(replicas, self._rates(topic), dead_letters.get(topic))
+            logs_bytes += sum(each.size_bytes for each in replicas.values())
+        status, step_s = await self._status(logs_bytes, lost_logs), self._sampler.store.coarsest_step_s
+        return NodeState(status, step_s, before_s, topics, groups, left_out, list(followers.values()))
+
+    def _replica(self, partition: Partition, before: list[float], followers: dict[int, FollowerLag]) -> ReplicaState:
+        log, role, behind = partition.log, partition.role, {}
+        if isinstance(role, LeaderState):
+            for node_id in role.replicas:
+                if progress := role.followers.get(node_id):
+                    total = followers.get(node_id) or followers.setdefault(node_id, FollowerLag(role.node_id, node_id))
+                    total.partitions += 1
+                    total.out_of_sync += node_id not in role.isr
+                    if progress.end_offset >= 0:
+                        behind[node_id] = max(log.log_end_offset - progress.end_offset, 0)
+                    if behind.get(node_id):
+                        total.lag += behind[node_id]
+                        total.lag_ms = max(total.lag_ms, self._node.clock.now_ms() - progress.caught_up_ms)
+        earlier = _offset_in(before, partition.identity.partition)
+        return ReplicaState(
+            log.size_bytes, log.log_start_offset, log.log_end_offset, partition.high_watermark, earlier, behind
+        )
+
+    def _rates(self, topic: str) -> TrafficRates:
+        counters = self._node.counters.traffic.topics.get(topic)
+        store, key = self._sampler.store, SeriesKey("topic", topic)
+        if counters is None or key not in store:
+            return TrafficRates()
+        now_s = self._node.clock.wall_ms() / 1000
+        then_s = store.round_before(int(now_s) - RATE_S)
+        before = store.sample_at(key, then_s)[: len(TRAFFIC)] or [0.0] * len(TRAFFIC)
+        pairs = zip(read_traffic(counters), before, strict=True)
+        return TrafficRates(*(max(now - then, 0) / (now_s - then_s) for now, then in pairs))
+
+    async def _count_dead_letters(self, by_topic: dict[str, list[Partition]]) -> dict[str, int | None]:
+        found = (each for topic, them in by_topic.items() if topic.endswith(f".{DEAD_LETTERS}") for each in them)
+        led = [(it, it.leader_epoch) for it in found if isinstance(it.role, LeaderState) and not it.identity.partition]
+        self._dead_letters = {key: self._dead_letters.get(key) or DeadLetterCount(key[0]) for key in led}
+        for count in [each for each in self._dead_letters.values() if each.is_behind][:DEAD_LETTER_READS]:
+            await count.read_on()
+        return {key[0].topic: each.waiting async for key, each in in_slices(self._dead_letters.items(), 10)}
+
+    async def _groups(self, before_s: int) -> tuple[list[GroupState], int]:
+        groups, positions, left_out = [], 0, 0
+        async for coordinator, group in in_slices(coordinated_groups(self._node.coordinators.shards()), 10):
+            if positions > POSITIONS_MAX:
+                left_out += 1
+                continue
+            groups.append(await self._group(coordinator, group, before_s))
+            positions += 1 + len(group) // 100 + len(groups[-1].positions)
+        return groups, left_out
+
+    async def _group(self, coordinator: Coordinator, group: str, before_s: int) -> GroupState:
+        before: dict[str, list[float]] = {}
+        positions, summaries = [], []
+        async for (topic, partition), at in in_slices(list(coordinator.offsets.of(group).items())):
+            if topic not in before:
+                before[topic] = self._sampler.sample_at(SeriesKey("offsets", topic, group), before_s)
+            earlier = _offset_in(before[topic], partition)
+            positions.append(PositionState(topic, partition, at.offset, at.committed_wall_ms, earlier))
+            if at.metadata:
+                summaries.append(retry_summary.read(at.metadata))
+        retries, state = retry_summary.total(summaries), described(coordinator, group).state
+        members = members_count(coordinator, group)
+        return GroupState(group, state, members, positions, retries.waiting, retries.is_outage)
+
+    async def _status(self, logs_bytes: int, lost_logs: int) -> NodeStatus:
+        node = self._node
+        if self._process is None or node.clock.now_ms() - self._process_ms > PROCESS_FRESH_MS:
+            self._version = self._version or await asyncio.to_thread(version, "ottla")
+            self._process, self._process_ms = await asyncio.to_thread(process_facts), node.clock.now_ms()
+        expiry_s = min((at_s for each in node.counters.tls.values() for at_s in each.expiry_s.values()), default=None)
+        free_bytes, total_bytes = self._disk_bytes()
+        return NodeStatus(
+            version=self._version,
+            started_ms=self._sampler.started_ms,
+            not_serving=node.readiness.reason,
+            lease_left_ms=node.lease.left_ms,
+            disk_free_bytes=free_bytes,
+            disk_total_bytes=total_bytes,
+            logs_bytes=logs_bytes,
+            cpu=self._cpu(),
+            memory_bytes=self._process.memory_bytes,
+            open_files=self._process.open_files,
+            open_files_max=self._process.max_files,
+            connections=sum(each.connections for each in node.listeners),
+            certificate_expiry_ms=None if expiry_s is None else int(expiry_s * 1000),
+            certificates_invalid=any(each.is_outdated for each in node.counters.tls.values()),
+            lost_logs=lost_logs,
+            stray_logs=len(await node.replicas.stray_logs.all()),
+        )
+
+    def _disk_bytes(self) -> tuple[int, int]:
+        try:
+            return self._node.disk.free_bytes(), self._node.disk.total_bytes()
+        except OSError:
+            # A size of 0 is shown as unknown. The parts that write to the disk report its failure.
+            return 0, 0
+
+    def _cpu(self) -> float:
+        last_s = self._node.clock.wall_ms() // 1000 - 1
+        now, then = (self._sampler.sample_at(NODE, at_s) for at_s in (last_s, last_s - RATE_S))
+        if not now or not then or now[NodeColumn.TIME_S] <= then[NodeColumn.TIME_S]:
+            return 0.0
+        used_s, passed_s = (now[each] - then[each] for each in (NodeColumn.CPU_S, NodeColumn.TIME_S))
+        return round(used_s / passed_s, 3)
+
+
+def _offset_in(sample: list[float], partition: int) -> int:
+    return int(sample[partition]) if 0 <= partition < len(sample) else -1

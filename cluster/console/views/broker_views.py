@@ -1,0 +1,102 @@
+"""Answers the routes that show the nodes."""
+
+from msgspec import Struct
+
+from ottla.cluster.console.history.messages import FollowerLag, GetSupportFiles, NodeStatus, NodeSupportFiles
+from ottla.cluster.console.routes import NoParameters, route
+from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.overview_responses import NodeCondition
+from ottla.cluster.console.views.state_sources import StateSources
+from ottla.cluster.peers.network import PeerGoneError
+from ottla.cluster.security.caller import Caller
+
+SUPPORT_TIMEOUT_S = 10.0
+SLOW_FOLLOWER_MS = 1000
+
+
+class BrokerDetail(Struct, frozen=True):
+    """One node. leads, preferred, replicas, out_of_sync: numbers of partitions. status: None if it has not answered."""
+
+    node_id: int
+    condition: NodeCondition
+    is_controller: bool
+    rack: str
+    listeners: dict[str, str]
+    broker_epoch: int
+    leads: int
+    preferred: int
+    replicas: int
+    out_of_sync: int
+    clock_off_ms: int
+    status: NodeStatus | None
+
+
+class BrokerList(Struct, frozen=True):
+    """All registered nodes. followers: one for each pair of a leader and a follower. slow_followers: the pairs whose
+    follower is out of sync, or has not caught up for a second.
+    """
+
+    brokers: list[BrokerDetail]
+    followers: list[FollowerLag]
+    slow_followers: list[FollowerLag]
+    missing_nodes: list[int]
+
+
+class SupportFilesRequest(Struct, frozen=True):
+    """Names a node."""
+
+    node_id: int
+
+
+class BrokerViews:
+    """Shows the nodes and the replication between them."""
+
+    def __init__(self, sources: StateSources) -> None:
+        self._sources = sources
+
+    @route("GET", "/brokers")
+    async def list_brokers(self, caller: Caller, request: NoParameters) -> BrokerList:  # noqa: ARG002
+        """List the nodes with their leases, disks and partitions, and the lag of each follower."""
+        self._sources.rights_of(caller).require_cluster_right("/api/v1/brokers")
+        node, state = self._sources.node, await self._sources.survey.current_state()
+        totals = await self._sources.partitions.count_partitions()
+        brokers = [
+            BrokerDetail(
+                node_id,
+                node_condition(state, node_id),
+                node.lease.holds and node_id == node.driver.node.leader_id,
+                each.rack,
+                {name: f"{host}:{port}" for name, (host, port) in each.listeners.items()},
+                each.broker_epoch,
+                totals.led[node_id],
+                totals.preferred[node_id],
+                totals.replicas[node_id],
+                totals.out_of_sync[node_id],
+                node.clock.off_ms.get(node_id, 0),
+                state.nodes[node_id].status if node_id in state.nodes else None,
+            )
+            for node_id, each in sorted(state.image.brokers.items())
+        ]
+        followers = [follower for each in state.nodes.values() for follower in each.followers]
+        slow = [each for each in followers if each.out_of_sync or each.lag_ms > SLOW_FOLLOWER_MS]
+        return BrokerList(brokers, followers, slow, state.missing_nodes)
+
+    @route("GET", "/support/{node_id}")
+    async def show_support_files(self, caller: Caller, request: SupportFilesRequest) -> NodeSupportFiles:
+        """Show a node's settings without secrets, its metrics and its last log lines."""
+        self._sources.rights_of(caller).require_cluster_right("/api/v1/support")
+        reply = await self._sources.observer.nodes.ask(request.node_id, GetSupportFiles(), SUPPORT_TIMEOUT_S)
+        if reply.support is None:
+            raise PeerGoneError(f"node {request.node_id} has not sent its files: check that it runs this release")
+        return reply.support
+
+
+def node_condition(state: ClusterState, node_id: int) -> NodeCondition:
+    """Return the condition of a registered node. A node that only does not answer the console is still serving."""
+    broker = state.image.brokers[node_id]
+    if broker.fenced:
+        return "fenced" if node_id in state.nodes else "unreachable"
+    if not any(each.status.lease_left_ms for each in state.nodes.values()):
+        # Without a controller the metadata does not show which nodes are down.
+        return "fenced" if node_id in state.nodes else "unreachable"
+    return "stopping" if broker.in_controlled_shutdown else "serving"

@@ -1,0 +1,76 @@
+"""Answers the route that shows the clients."""
+
+from collections import Counter
+from itertools import islice
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from ottla.cluster.console.history.client_reporter import CLIENTS_MAX, HOSTS_MAX
+from ottla.cluster.console.history.messages import ClientConnections, GetNodeClients, ThrottledClient
+from ottla.cluster.console.routes import NoParameters, route
+from ottla.cluster.console.views.shared_results import SharedResults
+from ottla.cluster.console.views.state_sources import StateSources
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.security.caller import Caller
+
+
+class ConfiguredQuota(Struct, frozen=True):
+    """The quotas of one entity. entity: names by kind, where None stands for the default."""
+
+    entity: dict[str, str | None]
+    rates: dict[str, float]
+
+
+class ClientActivity(Struct, frozen=True):
+    """The clients of all nodes.
+
+    clients: Kafka connections, and gRPC connections with an open stream. unlisted: connections beyond the list's limit.
+    errors: of produce and fetch requests in the last hour, by code. throttled: in the last hour.
+    """
+
+    clients: list[ClientConnections]
+    unlisted: int
+    errors: dict[str, int]
+    throttled: list[ThrottledClient]
+    missing_nodes: list[int]
+    quotas: list[ConfiguredQuota] | None = None
+
+
+class ClientViews:
+    """Shows the connections, quotas and errors of clients."""
+
+    def __init__(self, sources: StateSources) -> None:
+        self._sources = sources
+        self._results: SharedResults[ClientActivity] = SharedResults()
+
+    @route("GET", "/clients")
+    async def list_clients(self, caller: Caller, request: NoParameters) -> ClientActivity:  # noqa: ARG002
+        """List connections by client id and software, and errors. Without the right to describe quotas, `quotas` is
+        None and `throttled` is empty.
+        """
+        rights = self._sources.rights_of(caller)
+        rights.require_cluster_right("/api/v1/clients")
+        state = await self._sources.survey.current_state()
+        found = await self._results.get_result(None, state.at_ms, self._collect_activity)
+        return found if rights.has_cluster_right("DescribeClientQuotas") else replace(found, throttled=[], quotas=None)
+
+    async def _collect_activity(self) -> ClientActivity:
+        replies, missing = await self._sources.survey.ask_nodes(GetNodeClients())
+        nodes = [each.clients for each in replies.values() if each.clients is not None]
+        alike: dict[tuple[str, str, str, str], ClientConnections] = {}
+        async for each in in_slices(client for node in nodes for client in node.clients):
+            key = (each.client_id, each.software, each.principal, each.listener)
+            total = alike.setdefault(key, ClientConnections(*key))
+            total.connections += each.connections
+            total.hosts = sorted({*total.hosts, *each.hosts})[:HOSTS_MAX]
+        clients = sorted(alike.values(), key=lambda each: -each.connections)
+        quotas = islice(self._sources.node.metadata.image.quotas.items(), CLIENTS_MAX)
+        return ClientActivity(
+            clients[:CLIENTS_MAX],
+            sum(each.unlisted for each in nodes) + sum(each.connections for each in clients[CLIENTS_MAX:]),
+            dict(sum((Counter(each.errors) for each in nodes), Counter[str]()).most_common()),
+            [throttled for each in nodes for throttled in each.throttled],
+            missing,
+            [ConfiguredQuota(dict(entity), dict(rates)) for entity, rates in quotas],
+        )

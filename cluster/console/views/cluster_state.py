@@ -1,0 +1,47 @@
+"""Joins the metadata and the reports of all nodes. Pure."""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ottla.cluster.console.history.messages import GroupState, NodeState, ReplicaState, TopicState
+from ottla.cluster.metrics.reports import CommittedPosition
+from ottla.kraft.metadata.image import MetadataImage
+
+
+class ClusterState(NamedTuple):
+    """The cluster at one moment.
+
+    nodes: those that have answered. groups: with their coordinators. written_ms: the timestamps of the records that
+    groups read next.
+    """
+
+    at_ms: int
+    image: MetadataImage
+    nodes: Mapping[int, NodeState]
+    groups: Mapping[str, tuple[int, GroupState]] = {}
+    written_ms: Mapping[CommittedPosition, int] = {}
+
+    @property
+    def missing_nodes(self) -> list[int]:
+        """The registered nodes that have not answered."""
+        return sorted(self.image.brokers.keys() - self.nodes.keys())
+
+    @property
+    def step_s(self) -> int:
+        """The shortest step for which all nodes have an hour of topics and groups."""
+        return max((each.step_s for each in self.nodes.values()), default=1)
+
+    def topic_on(self, node_id: int, topic: str) -> TopicState | None:
+        """Return a node's report of a topic."""
+        node = self.nodes.get(node_id)
+        return None if node is None else node.topics.get(topic)
+
+    def replica_on(self, node_id: int, topic: str, partition: int) -> ReplicaState | None:
+        """Return a node's report of its replica."""
+        found = self.topic_on(node_id, topic)
+        return None if found is None else found.replicas.get(partition)
+
+    def leader_replica(self, topic: str, partition: int) -> ReplicaState | None:
+        """Return the report of a partition's leader."""
+        found = self.image.partition(topic, partition)
+        return None if found is None else self.replica_on(found.leader, topic, partition)

@@ -1,0 +1,86 @@
+"""Computes the lag of a group, its trend, and whether the group is stuck. Pure."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ottla.cluster.console.history.messages import PositionState
+from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.group_responses import GroupSummary, LagTrend, PartitionLag
+from ottla.cluster.metrics.reports import CommittedPosition
+
+COMMIT_INTERVAL_S = 5
+"""Consumers commit this often by default, so a lag varies by the records of this time without any trend."""
+STEADY_RECORDS = 10
+
+
+class PositionLag(NamedTuple):
+    """A group's lag in one partition. produced, consumed: records since the time that trends compare with."""
+
+    lag: PartitionLag
+    produced: int | None = None
+    consumed: int | None = None
+
+
+class LagProgress(NamedTuple):
+    """The trend of a lag. The fields are those of `GroupSummary`."""
+
+    trend: LagTrend = "unknown"
+    lag_change_per_s: float | None = None
+    consumed_per_s: float | None = None
+    caught_up_in_s: float | None = None
+
+
+def position_lag(state: ClusterState, position: PositionState) -> PositionLag:
+    """Return the lag in one partition."""
+    where = position.topic, position.partition, position.offset
+    leader = state.leader_replica(position.topic, position.partition)
+    if leader is None:
+        return PositionLag(PartitionLag(*where, position.committed_ms, None, None, None, stuck=False))
+    lag = max(leader.high_watermark - position.offset, 0)
+    written_ms = state.written_ms.get(CommittedPosition(*where), -1) if lag else state.at_ms
+    lag_s = None if written_ms < 0 else round(max(state.at_ms - written_ms, 0) / 1000, 1)
+    stuck = lag > 0 and position.offset == position.offset_before < leader.high_watermark_before
+    found = PartitionLag(*where, position.committed_ms, leader.high_watermark, lag, lag_s, stuck)
+    if min(position.offset_before, leader.high_watermark_before) < 0:
+        return PositionLag(found)
+    produced = leader.high_watermark - leader.high_watermark_before
+    return PositionLag(found, produced, position.offset - position.offset_before)
+
+
+def lag_progress(lag: int, produced: int, consumed: int, passed_s: float) -> LagProgress:
+    """Return the trend of a lag, from the records that were produced and consumed in the last `passed_s`."""
+    change, consumed_per_s = produced - consumed, max(consumed, 0) / passed_s
+    rates = round(change / passed_s, 2), round(consumed_per_s, 2)
+    if abs(change) <= max(STEADY_RECORDS, min(produced / passed_s, consumed_per_s) * COMMIT_INTERVAL_S) or not lag:
+        return LagProgress("steady", *rates)
+    if change > 0:
+        return LagProgress("rising", *rates)
+    return LagProgress("falling", *rates, round(lag * passed_s / -change, 1))
+
+
+def group_summary(
+    state: ClusterState, name: str, positions: Sequence[PositionLag], dead_letters: int | None
+) -> GroupSummary:
+    """Return the figures of a group in some of its partitions."""
+    coordinator, group = state.groups[name]
+    lags = [each.lag for each in positions]
+    lag, progress = sum(each.lag or 0 for each in lags), LagProgress()
+    passed_s = state.at_ms / 1000 - state.nodes[coordinator].before_s
+    if passed_s > 0 and any(each.produced is not None for each in positions):
+        produced, consumed = sum(it.produced or 0 for it in positions), sum(it.consumed or 0 for it in positions)
+        progress = lag_progress(lag, produced, consumed, passed_s)
+    lag_s = max((each.lag_s for each in lags if each.lag_s is not None), default=None)
+    return GroupSummary(
+        name,
+        group.state,
+        coordinator,
+        group.members,
+        sorted({each.topic for each in lags}),
+        lag,
+        None if lag and not lag_s else lag_s,
+        *progress,
+        stuck=any(each.stuck for each in lags),
+        retries=group.retries,
+        is_outage=group.is_outage,
+        dead_letters=dead_letters,
+    )

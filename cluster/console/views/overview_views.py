@@ -1,0 +1,150 @@
+"""Answers the routes of the console's first page, and the health that every page shows."""
+
+import heapq
+from functools import partial
+
+from msgspec import Struct
+
+from ottla.cluster.console.routes import NoParameters, route
+from ottla.cluster.console.views.broker_views import node_condition
+from ottla.cluster.console.views.caller_rights import CallerRights
+from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.group_responses import GroupSummary
+from ottla.cluster.console.views.histories import RangeSeconds
+from ottla.cluster.console.views.overview_responses import Overview, OverviewHistory, OverviewNode, OverviewTopic
+from ottla.cluster.console.views.problems import (
+    Health,
+    MetadataFacts,
+    PartitionFaults,
+    Problem,
+    group_problems,
+    health_of,
+    metadata_problems,
+    most_serious_first,
+    node_problems,
+    silent_node_problem,
+)
+from ottla.cluster.console.views.sample_joins import NodePoint
+from ottla.cluster.console.views.shared_results import SharedResults
+from ottla.cluster.console.views.state_sources import StateSources
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.security.caller import Caller
+
+OVERVIEW = "/api/v1/overview"
+PROBLEMS_MAX = 20
+LISTED_MAX = 5
+
+
+class OverviewHistoryRequest(Struct, frozen=True):
+    """Names the time to look back."""
+
+    range_s: RangeSeconds = 0
+
+
+class OverviewViews:
+    """Shows the health, the problems and the totals of the cluster."""
+
+    def __init__(self, sources: StateSources) -> None:
+        self._sources = sources
+        self._overviews: SharedResults[Overview] = SharedResults()
+
+    @route("GET", "/health")
+    async def show_health(self, caller: Caller, request: NoParameters) -> Health:  # noqa: ARG002
+        """Show the health of nodes and partitions, from this node's metadata. It needs no rights, and covers only
+        what the caller may describe.
+        """
+        facts = await self._metadata_facts(self._sources.rights_of(caller))
+        return health_of(facts.nodes, most_serious_first(list(metadata_problems(facts))))
+
+    @route("GET", "/overview")
+    async def show_overview(self, caller: Caller, request: NoParameters) -> Overview:  # noqa: ARG002
+        """Show the health, all problems with advice, and the present totals."""
+        rights = self._sources.rights_of(caller)
+        rights.require_cluster_right(OVERVIEW)
+        state = await self._sources.survey.current_state()
+        return await self._overviews.get_result(rights.key, state.at_ms, partial(self._overview, state, rights))
+
+    @route("GET", "/history")
+    async def show_history(self, caller: Caller, request: OverviewHistoryRequest) -> OverviewHistory:
+        """Show throughput, ack latency, lag, connections and disk over the last hour."""
+        rights, histories = self._sources.rights_of(caller), self._sources.histories
+        rights.require_cluster_right(OVERVIEW)
+        state = await self._sources.survey.current_state()
+        totals = await histories.node_totals(state, request.range_s)
+        groups = await histories.lag_history(state, await self._groups(state, rights), request.range_s)
+        columns = dict(zip(NodePoint._fields, map(list, zip(*totals.points, strict=True)), strict=True))
+        return OverviewHistory(totals.times_ms, **columns, groups=groups, missing_nodes=totals.missing_nodes)
+
+    async def _groups(self, state: ClusterState, rights: CallerRights) -> list[GroupSummary]:
+        return [each.summary for each in (await self._sources.groups.groups_of(state, rights)).values()]
+
+    async def _metadata_facts(self, rights: CallerRights) -> MetadataFacts:
+        node, totals = self._sources.node, await self._sources.partitions.count_partitions()
+        brokers, sees_cluster = node.metadata.image.brokers, rights.has_cluster_right(OVERVIEW)
+        faults = [
+            {topic: count async for topic, count in in_slices(each.items()) if rights.sees_topic(topic)}
+            for each in totals.faults
+        ]
+        reason = node.readiness.reason if sees_cluster else ""
+        return MetadataFacts(
+            len(brokers),
+            sorted(node_id for node_id, each in brokers.items() if each.fenced),
+            "" if node.lease.holds else f"it does not serve{': ' if reason else ''}{reason}",
+            PartitionFaults(*faults),
+            sorted(node.lease.full_brokers) if sees_cluster else (),
+            sorted(node_id for node_id, off_ms in node.clock.off_ms.items() if off_ms) if sees_cluster else (),
+        )
+
+    async def _problems(self, state: ClusterState, rights: CallerRights) -> list[Problem]:
+        facts = await self._metadata_facts(rights)
+        found = list(metadata_problems(facts))
+        if not facts.no_lease:
+            found += [silent_node_problem(each) for each in state.missing_nodes if each not in facts.fenced]
+        for node_id, each in state.nodes.items():
+            found += node_problems(node_id, each.status, state.at_ms)
+        async for group in in_slices(await self._groups(state, rights), 20):
+            found += group_problems(group)
+        return most_serious_first(found)
+
+    async def _overview(self, state: ClusterState, rights: CallerRights) -> Overview:
+        node, image = self._sources.node, state.image
+        now = await self._sources.histories.present_totals(state)
+        problems, groups = await self._problems(state, rights), await self._groups(state, rights)
+        led = (await self._sources.partitions.count_partitions()).led
+        topics = [len(it.partitions) async for it in in_slices(image.topics_by_id.values()) if rights.sees_topic(it.name)]
+        return Overview(
+            health=health_of(len(image.brokers), problems),
+            problems=problems[:PROBLEMS_MAX],
+            problems_left_out=len(problems[PROBLEMS_MAX:]),
+            cluster_id=image.cluster_id,
+            controller=node.driver.node.leader_id if node.lease.holds else None,
+            term=node.driver.node.term,
+            nodes=[_overview_node(state, node_id, led[node_id]) for node_id in sorted(image.brokers)],
+            topics=len(topics),
+            partitions=sum(topics),
+            groups=len(groups),
+            **now._asdict(),
+            lag=sum(each.lag for each in groups),
+            busiest_topics=await _busiest_topics(state, rights),
+            slowest_groups=heapq.nlargest(LISTED_MAX, groups, key=lambda each: each.lag),
+            missing_nodes=state.missing_nodes,
+        )
+
+
+def _overview_node(state: ClusterState, node_id: int, leads: int) -> OverviewNode:
+    condition, found = node_condition(state, node_id), state.nodes.get(node_id)
+    if found is None:
+        return OverviewNode(node_id, condition, leads, None, None)
+    free_bytes, total_bytes = found.status.disk_free_bytes, found.status.disk_total_bytes
+    disk_used = round(1 - free_bytes / total_bytes, 4) if total_bytes else None
+    return OverviewNode(node_id, condition, leads, found.status.cpu, disk_used)
+
+
+async def _busiest_topics(state: ClusterState, rights: CallerRights) -> list[OverviewTopic]:
+    rates: dict[str, tuple[float, float]] = {}
+    async for name, each in in_slices(topic for node in state.nodes.values() for topic in node.topics.items()):
+        if (each.rates.records_in or each.rates.records_out) and rights.sees_topic(name):
+            records_in, records_out = rates.get(name, (0.0, 0.0))
+            rates[name] = records_in + each.rates.records_in, records_out + each.rates.records_out
+    busiest = heapq.nlargest(LISTED_MAX, rates, key=rates.__getitem__)
+    return [OverviewTopic(name, round(rates[name][0], 1), round(rates[name][1], 1)) for name in busiest]

@@ -1,0 +1,51 @@
+"""Counts the partitions in the metadata: those with a fault, and those of each node."""
+
+from collections import Counter
+from functools import partial
+from typing import NamedTuple
+
+from ottla.cluster.console.history.observed_node import ObservedNode
+from ottla.cluster.console.views.problems import PartitionFaults
+from ottla.cluster.console.views.shared_results import SharedResults
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.partition_change import effective_min_isr
+
+
+class PartitionTotals(NamedTuple):
+    """The counts of one image. led, preferred, replicas, out_of_sync: by node."""
+
+    faults: PartitionFaults
+    led: Counter[int]
+    preferred: Counter[int]
+    replicas: Counter[int]
+    out_of_sync: Counter[int]
+
+
+class PartitionCensus:
+    """Counts again only when the metadata has changed."""
+
+    def __init__(self, node: ObservedNode) -> None:
+        self._node = node
+        self._results: SharedResults[PartitionTotals] = SharedResults()
+
+    async def count_partitions(self) -> PartitionTotals:
+        """Return the counts of this node's newest metadata."""
+        image = self._node.metadata.image
+        return await self._results.get_result(None, image.position, partial(self._count, image))
+
+    async def _count(self, image: MetadataImage) -> PartitionTotals:
+        offline, under_min, under = Counter[str](), Counter[str](), Counter[str]()
+        totals = PartitionTotals(PartitionFaults(offline, under_min, under), Counter(), Counter(), Counter(), Counter())
+        async for topic, _, each in in_slices(image.partitions(), 50):
+            totals.led[each.leader] += 1
+            totals.preferred[each.preferred_leader] += 1
+            for node_id in each.replicas:
+                totals.replicas[node_id] += 1
+                totals.out_of_sync[node_id] += node_id not in each.isr
+            if each.leader < 0:
+                offline[topic.name] += 1
+            elif len(each.isr) < len(each.replicas) - len(each.adding):
+                least = effective_min_isr(self._node.follower.min_insync_replicas(topic.name), len(each.replicas))
+                (under_min if len(each.isr) < least else under)[topic.name] += 1
+        return totals

@@ -1,0 +1,173 @@
+"""Finds the problems of a cluster, and says what to do about each. Pure. The limits are those of the alerts."""
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Literal, NamedTuple
+from urllib.parse import quote
+
+from msgspec import Struct
+
+from ottla.cluster.console.history.messages import NodeStatus
+from ottla.cluster.console.views.group_responses import GroupSummary
+
+HealthLevel = Literal["ok", "warning", "critical"]
+ProblemLevel = Literal["notice", "warning", "critical"]
+
+DISK_FREE_MIN = 0.1
+OPEN_FILES_MAX = 0.8
+CERTIFICATE_DAYS_MIN = 30
+LAG_MAX_S = 600
+DAY_MS = 86_400_000
+NAMED_MAX = 3
+
+
+class Problem(Struct, frozen=True):
+    """Something that needs attention. advice: has commands in backticks. page: the console's path that shows more.
+
+    A notice does not change the health.
+    """
+
+    level: ProblemLevel
+    text: str
+    advice: str
+    page: str
+
+
+class Health(Struct, frozen=True):
+    """The condition of the cluster in one sentence."""
+
+    level: HealthLevel
+    sentence: str
+
+
+class PartitionFaults(NamedTuple):
+    """Numbers of partitions by topic. Each partition is counted only under its most serious fault."""
+
+    offline: Mapping[str, int] = {}
+    under_min_isr: Mapping[str, int] = {}
+    under_replicated: Mapping[str, int] = {}
+
+
+class MetadataFacts(NamedTuple):
+    """The facts that a node knows without asking others. no_lease: why this node has no lease, or ""."""
+
+    nodes: int
+    fenced: Sequence[int] = ()
+    no_lease: str = ""
+    partitions: PartitionFaults = PartitionFaults()
+    full_disks: Sequence[int] = ()
+    wrong_clocks: Sequence[int] = ()
+
+
+def health_of(nodes: int, problems: Sequence[Problem]) -> Health:
+    """Return the health of a cluster. problems: the most serious first."""
+    serious = [each for each in problems if each.level != "notice"]
+    if not serious:
+        serving = "The node serves" if nodes == 1 else f"All {nodes} nodes serve"
+        return Health("ok", f"{serving}, and all partitions are in sync.")
+    others = len(serious) - 1
+    rest = f", and there {'is' if others == 1 else 'are'} {_count(others, 'other problem')}" if others else ""
+    return Health("critical" if serious[0].level == "critical" else "warning", f"{serious[0].text[:-1]}{rest}.")
+
+
+def most_serious_first(problems: Sequence[Problem]) -> list[Problem]:
+    """Sort problems by their level, and keep the order within a level."""
+    return sorted(problems, key=lambda each: ("critical", "warning", "notice").index(each.level))
+
+
+def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
+    """Yield the problems of the quorum, the brokers and the partitions."""
+    if facts.no_lease:
+        advice = f"{facts.no_lease}. Start the stopped voters; `ottla quorum describe` shows which ones answer."
+        yield Problem("critical", "This node cannot reach a controller.", advice[0].upper() + advice[1:], "/quorum")
+    for node_id in facts.fenced:
+        advice = (
+            "Start it, or read in its log why it is fenced; `ottla cluster check --wait 30s` waits for it. If it is "
+            f"lost, `ottla topics reassign --move-off {node_id}` moves its replicas."
+        )
+        yield Problem("warning", f"Node {node_id} does not serve.", advice, "/brokers")
+    yield from _partition_problems(facts.partitions)
+    for node_id in facts.full_disks:
+        advice = "Enlarge the volume, or delete records. `ottla topics list` shows the topics."
+        yield Problem("critical", f"The disk of node {node_id} is full.", advice, "/topics")
+    for node_id in facts.wrong_clocks:
+        advice = "Set it, for example with `chronyc makestep`. Until then the node deletes nothing because of its age."
+        yield Problem("warning", f"The clock of node {node_id} differs from the others'.", advice, "/brokers")
+
+
+def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:
+    if faults.offline:
+        advice = "They can be neither written nor read. `ottla topics describe --unavailable` names the node to start."
+        yield _of_partitions("critical", faults.offline, ("has no leader", "have no leader"), advice)
+    if faults.under_min_isr:
+        advice = "Writes with acks=all fail. Start the missing nodes; `ottla cluster describe` shows them."
+        verbs = ("has too few in-sync replicas", "have too few in-sync replicas")
+        yield _of_partitions("critical", faults.under_min_isr, verbs, advice)
+    if faults.under_replicated:
+        advice = "Another failure may make them unavailable. `ottla cluster check --wait 30s` waits for the replicas."
+        yield _of_partitions("warning", faults.under_replicated, ("lacks a replica", "lack a replica"), advice)
+
+
+def _of_partitions(level: ProblemLevel, topics: Mapping[str, int], verbs: tuple[str, str], advice: str) -> Problem:
+    count, names = sum(topics.values()), sorted(topics, key=lambda name: (name.startswith("__"), name))
+    where = names[0] if len(names) == 1 else f"{len(names)} topics"
+    more = " and others" if len(names) > NAMED_MAX else ""
+    named = f"They belong to {', '.join(names[:NAMED_MAX])}{more}. " if len(names) > 1 else ""
+    page = f"/topics/{names[0]}" if len(names) == 1 else "/topics"
+    return Problem(level, f"{_count(count, 'partition')} of {where} {verbs[count != 1]}.", named + advice, page)
+
+
+def silent_node_problem(node_id: int) -> Problem:
+    """Return the problem of a node that holds a lease but has not sent its state."""
+    advice = "Its figures are missing. It may be overloaded, run an older release, or have console.enable=false."
+    return Problem("notice", f"Node {node_id} does not answer the console.", advice, "/brokers")
+
+
+def node_problems(node_id: int, status: NodeStatus, now_ms: int) -> Iterator[Problem]:
+    """Yield the problems that only a node itself knows."""
+    node, page = f"Node {node_id}", "/brokers"
+    if status.lost_logs:
+        advice = f"Its log names the disk error. `ottla topics reassign --move-off {node_id}` moves its replicas."
+        yield Problem("critical", f"{node} has lost {_count(status.lost_logs, 'log')}.", advice, page)
+    if status.stray_logs:
+        text = f"{node} has {_count(status.stray_logs, 'log')} that the metadata does not list."
+        yield Problem("critical", text, "Metadata was lost. `ottla stray-logs list` shows the logs.", page)
+    if status.disk_free_bytes < DISK_FREE_MIN * status.disk_total_bytes:
+        text = f"{node} has {status.disk_free_bytes / status.disk_total_bytes:.0%} of its disk left."
+        yield Problem("warning", text, "Enlarge the volume, or shorten the retention of large topics.", "/topics")
+    if status.open_files > OPEN_FILES_MAX * status.open_files_max > 0:
+        text = f"{node} has opened {status.open_files:,} of at most {status.open_files_max:,} files."
+        yield Problem("warning", text, "Raise its limit (`ulimit -n`), and restart it.", page)
+    if status.certificates_invalid:
+        advice = "It still uses the previous ones, but would not start again. Its log says what is wrong."
+        yield Problem("warning", f"The certificate files of node {node_id} are invalid.", advice, page)
+    expiry_ms = status.certificate_expiry_ms
+    if expiry_ms is not None and expiry_ms < now_ms + CERTIFICATE_DAYS_MIN * DAY_MS:
+        days = (expiry_ms - now_ms) // DAY_MS
+        when = "has expired" if days < 0 else f"expires in {_count(days, 'day')}" if days else "expires within a day"
+        advice = "Renew it. The node loads the new files without a restart."
+        yield Problem("critical" if days < 0 else "warning", f"A certificate of node {node_id} {when}.", advice, page)
+
+
+def group_problems(group: GroupSummary) -> Iterator[Problem]:
+    """Yield the problems of a group. A group without members may have been stopped on purpose."""
+    name, argument, in_url = group.group, shlex.quote(group.group.replace("`", "?")), quote(group.group, safe="")
+    why, page = f"`ottla groups describe {argument}` says why.", f"/groups/{in_url}"
+    behind = _count(group.lag, "record")
+    if group.is_outage:
+        text = f"The handlers of group {name} fail for most keys."
+        yield Problem("critical", text, f"`ottla retries list {argument}` shows the errors.", f"/retries?group={in_url}")
+    elif group.stuck and group.members:
+        yield Problem("warning", f"Group {name} is stuck {behind} behind.", why, page)
+    elif group.stuck:
+        yield Problem("notice", f"Group {name} has no members and is {behind} behind.", f"Start a consumer. {why}", page)
+    elif group.members and (group.lag_s or 0) > LAG_MAX_S:
+        yield Problem("warning", f"Group {name} is {(group.lag_s or 0) / 60:,.0f} minutes behind.", why, page)
+    if group.dead_letters:
+        text = f"Group {name} has {_count(group.dead_letters, 'dead letter')}."
+        advice = f"Redrive or discard them. `ottla dead-letters list {argument}` shows the errors."
+        yield Problem("warning", text, advice, f"/dead-letters?group={in_url}")
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"

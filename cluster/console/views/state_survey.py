@@ -1,0 +1,111 @@
+"""Asks all nodes for their state, only when a view needs it, and at most about once a second."""
+
+import asyncio
+from typing import NamedTuple
+
+from ottla.cluster.console.history.messages import GetNodeState, NodeState, StateQuery, StateReply
+from ottla.cluster.console.history.node_observer import NodeObserver
+from ottla.cluster.console.history.series import STEPS_S
+from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
+from ottla.cluster.metrics.reports import CommittedPosition
+from ottla.errors import OttlaError
+
+WAIT_S = 0.3
+"""How long a view waits for other nodes. A later answer is used by the next view."""
+TIMEOUT_S = 3.0
+FRESH_S = 0.9
+REPLICAS_PER_S = 10_000
+"""A larger cluster is asked less often, so that open pages take only a small share of the processor."""
+TREND_S = 30
+
+
+class _Answer(NamedTuple):
+    at_s: float
+    state: NodeState
+
+
+class StateSurvey:
+    """Provides the state of the cluster. A node that has not answered for TIMEOUT_S is missing from it."""
+
+    def __init__(self, observer: NodeObserver, timestamps: NextRecordTimestamps) -> None:
+        self.node = observer.node
+        self._observer = observer
+        self._timestamps = timestamps
+        self._surveying = asyncio.Lock()
+        self._state: ClusterState | None = None
+        self._began_s = 0.0
+        self._fresh_s = FRESH_S
+        self._answers: dict[int, _Answer] = {}
+        self._asking: set[int] = set()
+
+    async def current_state(self) -> ClusterState:
+        """Return a state that is about a second old at most."""
+        async with self._surveying:
+            if self._state is None or self.node.clock.now_s() >= self._began_s + self._fresh_s:
+                self._began_s = self.node.clock.now_s()
+                state = self._state = await self._survey()
+                replicas = sum(len(it.replicas) for node in state.nodes.values() for it in node.topics.values())
+                self._fresh_s = max(FRESH_S, replicas / REPLICAS_PER_S)
+            return self._state
+
+    async def ask_nodes(self, query: StateQuery) -> tuple[dict[int, StateReply], list[int]]:
+        """Ask the nodes that are not missing. Returns their replies, and the ids of all other nodes."""
+        state = await self.current_state()
+        asked = sorted(state.nodes)
+        replies = await asyncio.gather(*(self._ask(node_id, query, self._timeout_s(node_id)) for node_id in asked))
+        found = {node_id: reply for node_id, reply in zip(asked, replies, strict=True) if reply is not None}
+        return found, sorted(state.image.brokers.keys() - found.keys())
+
+    def _timeout_s(self, node_id: int) -> float:
+        """Return a short timeout for a node that still owes its state, because it may be paused."""
+        return WAIT_S if node_id in self._asking else 3 * WAIT_S
+
+    async def _ask(self, node_id: int, query: StateQuery, timeout_s: float) -> StateReply | None:
+        try:
+            return await self._observer.nodes.ask(node_id, query, timeout_s)
+        except OttlaError:
+            # The node is down, or its release does not know the request: views show it as missing.
+            return None
+
+    async def _survey(self) -> ClusterState:
+        clock, own_id = self.node.clock, self.node.config.node_id
+        step_s = STEPS_S[0] if self._state is None else self._state.step_s
+        query = GetNodeState((clock.wall_ms() // 1000 - TREND_S) // step_s * step_s)
+        others = self.node.metadata.image.brokers.keys() - self._asking - {own_id}
+        tasks = [self._observer.start_request(self._ask_for_state(each, query)) for each in others]
+        await self._ask_for_state(own_id, query)
+        if awaited := [task for task in tasks if task is not None]:
+            await asyncio.wait(awaited, timeout=WAIT_S)
+        image = self.node.metadata.image
+        known = {own_id, *image.brokers}
+        oldest_s = clock.now_s() - TIMEOUT_S - self._fresh_s
+        self._answers = {key: it for key, it in sorted(self._answers.items()) if key in known and it.at_s > oldest_s}
+        nodes = {node_id: each.state for node_id, each in self._answers.items()}
+        return await self._with_groups(ClusterState(clock.wall_ms(), image, nodes))
+
+    async def _ask_for_state(self, node_id: int, query: GetNodeState) -> None:
+        self._asking.add(node_id)
+        try:
+            reply = await self._ask(node_id, query, TIMEOUT_S)
+        finally:
+            self._asking.discard(node_id)
+        if reply is None or reply.state is None:
+            self._answers.pop(node_id, None)
+            return
+        self._answers[node_id] = _Answer(self.node.clock.now_s(), reply.state)
+
+    async def _with_groups(self, state: ClusterState) -> ClusterState:
+        # A node that was paused may still report groups that have moved, so the newest answer comes last.
+        answers = sorted(self._answers.items(), key=lambda each: each[1].at_s)
+        groups = {group.group: (node_id, group) for node_id, each in answers for group in each.state.groups}
+        behind = []
+        async for each in in_slices(position for _, group in groups.values() for position in group.positions):
+            partition = state.image.partition(each.topic, each.partition)
+            if partition is not None and partition.leader not in self._asking:
+                leader = state.replica_on(partition.leader, each.topic, each.partition)
+                if leader is not None and leader.high_watermark > each.offset:
+                    behind.append(CommittedPosition(each.topic, each.partition, each.offset))
+        await self._timestamps.look_up(state.image, behind)
+        return state._replace(groups=dict(sorted(groups.items())), written_ms=self._timestamps.written_ms)

@@ -1,0 +1,168 @@
+"""Answers the routes that show topics and their partitions."""
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+
+from msgspec import Struct
+
+from ottla.cluster.console.routes import NoParameters, route
+from ottla.cluster.console.views.caller_rights import CallerRights
+from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.group_responses import GroupLagDetail
+from ottla.cluster.console.views.histories import RangeSeconds
+from ottla.cluster.console.views.shared_results import SharedResults
+from ottla.cluster.console.views.state_sources import StateSources
+from ottla.cluster.console.views.topic_responses import (
+    PartitionDetail,
+    ReplicaProgress,
+    TopicDetail,
+    TopicHistory,
+    TopicList,
+    TopicReader,
+    TopicSummary,
+)
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.security.caller import Caller
+from ottla.kraft.metadata.errors import UnknownTopicError
+from ottla.kraft.metadata.image import PartitionRegistration, TopicImage
+from ottla.retries.topic_names import SUFFIXES
+
+
+class TopicDetailRequest(Struct, frozen=True):
+    """Names a topic."""
+
+    topic: str
+
+
+class TopicHistoryRequest(Struct, frozen=True):
+    """Names a topic and the time to look back."""
+
+    topic: str
+    range_s: RangeSeconds = 0
+
+
+class TopicViews:
+    """Shows the topics that the caller may describe.
+
+    The views use this node's newest metadata with reports that may be a second old, so that a change shows at once.
+    """
+
+    def __init__(self, sources: StateSources) -> None:
+        self._sources = sources
+        self._lists: SharedResults[TopicList] = SharedResults()
+
+    @route("GET", "/topics")
+    async def list_topics(self, caller: Caller, request: NoParameters) -> TopicList:  # noqa: ARG002
+        """List the topics with their sizes, rates and lags."""
+        rights, state = self._sources.rights_of(caller), await self._current_state()
+        version = (state.at_ms, state.image.offset)
+        return await self._lists.get_result(rights.key, version, partial(self._list_topics, state, rights))
+
+    @route("GET", "/topics/{topic}")
+    async def show_topic(self, caller: Caller, request: TopicDetailRequest) -> TopicDetail:
+        """Show a topic's partitions with all replicas, and the groups that read it."""
+        state, topic = await self._find_topic(caller, request.topic)
+        groups = await self._sources.groups.groups_of(state, self._sources.rights_of(caller))
+        readers = (await _readers(it for it in groups.values() if topic.name in it.summary.topics)).get(topic.name, [])
+        return TopicDetail(
+            await topic_summary(state, topic, readers),
+            self._sources.node.follower.min_insync_replicas(topic.name),
+            [_partition(state, topic.name, *each) async for each in in_slices(sorted(topic.partitions.items()), 20)],
+            readers,
+            sorted(state.image.brokers),
+            state.missing_nodes,
+        )
+
+    @route("GET", "/topics/{topic}/history")
+    async def show_topic_history(self, caller: Caller, request: TopicHistoryRequest) -> TopicHistory:
+        """Show a topic's rates and size over the last hour."""
+        state, topic = await self._find_topic(caller, request.topic)
+        return await self._sources.histories.topic_history(state, topic, request.range_s)
+
+    async def _current_state(self) -> ClusterState:
+        state = await self._sources.survey.current_state()
+        return state._replace(image=self._sources.node.metadata.image)
+
+    async def _find_topic(self, caller: Caller, name: str) -> tuple[ClusterState, TopicImage]:
+        self._sources.rights_of(caller).require_topic(name)
+        state = await self._current_state()
+        topic = state.image.topic(name)
+        if topic is None:
+            raise UnknownTopicError(f"there is no topic {name!r}: `ottla topics list` shows all topics")
+        return state, topic
+
+    async def _list_topics(self, state: ClusterState, rights: CallerRights) -> TopicList:
+        readers = await _readers((await self._sources.groups.groups_of(state, rights)).values())
+        topics = [
+            await topic_summary(state, state.image.topics_by_name[name], readers.get(name, ()))
+            async for name in in_slices(sorted(state.image.topics_by_name), 15)
+            if rights.sees_topic(name)
+        ]
+        return TopicList(topics, state.missing_nodes)
+
+
+async def _readers(groups: Iterable[GroupLagDetail]) -> dict[str, list[TopicReader]]:
+    """Return the groups of each topic."""
+    found: dict[str, list[TopicReader]] = {}
+    async for group in in_slices(groups, 10):
+        totals: dict[str, tuple[int, float | None]] = {}
+        async for each in in_slices(group.partitions):
+            lag, lag_s = totals.get(each.topic, (0, None))
+            totals[each.topic] = lag + (each.lag or 0), lag_s if each.lag_s is None else max(lag_s or 0, each.lag_s)
+        for topic, total in totals.items():
+            found.setdefault(topic, []).append(TopicReader(group.summary.group, group.summary.members, *total))
+    return found
+
+
+async def topic_summary(state: ClusterState, topic: TopicImage, readers: Sequence[TopicReader]) -> TopicSummary:
+    """Return the figures of a topic."""
+    reports = {node_id: found for node_id, node in state.nodes.items() if (found := node.topics.get(topic.name))}
+    size_bytes = records = under_replicated = offline = reassigning = 0
+    async for number, each in in_slices(topic.partitions.items()):
+        under_replicated += len(each.isr) < len(each.replicas) - len(each.adding)
+        offline += each.leader < 0
+        reassigning += each.reassigning
+        if each.leader in reports and (leader := reports[each.leader].replicas.get(number)):
+            size_bytes += leader.size_bytes
+            records += max(leader.high_watermark - leader.log_start, 0)
+    rates = [each.rates for each in reports.values()]
+    return TopicSummary(
+        topic.name,
+        len(topic.partitions),
+        len(topic.partitions[0].target_replicas) if topic.partitions else 0,
+        topic.name.startswith("__") or topic.name.endswith(SUFFIXES),
+        size_bytes,
+        records,
+        round(sum(each.records_in for each in rates), 1),
+        round(sum(each.records_out for each in rates), 1),
+        round(sum(each.bytes_in for each in rates), 0),
+        round(sum(each.bytes_out for each in rates), 0),
+        under_replicated,
+        offline,
+        reassigning,
+        len(readers),
+        max((each.lag for each in readers), default=0),
+    )
+
+
+def _partition(state: ClusterState, topic: str, number: int, partition: PartitionRegistration) -> PartitionDetail:
+    leader, replicas = state.replica_on(partition.leader, topic, number), []
+    for node_id in partition.replicas:
+        replica = state.replica_on(node_id, topic, number)
+        lag = leader.behind.get(node_id) if leader else None
+        if lag is None and leader and replica:
+            lag = max(leader.log_end - replica.log_end, 0)
+        size_bytes, log_end = (replica.size_bytes, replica.log_end) if replica else (None, None)
+        replicas.append(ReplicaProgress(node_id, node_id in partition.isr, size_bytes, log_end, lag))
+    return PartitionDetail(
+        number,
+        partition.leader,
+        partition.leader_epoch,
+        replicas,
+        list(partition.isr),
+        list(partition.adding),
+        list(partition.removing),
+        leader.log_start if leader else None,
+        leader.high_watermark if leader else None,
+        leader.size_bytes if leader else None,
+    )

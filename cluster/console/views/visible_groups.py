@@ -1,0 +1,46 @@
+"""Provides the lag of the groups that a caller may describe, for all views that show it."""
+
+from functools import partial
+
+from ottla.cluster.console.views.caller_rights import CallerRights
+from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.group_lag import group_summary, position_lag
+from ottla.cluster.console.views.group_responses import GroupLagDetail
+from ottla.cluster.console.views.shared_results import SharedResults
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.retries import topic_names
+
+
+class VisibleGroups:
+    """Computes the lags once for each state and for callers with the same rights."""
+
+    def __init__(self) -> None:
+        self._results: SharedResults[dict[str, GroupLagDetail]] = SharedResults()
+
+    async def groups_of(self, state: ClusterState, rights: CallerRights) -> dict[str, GroupLagDetail]:
+        """Return the groups by name, each with only the topics that the caller may describe."""
+        return await self._results.get_result(rights.key, state.at_ms, partial(_groups, state, rights))
+
+
+async def _groups(state: ClusterState, rights: CallerRights) -> dict[str, GroupLagDetail]:
+    found, missing = {}, state.missing_nodes
+    async for name, (_, group) in in_slices(state.groups.items(), 5):
+        if not rights.sees_group(name):
+            continue
+        topics = set(filter(rights.sees_topic, {each.topic for each in group.positions}))
+        lags = [position_lag(state, each) async for each in in_slices(group.positions, 40) if each.topic in topics]
+        lags.sort(key=lambda each: (each.lag.topic, each.lag.partition))
+        summary = group_summary(state, name, lags, _dead_letters(state, rights, name))
+        found[name] = GroupLagDetail(summary, [each.lag for each in lags], missing)
+    return found
+
+
+def _dead_letters(state: ClusterState, rights: CallerRights, group: str) -> int | None:
+    topic = topic_names.dead_letters(group)
+    if not rights.sees_topic(topic):
+        return None
+    partition = state.image.partition(topic, 0)
+    if partition is None:
+        return 0
+    leader = state.topic_on(partition.leader, topic)
+    return None if leader is None else leader.dead_letters

@@ -1,0 +1,66 @@
+"""Knows the gRPC clients that have an open stream. gRPC does not show its connections, and unary calls cost nothing."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable
+from typing import Any, TypeVar, cast
+
+from ottla.cluster.listeners.grpc.bounds import STREAMS
+from ottla.cluster.listeners.grpc.caller import Context, caller_of
+from ottla.cluster.security.caller import Caller
+
+S = TypeVar("S")
+
+SOFTWARE_MAX = 100
+
+
+class ClientStreams:
+    """Counts the open streams of each connection to the gRPC listeners."""
+
+    def __init__(self) -> None:
+        self._streams: Counter[tuple[str, Caller, str]] = Counter()
+
+    @property
+    def connections(self) -> int:
+        """The number of connections that have an open stream."""
+        return len(self._streams)
+
+    def list_clients(self) -> list[tuple[Caller, str]]:
+        """Return the caller and the software of each connection."""
+        return [(caller, software) for _, caller, software in self._streams]
+
+    def observe_service(self, service: S, listener: str) -> S:
+        """Wrap a service, so that its streams are counted."""
+        return cast("S", _ObservedService(service, listener, self))
+
+    def add_stream(self, context: Context, listener: str) -> None:
+        """Count a stream until the task that serves it ends."""
+        agent = next((str(value) for key, value in context.invocation_metadata() or () if key == "user-agent"), "")
+        software = agent[:SOFTWARE_MAX].partition(" ")[0].replace("/", " ")
+        connection = (context.peer(), caller_of(context, listener), software)
+        task = asyncio.current_task()
+        assert task is not None
+        self._streams[connection] += 1
+        task.add_done_callback(lambda _: self._remove_stream(connection))
+
+    def _remove_stream(self, connection: tuple[str, Caller, str]) -> None:
+        self._streams[connection] -= 1
+        if not self._streams[connection]:
+            del self._streams[connection]
+
+
+class _ObservedService:
+    def __init__(self, service: object, listener: str, streams: ClientStreams) -> None:
+        self._service = service
+        self._listener = listener
+        self._streams = streams
+
+    def __getattr__(self, name: str) -> object:
+        method = getattr(self._service, name)
+
+        def call(requests: object, context: Context) -> Awaitable[Any]:
+            self._streams.add_stream(context, self._listener)
+            serving: Awaitable[Any] = method(requests, context)
+            return serving
+
+        return call if name in STREAMS else method
