@@ -3,13 +3,11 @@
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable
-from typing import Any, TypeVar, cast
+from typing import Any
 
 from ottla.cluster.listeners.grpc.bounds import STREAMS
 from ottla.cluster.listeners.grpc.caller import Context, caller_of
 from ottla.cluster.security.caller import Caller
-
-S = TypeVar("S")
 
 SOFTWARE_MAX = 100
 
@@ -17,7 +15,8 @@ SOFTWARE_MAX = 100
 class ClientStreams:
     """Counts the open streams of each connection to the gRPC listeners."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_enabled: bool) -> None:
+        self._is_enabled = is_enabled
         self._streams: Counter[tuple[str, Caller, str]] = Counter()
 
     @property
@@ -29,9 +28,9 @@ class ClientStreams:
         """Return the caller and the software of each connection."""
         return [(caller, software) for _, caller, software in self._streams]
 
-    def observe_service(self, service: S, listener: str) -> S:
+    def observe_service(self, service: object, listener: str) -> Any:
         """Wrap a service, so that its streams are counted."""
-        return cast("S", _ObservedService(service, listener, self))
+        return _ObservedService(service, listener, self) if self._is_enabled else service
 
     def add_stream(self, context: Context, listener: str) -> None:
         """Count a stream until the task that serves it ends."""

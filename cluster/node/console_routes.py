@@ -8,6 +8,12 @@ from ottla.cluster.console.site.open_access import AnonymousAccess
 from ottla.cluster.console.site.operations import ApiDispatcher
 from ottla.cluster.console.site.rights import RightsRoutes
 from ottla.cluster.console.site.visitor import SiteParts
+from ottla.cluster.console.views.broker_views import BrokerViews
+from ottla.cluster.console.views.client_views import ClientViews
+from ottla.cluster.console.views.group_views import GroupViews
+from ottla.cluster.console.views.overview_views import OverviewViews
+from ottla.cluster.console.views.state_sources import StateSources
+from ottla.cluster.console.views.topic_views import TopicViews
 from ottla.cluster.console.worker_process import ConsoleWorker
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.settings.endpoints import listeners
@@ -24,6 +30,11 @@ def assemble_api(broker: Broker, console: "NodeConsole", worker: ConsoleWorker) 
     return ConsoleApi(parts, console.security, operations, console.calls)
 
 
-def route_owners(broker: Broker, console: "NodeConsole") -> list[object]:  # noqa: ARG001
+def route_owners(broker: Broker, console: "NodeConsole") -> list[object]:
     """Return the objects whose `@route` methods the node answers itself."""
-    return [RightsRoutes(broker.authorizer, is_read_only=broker.config.console_read_only)]
+    assert console.observer is not None, "the console is enabled"
+    state = StateSources(console.observer, broker.survey, broker.authorizer)
+    return [
+        RightsRoutes(broker.authorizer, is_read_only=broker.config.console_read_only),
+        *(views(state) for views in (OverviewViews, TopicViews, GroupViews, BrokerViews, ClientViews)),
+    ]

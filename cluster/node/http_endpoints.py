@@ -68,14 +68,16 @@ class HttpEndpoints:
             return {each.endpoint.name: each.connections for each in kafka}
 
         node = NodeSurvey(broker, disk, self.counters, connections)
+        metrics = NodeMetrics(node, self._config.metrics_names)
         pages: dict[str, HttpPage] = {
             "/readyz": ReadyStatePage(broker.readiness) if self._hides_reasons else ReadyPage(broker.readiness),
-            "/metrics": MetricsPage(NodeMetrics(node, self._config.metrics_names)),
+            "/metrics": MetricsPage(metrics),
             "/metrics/cluster": MetricsPage(ClusterMetrics(node, broker.survey)),
             "/metrics/targets": TargetsPage(broker.metadata),
             "/public_metrics": MetricsPage(RedpandaMetrics(node, broker.survey)),
         }
         self.console.open_console(broker)
+        self.console.observe_node(broker, kafka, metrics)
         self._pages |= guarded_pages(pages, broker.authorizer)
         publish = GrpcPublish(broker.publish, broker.clock, self.counters.requests, broker.delays)
         pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer)

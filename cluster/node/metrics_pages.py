@@ -1,15 +1,14 @@
 """The pages that Prometheus scrapes."""
 
 import asyncio
-from collections.abc import Mapping
 from typing import Protocol
 
+from ottla.cluster.listeners.http.addresses import http_address
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, json, refusal
 from ottla.cluster.metrics import exporter_names, kafka_names, redpanda_names
 from ottla.cluster.metrics.cluster_facts import ClusterSurvey
 from ottla.cluster.metrics.exposition import OPENMETRICS, PLAIN, Family, render
 from ottla.cluster.node.node_survey import FRESH_S, NodeSurvey
-from ottla.kraft.metadata.records import BrokerEndpoint
 from ottla.kraft.metadata_cache import Metadata
 
 SPELLINGS = {"strimzi": kafka_names.STRIMZI, "confluent": kafka_names.CONFLUENT}
@@ -81,19 +80,11 @@ class TargetsPage:
     async def get(self, request: HttpRequest, /) -> HttpResponse:
         """Return the targets, or 503 while no node is known: the server then keeps its previous list."""
         brokers = self._metadata.image.brokers.values()
-        found = (_http_address(each.listeners, request.listener) for each in brokers)
+        found = (http_address(each.listeners, request.listener) for each in brokers)
         targets = [each for each in found if each]
         if not targets:
             return refusal(503, "this node knows no nodes yet: it is not in a cluster")
         return json(200, [{"targets": targets}])
-
-
-def _http_address(listeners: Mapping[str, BrokerEndpoint], preferred: str) -> str:
-    for name in (preferred, *sorted(listeners)):
-        if name.startswith("HTTP") and name in listeners:
-            host, port = listeners[name]
-            return f"{host}:{port}"
-    return ""
 
 
 class MetricsPage:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from ottla.cluster.counters import NodeCounters, RequestDurations
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
 from ottla.cluster.listeners.grpc.admin import GrpcAdmin
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
@@ -145,7 +145,7 @@ class Node:
                 memory = self._request_memory
                 for_consoles = grpc_services(broker, PEER, watch.counters.requests, services.log_dir, memory)
                 serve_forwarded_calls(network.grpc, memory, *for_consoles)
-            await self._live(broker, node_listeners, services, watch.counters)
+            await self._live(broker, node_listeners, services, watch)
         finally:
             await run_uncancelled(self._end_calls(node_listeners, watch))
 
@@ -166,16 +166,16 @@ class Node:
         asyncio.get_running_loop().call_later(max_wait_s, log_pending_tasks)
 
     async def _live(
-        self, broker: Broker, node_listeners: NodeListeners, services: KafkaServices, counters: NodeCounters
+        self, broker: Broker, node_listeners: NodeListeners, services: KafkaServices, watch: HttpEndpoints
     ) -> None:
-        life = Lifecycle(broker)
+        life, counters, streams = Lifecycle(broker), watch.counters, watch.console.client_streams
         async with asyncio.TaskGroup() as tasks:
             living = tasks.create_task(life.run_broker())
             for listener in node_listeners.grpc:
                 found = grpc_services(
                     broker, listener.endpoint.name, counters.requests, services.log_dir, self._request_memory
                 )
-                await listener.start(*found)
+                await listener.start(*(streams.observe_service(each, listener.endpoint.name) for each in found))
                 log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
             beside = [
                 tasks.create_task(self._announce(broker, node_listeners, counters.loop_delays)),
@@ -184,6 +184,8 @@ class Node:
             ]
             if self._access is not None:
                 beside.append(tasks.create_task(self._access.run_access()))
+            if watch.console.observer is not None:
+                beside.append(tasks.create_task(watch.console.observer.run_observer()))
             await living
             for task in beside:
                 task.cancel()

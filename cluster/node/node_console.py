@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from ottla.cluster.console.site.paths import API, is_console_path
+from ottla.cluster.listeners.client_streams import ClientStreams
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.node.broker import Broker
@@ -16,6 +17,10 @@ from ottla.cluster.settings.endpoints import listeners
 from ottla.cluster.settings.node_config import NodeConfig
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from ottla.cluster.console.history.node_observer import NodeObserver
+    from ottla.cluster.console.history.observed_node import ConnectedClients, MetricFamilies
     from ottla.cluster.console.site.api import ConsoleApi
     from ottla.cluster.console.site.pages import ConsolePages
     from ottla.cluster.console.site.shared_sessions import SharedSessions
@@ -32,6 +37,8 @@ class NodeConsole:
         self._peer_tls = security.peers
         self.calls = OpenCalls()
         self.sessions: SharedSessions | None = None
+        self.observer: NodeObserver | None = None
+        self.client_streams = ClientStreams(is_enabled=config.console_enable)
         self._broker: Broker | None = None
         self._loading = asyncio.Lock()
         self._pages: ConsolePages | None = None
@@ -46,6 +53,13 @@ class NodeConsole:
             from ottla.cluster.console.site.shared_sessions import SharedSessions
 
             self.sessions = SharedSessions(broker.rpc, broker.metadata, broker.clock)
+
+    def observe_node(self, broker: Broker, kafka: "Sequence[ConnectedClients]", metrics: "MetricFamilies") -> None:
+        """Create the sampler, if the console is enabled."""
+        if self._config.console_enable:
+            from ottla.cluster.node.node_sampling import observe_broker
+
+            self.observer = observe_broker(broker, [*kafka, self.client_streams], metrics)
 
     async def end_console_requests(self) -> None:
         """End all requests and streams of the API, so that pages move to other nodes; then end the worker."""

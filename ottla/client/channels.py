@@ -30,6 +30,8 @@ CHANNEL_OPTIONS = [
     # A restarted container may be available again long before gRPC's default of 30 s.
     ("grpc.dns_min_time_between_resolutions_ms", 100),
     ("grpc.enable_retries", 0),
+    # The console lists clients by this name.
+    ("grpc.primary_user_agent", "ottla-python"),
     ("grpc.http2.write_buffer_size", 1 << 20),
     # By default a stream has at most 64 KiB in flight, so that a batch needs several round trips.
     ("grpc.http2.lookahead_bytes", 4 << 20),

@@ -260,6 +260,7 @@ class Broker(_message.Message):
     CLOCK_OFF_MS_FIELD_NUMBER: _builtins.int
     DISK_FULL_FIELD_NUMBER: _builtins.int
     KAFKA_ADDRESS_FIELD_NUMBER: _builtins.int
+    HTTP_ADDRESS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     host: _builtins.str
     """The address that the client's listener advertises."""
@@ -276,6 +277,8 @@ class Broker(_message.Message):
     """host:port for Kafka clients in the client's network: the Kafka listener whose name has the same ending, such as
     KAFKA_HOST for GRPC_HOST, or any other. Empty if it has none.
     """
+    http_address: _builtins.str
+    """host:port of its HTTP listener, which is chosen in the same way. Empty if it has none."""
     def __init__(
         self,
         *,
@@ -289,10 +292,11 @@ class Broker(_message.Message):
         clock_off_ms: _builtins.int = ...,
         disk_full: _builtins.bool = ...,
         kafka_address: _builtins.str = ...,
+        http_address: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "clock_off_ms", b"clock_off_ms", "disk_full", b"disk_full", "fenced", b"fenced", "host", b"host", "in_controlled_shutdown", b"in_controlled_shutdown", "kafka_address", b"kafka_address", "node_id", b"node_id", "port", b"port", "rack", b"rack"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "clock_off_ms", b"clock_off_ms", "disk_full", b"disk_full", "fenced", b"fenced", "host", b"host", "http_address", b"http_address", "in_controlled_shutdown", b"in_controlled_shutdown", "kafka_address", b"kafka_address", "node_id", b"node_id", "port", b"port", "rack", b"rack"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

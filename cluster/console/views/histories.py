@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import pairwise
 from typing import Annotated, NamedTuple
 
 from msgspec import Meta
@@ -113,7 +114,7 @@ class ClusterHistories:
         async for index in in_slices(range(grid.points), 1):
             points = [point async for each in in_slices(joins, 10) if (point := each.next_point(index))]
             totals.append(LagPoint(*map(sum, zip(*points, strict=True))) if points else None)
-        pairs = list(zip(totals, totals[1:], strict=False))
+        pairs = list(pairwise(totals))
         return GroupHistory(
             grid_times_ms(grid),
             [now.lag if now else None for _, now in pairs],

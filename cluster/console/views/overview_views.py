@@ -111,7 +111,9 @@ class OverviewViews:
         now = await self._sources.histories.present_totals(state)
         problems, groups = await self._problems(state, rights), await self._groups(state, rights)
         led = (await self._sources.partitions.count_partitions()).led
-        topics = [len(it.partitions) async for it in in_slices(image.topics_by_id.values()) if rights.sees_topic(it.name)]
+        topics = [
+            len(it.partitions) async for it in in_slices(image.topics_by_id.values()) if rights.sees_topic(it.name)
+        ]
         return Overview(
             health=health_of(len(image.brokers), problems),
             problems=problems[:PROBLEMS_MAX],

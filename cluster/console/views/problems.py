@@ -156,11 +156,15 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
     behind = _count(group.lag, "record")
     if group.is_outage:
         text = f"The handlers of group {name} fail for most keys."
-        yield Problem("critical", text, f"`ottla retries list {argument}` shows the errors.", f"/retries?group={in_url}")
+        yield Problem(
+            "critical", text, f"`ottla retries list {argument}` shows the errors.", f"/retries?group={in_url}"
+        )
     elif group.stuck and group.members:
         yield Problem("warning", f"Group {name} is stuck {behind} behind.", why, page)
     elif group.stuck:
-        yield Problem("notice", f"Group {name} has no members and is {behind} behind.", f"Start a consumer. {why}", page)
+        yield Problem(
+            "notice", f"Group {name} has no members and is {behind} behind.", f"Start a consumer. {why}", page
+        )
     elif group.members and (group.lag_s or 0) > LAG_MAX_S:
         yield Problem("warning", f"Group {name} is {(group.lag_s or 0) / 60:,.0f} minutes behind.", why, page)
     if group.dead_letters:

@@ -57,7 +57,9 @@ class NodePoint(NamedTuple):
 def node_point(nodes: NodeSamples, index: int, since: int) -> NodePoint:
     """Return the totals between two times. Quantiles come from the sum of all histograms. disk_used: the largest."""
     time_s = NodeColumn.TIME_S
-    pairs = [(it[since], it[index]) for it in nodes if it[since] and it[index] and it[index][time_s] > it[since][time_s]]
+    pairs = [
+        (it[since], it[index]) for it in nodes if it[since] and it[index] and it[index][time_s] > it[since][time_s]
+    ]
     if not pairs:
         return NodePoint()
     records_in, records_out, bytes_in, bytes_out = (

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.listeners.grpc.errors import to_proto
+from ottla.cluster.listeners.http.addresses import http_address
 from ottla.cluster.listeners.kafka.addresses import kafka_listener
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
@@ -43,6 +44,7 @@ def brokers(image: MetadataImage, listener: str, advertised_metadata: Advertised
                 clock_off_ms=advertised_metadata.clocks_off_ms.get(broker.node_id, 0),
                 disk_full=broker.node_id in advertised_metadata.full,
                 kafka_address=kafka_address(image, broker.node_id, listener),
+                http_address=http_address(broker.listeners, "HTTP" + listener.removeprefix("GRPC")),
             )
         )
     return found

@@ -131,7 +131,9 @@ REQUIRED: Mapping[str, Requirement] = {
     "/api/v1/overview": _DESCRIBE_CLUSTER._replace(note="Also `/history`. Both leave out other topics and groups."),
     "/api/v1/brokers": _DESCRIBE_CLUSTER,
     "/api/v1/clients": _DESCRIBE_CLUSTER._replace(note="Quotas are shown with the rights of DescribeClientQuotas."),
-    "/api/v1/topics": _LIST_TOPICS._replace(note="Also one topic, its size and its history. The list leaves out others."),
+    "/api/v1/topics": _LIST_TOPICS._replace(
+        note="Also one topic, its size and its history. The list leaves out others."
+    ),
     "/api/v1/groups": _READ_OFFSETS._replace(note="Also lag and history. Other groups and topics are left out."),
     "/api/v1/support": _ALTER_CLUSTER._replace(note="Log lines may name all topics, groups and users."),
     "DescribeCluster": FREE,
