@@ -7,6 +7,10 @@ import msgspec
 
 from ottla.cluster.console.routes import ApiRequest, ApiRoutes, Download
 from ottla.cluster.console.site.relay import ApiRelay, EncodedResult
+from ottla.kraft.metadata.errors import InvalidRequestError
+
+NODE_BODY_BYTES_MAX = 64 << 10
+"""The node decodes the bodies of its own operations on its event loop."""
 
 
 class ApiDispatcher:
@@ -25,6 +29,8 @@ class ApiDispatcher:
         """Return the result. The caller must close a generator. Raises OttlaError."""
         for table in self._tables:
             if (call := table.find_call(request)) is not None:
+                if len(request.body) > NODE_BODY_BYTES_MAX:
+                    raise InvalidRequestError(f"the body exceeds the maximum of {NODE_BODY_BYTES_MAX} bytes")
                 result = await call.call_operation()
                 if isinstance(result, AsyncGenerator):
                     return _encoded(result)

@@ -114,6 +114,7 @@ class ConsoleVisitor:
             raise InvalidRequestError(f"listener {self.caller.listener} has no logins with a password: open /")
         if self._security.authenticator is None:
             raise LoginUnavailableError("this node is still starting: use another one")
+        self._security.authenticator.users.require_loaded()
         return self._security.authenticator, self._parts.sessions
 
     async def _session_of_cookie(self) -> ConsoleSession | None:

@@ -46,7 +46,7 @@ class StoredUsers:
 
     def credential_of(self, user: str, mechanism: ScramMechanism) -> ScramCredential:
         """Return a user's credential, or a decoy. Raises LoginUnavailableError."""
-        self._require_loaded()
+        self.require_loaded()
         self._follow_image()
         image = self._metadata.image
         iterations, salt_bytes = self._shapes.get(mechanism, (ITERATIONS_MIN, SALT_BYTES))
@@ -69,12 +69,12 @@ class StoredUsers:
         return self._metadata.image.scram_credentials.get(user, {}).get(mechanism) == credential
 
     def credentials_digest(self, user: str) -> bytes:
-        """Return a value that changes when a user's password is set or deleted. Raises LoginUnavailableError."""
-        self._require_loaded()
+        """Return a value that changes when a user's password is set or deleted."""
         credentials = sorted(self._metadata.image.scram_credentials.get(user, {}).items())
         return hashlib.sha256(b"".join(each.salt + each.stored_key for _, each in credentials)).digest()
 
-    def _require_loaded(self) -> None:
+    def require_loaded(self) -> None:
+        """Raise LoginUnavailableError until this node knows the users."""
         if not self._is_loaded:
             raise LoginUnavailableError("this node has just started and does not know the users yet: try again")
 

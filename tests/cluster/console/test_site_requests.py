@@ -4,13 +4,16 @@ import asyncio
 import gzip
 import json
 import resource
+from contextlib import suppress
 
+import h11
 import pytest
 
-from ottla.cluster.console.site import api
+from ottla.cluster.console.site import api, operations
 from ottla.cluster.listeners.http import connection, peer, server
 from ottla.cluster.settings.node_config import NodeConfig
 from tests.cluster.console.served_site import ALLOWED_ORIGIN, served_site
+from tests.timeouts import LIMIT_S
 
 TEXT = "/api/v1/text"
 JSON = {"Content-Type": "application/json"}
@@ -51,6 +54,8 @@ def test_a_body_must_be_json_short_and_prompt(monkeypatch: pytest.MonkeyPatch) -
             for method, path, most in (("PUT", TEXT, api.BODY_BYTES_MAX), ("POST", "/api/v1/session", 1 << 16)):
                 long = await clients.ask(path, JSON | {"Content-Length": str(most + 1)}, method)
                 assert b"exceeds the maximum" in long.body
+            for_the_loop = json.dumps({"text": "a" * operations.NODE_BODY_BYTES_MAX}).encode()
+            assert b"exceeds the maximum" in (await clients.ask(TEXT, JSON, "PUT", for_the_loop)).body
             assert (await clients.ask(f"{TEXT}?{'a' * 2 * connection.HEAD_BYTES_MAX}")).status == 431
             monkeypatch.setattr(peer, "BODY_S", 0.01)
             assert b"did not arrive" in (await clients.ask(TEXT, JSON | {"Content-Length": "99"}, "PUT", CHANGE)).body
@@ -93,6 +98,21 @@ def test_an_operation_ends_when_its_client_leaves() -> None:
         async with served_site() as (clients, console):
             (await clients.begin("/api/v1/stuck")).writer.write_eof()
             await console.routes.has_ended.wait()
+
+    asyncio.run(run())
+
+
+def test_a_client_that_does_not_read_makes_room_for_a_health_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "CONNECTIONS_MAX", 1)
+    monkeypatch.setattr(connection, "ANSWER_S", 2 * LIMIT_S)
+
+    async def run() -> None:
+        async with served_site() as (clients, console):
+            await (await clients.begin("/api/v1/file?text=flood")).next_part()
+            while not console.routes.has_ended.is_set():
+                # The connection is refused until the socket of the download is full.
+                with suppress(OSError, h11.RemoteProtocolError):
+                    assert (await clients.ask("/livez")).status == 200
 
     asyncio.run(run())
 

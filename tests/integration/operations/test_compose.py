@@ -1,6 +1,7 @@
 """The compose file, as people use it: build, up, clients from both sides, a node killed."""
 
 import asyncio
+import json
 import os
 import re
 import socket
@@ -8,6 +9,7 @@ import struct
 import subprocess
 import sys
 import time
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -88,6 +90,23 @@ def test_clients_on_both_sides_and_a_node_killed(compose: Compose) -> None:
             await full_isr(admin, "c")
 
     asyncio.run(run())
+
+
+def test_the_console_names_addresses_that_a_browser_reaches(compose: Compose) -> None:
+    def get(url: str) -> bytes:
+        with urllib.request.urlopen(url, timeout=LIMIT_S) as answer:
+            return bytes(answer.read())
+
+    asyncio.run(compose.until("healthy", (1, 2, 3)))
+    session = json.loads(get("http://127.0.0.1:19391/api/v1/session"))
+    urls = [each["url"] for each in session["nodes"]]
+    assert (urls, session["lab_enabled"]) == ([f"http://127.0.0.1:1939{node}" for node in (1, 2, 3)], False)
+    for url in urls:
+        assert b"/static/app.js" in get(url)
+        assert get(f"{url}/static/vendor/preact.js")
+        assert url.encode() in compose("logs")
+    lab = Compose(PROJECT, overrides=[ROOT / "docker-compose.lab.yml"])
+    assert lab("config").count(b"OTTLA_LAB_ENABLE") >= 3
 
 
 CHAOS = """

@@ -50,6 +50,8 @@ def test_one_command_gives_a_secure_cluster(tmp_path: Path, monkeypatch: pytest.
 
         assert status_of("/readyz", clients / "ca.pem") == 200
         assert status_of("/metrics", clients / "ca.pem") == 401
+        assert status_of("/", clients / "ca.pem") == 200
+        assert status_of("/api/v1/session", clients / "ca.pem") == 401
         password = compose("run", "--rm", "-T", "--entrypoint", "cat", "certs", "/secrets/prometheus/password").decode()
         assert status_of("/metrics", clients / "ca.pem", f"prometheus:{password}") == 200
         secrets = compose("exec", "-T", "node1", "ls", "/etc/ottla/secrets").decode().split()
