@@ -12,7 +12,6 @@ and its console worker both use this module.
 
 import inspect
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
-from functools import cache
 from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
 from urllib.parse import parse_qs, unquote
 
@@ -103,10 +102,14 @@ def route(method: str, pattern: str) -> Callable[[MethodT], MethodT]:
     return mark
 
 
-@cache
+_known_routes: dict[type, tuple[ApiRoute, ...]] = {}
+
+
 def routes_of(owner: type) -> tuple[ApiRoute, ...]:
-    """Return the operations of a class."""
-    return tuple(_marked_methods(owner))
+    """Return the operations of a class. Its annotations are evaluated only once."""
+    if owner not in _known_routes:
+        _known_routes[owner] = tuple(_marked_methods(owner))
+    return _known_routes[owner]
 
 
 def _marked_methods(owner: type) -> Iterator[ApiRoute]:
@@ -130,7 +133,7 @@ class ApiCall(NamedTuple):
         """Return the operation's result. The caller must close a generator. Raises OttlaError."""
         parameters = self.route.decode_request(self.request, self.path_fields)
         result = getattr(self.owner, self.route.name)(self.request.caller, parameters)
-        return result if inspect.isasyncgen(result) else await result
+        return result if isinstance(result, AsyncGenerator) else await result
 
 
 class ApiRoutes:
