@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from itertools import chain
+from time import perf_counter_ns
 
 from ottla.storage.disk import Disk
 from ottla.storage.errors import LogOfflineError
@@ -11,6 +12,12 @@ from ottla.storage.partition_log import PartitionLog
 
 OnFlushed = Callable[[PartitionLog], None]
 OnError = Callable[[PartitionLog, LogOfflineError], None]
+
+
+class SyncRound:
+    """One sync of all requested logs. ended_ns: from `perf_counter_ns`; 0 until it has ended."""
+
+    ended_ns = 0
 
 
 class GroupCommit:
@@ -27,6 +34,8 @@ class GroupCommit:
         self._dirty: dict[PartitionLog, None] = {}
         self._work = asyncio.Event()
         self._waiters: dict[PartitionLog, list[tuple[int, asyncio.Future[None]]]] = {}
+        self.next_round = SyncRound()
+        """The sync that covers the logs that are requested now."""
         self.syncs = 0
         """The number of syncs so far."""
         self.syncing_logs = 0
@@ -65,9 +74,11 @@ class GroupCommit:
         while True:
             await self._work.wait()
             self._work.clear()
+            running, self.next_round = self.next_round, SyncRound()
             tickets = self._take()
             self.syncing_logs = len(tickets)
             await self._commit(tickets)
+            running.ended_ns = perf_counter_ns()
             self.syncing_logs = 0
 
     def _take(self) -> dict[PartitionLog, FlushTicket]:

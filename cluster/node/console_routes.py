@@ -2,6 +2,9 @@
 
 from typing import TYPE_CHECKING
 
+from ottla.cluster.console.events.event_routes import EventRoutes
+from ottla.cluster.console.events.quorum_routes import QuorumRoutes
+from ottla.cluster.console.lab.lab_routes import LabParts, LabRoutes
 from ottla.cluster.console.routes import ApiRoutes
 from ottla.cluster.console.site.api import ConsoleApi
 from ottla.cluster.console.site.open_access import AnonymousAccess
@@ -26,8 +29,21 @@ def assemble_api(broker: Broker, console: "NodeConsole", worker: ConsoleWorker) 
     """Return the API of a node."""
     anonymous = AnonymousAccess(listeners(broker.config), console.security)
     parts = SiteParts(broker.config, broker.metadata, broker.clock, anonymous, console.sessions)
-    operations = ApiDispatcher([ApiRoutes(route_owners(broker, console))], worker)
+    operations = ApiDispatcher(
+        [ApiRoutes([*route_owners(broker, console), *_event_routes(broker, console, worker)])], worker
+    )
     return ConsoleApi(parts, console.security, operations, console.calls)
+
+
+def _event_routes(broker: Broker, console: "NodeConsole", worker: ConsoleWorker) -> list[object]:
+    events, authorizer = console.events, broker.authorizer
+    assert events is not None
+    exchange = events.exchange
+    return [
+        EventRoutes(exchange, authorizer),
+        QuorumRoutes(events.quorum_states, exchange, broker.driver, broker.metadata, authorizer),
+        LabRoutes(LabParts(events.faults, exchange, broker.metadata, broker.clock, authorizer, events.audit, worker)),
+    ]
 
 
 def route_owners(broker: Broker, console: "NodeConsole") -> list[object]:

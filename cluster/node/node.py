@@ -8,6 +8,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from ottla.cluster.console.lab.lab_network import LabNetwork
+from ottla.cluster.console.lab.own_faults import LabProcess
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
 from ottla.cluster.listeners.grpc.admin import GrpcAdmin
@@ -31,6 +33,7 @@ from ottla.cluster.node.broker import Broker, BrokerEnvironment
 from ottla.cluster.node.http_endpoints import HttpEndpoints
 from ottla.cluster.node.lifecycle import Lifecycle
 from ottla.cluster.node.node_access import NodeAccess
+from ottla.cluster.node.node_events import NodeEvents
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.platform import HostPlatform, Platform
 from ottla.cluster.peers.node_network import NodeNetwork
@@ -61,8 +64,11 @@ class NodeListeners(NamedTuple):
 class Node:
     """One node in this process: `run_node` until `stop`."""
 
-    def __init__(self, config: NodeConfig, machine: Platform | None = None) -> None:
-        """machine: the host to run on; defaults to this one. Raises ConfigurationError."""
+    def __init__(self, config: NodeConfig, machine: Platform | None = None, process: LabProcess | None = None) -> None:
+        """machine: the host to run on; defaults to this one. process: lets the lab kill and pause the node, if it has
+        a process to itself. Raises ConfigurationError.
+        """
+        self._process = process
         self._config = config
         self.security = NodeSecurity(config)
         self._machine = machine or HostPlatform()
@@ -95,9 +101,10 @@ class Node:
                 self.security.peers,
                 advertised=endpoints[PEER].address,
             )
-            environment = BrokerEnvironment(
-                disk, self._machine.wired(network), random.Random(), self._machine.wall_clock, watch.counters
-            )
+            wired = self._machine.wired(network)
+            if config.lab_enable and config.console_enable:
+                wired = LabNetwork(wired, config.node_id)
+            environment = BrokerEnvironment(disk, wired, random.Random(), self._machine.wall_clock, watch.counters)
             async with asyncio.TaskGroup() as tasks:
                 watching = tasks.create_task(watch.serve_endpoints(endpoints))
                 closing = tasks.create_task(self._close_console_when_asked(watch))
@@ -141,7 +148,9 @@ class Node:
             if self.security.is_configured:
                 self._access = NodeAccess(broker, self.security)
             services = kafka_services(broker, environment, endpoints)
+            broker.produce.slow_requests.set_threshold(self._config.slow_request_threshold_ms)
             if self._config.console_enable:
+                watch.console.events = NodeEvents(broker, self._process, self._access.audit if self._access else None)
                 memory = self._request_memory
                 for_consoles = grpc_services(broker, PEER, watch.counters.requests, services.log_dir, memory)
                 serve_forwarded_calls(network.grpc, memory, *for_consoles)

@@ -12,6 +12,7 @@ from ottla.cluster.listeners.client_streams import ClientStreams
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.node.broker import Broker
+from ottla.cluster.node.node_events import NodeEvents
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.endpoints import listeners
 from ottla.cluster.settings.node_config import NodeConfig
@@ -39,6 +40,7 @@ class NodeConsole:
         self.sessions: SharedSessions | None = None
         self.observer: NodeObserver | None = None
         self.client_streams = ClientStreams(is_enabled=config.console_enable)
+        self.events: NodeEvents | None = None
         self._broker: Broker | None = None
         self._loading = asyncio.Lock()
         self._pages: ConsolePages | None = None

@@ -57,10 +57,12 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
     import uvloop
 
     from ottla.cluster.node.node import Node
+    from ottla.cluster.node.own_process import OwnProcess
 
     async def main() -> None:
+        process = OwnProcess(config, assignments)
         try:
-            node = Node(settings, platform)
+            node = Node(settings, platform, process)
         except OttlaError as error:
             report(error, settings.log_format)
             _exit(1)
@@ -71,6 +73,7 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
         def stop() -> None:
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.add_signal_handler(number, stop_now)
+            process.is_stopping = True
             node.stop()
 
         def stop_now() -> None:

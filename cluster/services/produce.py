@@ -8,6 +8,7 @@ appends nothing more until `append_records_in_steps` returns.
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from time import perf_counter_ns
 from typing import NamedTuple
 
 import msgspec
@@ -21,9 +22,11 @@ from ottla.cluster.replication.partition import Appended, Partition
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.cluster.services.slow_requests import SlowRequestLog
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
+from ottla.storage.group_commit import SyncRound
 from ottla.storage.validated_batches import ValidatedBatches, may_take_long, takes_long, validate_batches
 
 ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
@@ -41,7 +44,7 @@ class PartitionBatches(NamedTuple):
 
 class Produced(msgspec.Struct):
     """The outcome for one partition's batches. done: completes when the records are committed; None if there is nothing
-    to wait for. duplicate: the batches had been appended before.
+    to wait for. duplicate: the batches had been appended before. The last three fields are for `SlowRequestLog`.
     """
 
     topic: str
@@ -53,6 +56,9 @@ class Produced(msgspec.Struct):
     name: str = ""
     done: "asyncio.Future[None] | None" = None
     duplicate: bool = False
+    began_ns: int = 0
+    appended_ns: int = 0
+    sync: SyncRound | None = None
 
 
 def merge_rejected(results: list[Produced], refused: Mapping[int, Produced]) -> list[Produced]:
@@ -68,6 +74,7 @@ class ProduceService:
     def __init__(self, partitions: ServedPartitions, clock: Clock, traffic: TrafficCounters | None = None) -> None:
         self.on_refusal: Callbacks[OttlaError] = Callbacks()
         """Runs with the error when a partition's batches are not appended."""
+        self.slow_requests = SlowRequestLog()
         self._traffic = traffic or TrafficCounters()
         self._find = partitions.find
         self._request_flush = partitions.request_flush
@@ -123,6 +130,7 @@ class ProduceService:
             reason = f"acks={acks} is invalid: use all, leader or none"
             produced.error = InvalidRequiredAcksError(reason)
             return produced
+        produced.began_ns = perf_counter_ns()
         try:
             partition = self.partition(caller, request)
             appended: Appended = partition.append_as_leader(
@@ -131,7 +139,7 @@ class ProduceService:
                 now_wall_ms=self._now_wall_ms(),
                 now_ms=self._now_ms(),
             )
-            self._request_flush(partition)
+            produced.sync = self._request_flush(partition)
             if acks == ACKS_ALL:
                 produced.done = partition.committed(appended)
         except OttlaError as error:
@@ -140,6 +148,7 @@ class ProduceService:
         counters.produces += 1
         counters.records_in += appended.end_offset - appended.base_offset
         counters.bytes_in += len(request.batches)
+        produced.appended_ns = perf_counter_ns()
         produced.name = partition.name
         produced.base_offset = appended.base_offset
         produced.duplicate = appended.duplicate

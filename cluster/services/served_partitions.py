@@ -8,6 +8,7 @@ from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata_cache import Metadata
+from ottla.storage.group_commit import SyncRound
 
 
 class ServedPartitions:
@@ -24,9 +25,10 @@ class ServedPartitions:
         self._replicas = replicas
         self._authorizer = authorizer
 
-    def request_flush(self, partition: Partition) -> None:
-        """Make the appended records durable with the next group commit."""
+    def request_flush(self, partition: Partition) -> SyncRound | None:
+        """Make the appended records durable with the next group commit, and return it; None if they need none."""
         self._replicas.request_flush(partition)
+        return self._replicas.group_commit.next_round if partition.log.needs_flush else None
 
     def find(self, caller: Caller, request: str, topic: str, index: int) -> Partition:
         """Return a partition for a client. Raises AuthorizationError first and then the errors of `serve`: a client

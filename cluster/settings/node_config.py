@@ -251,6 +251,14 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             "(`..._total`), or those of Confluent (`...persec`).",
         ),
     ] = "strimzi"
+    slow_request_threshold_ms: Annotated[
+        int,
+        Meta(
+            ge=0,
+            description="A produce or publish request that takes this long is logged with the duration of each stage: "
+            "queue, append, fsync, replication, send. At most one line a second. 0: none.",
+        ),
+    ] = 500
     log_level: Annotated[
         str, Meta(pattern="^(debug|info|warning|error)$", description="The lowest severity that is logged.")
     ] = "info"

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from ottla.cluster.console.worker_protocol import WorkerSettings
+from ottla.console.lab_load import LabLoads
 
 
 def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings) -> list[object]:
@@ -11,5 +12,5 @@ def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings) -> lis
     bootstrap: the peer listeners of all nodes; the worker keeps this list current. An SDK client that an operation
     creates with it acts as the caller of that request, and must end with the request.
     """
-    del bootstrap, settings
-    return []
+    del settings
+    return [LabLoads(bootstrap)]

@@ -10,10 +10,10 @@ from ottla.cluster.clocks.cluster_clock import LocalSystemClock, SystemClock
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.cluster.node.platform import HostPlatform, MountedDisk
+from ottla.cluster.peers.links import LinkedNetwork, Links
 from ottla.cluster.peers.network import PeerNetwork
 from ottla.lab.disk import SimDisk
 from ottla.lab.interceptor import Interceptions
-from ottla.lab.links import LinkedNetwork, Links
 
 T = TypeVar("T")
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import grpc.aio
 
 from ottla.cluster.node.broker import Broker
+from ottla.cluster.peers.links import Links
 from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
 from ottla.embedded.machine import EmbeddedPlatform, MemoryDisk
@@ -15,7 +16,6 @@ from ottla.embedded.node import Address, EmbeddedNode
 from ottla.lab.interception import Interception
 from ottla.lab.interceptor import Interceptions
 from ottla.lab.known_state import state_of
-from ottla.lab.links import Links
 from ottla.lab.nodes import ClusterState, FaultUnavailableError
 from ottla.lab.pausable_loop import PausableLoop
 from ottla.local.layout import HOST, KAFKA_OFFSET, PEER_OFFSET, safe_defaults, voters

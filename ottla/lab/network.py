@@ -13,6 +13,7 @@ from contextvars import copy_context
 from functools import cached_property
 from math import inf
 
+from ottla.cluster.peers.links import Links
 from ottla.cluster.peers.network import (
     AcceptedStream,
     ClusterIdSource,
@@ -26,7 +27,6 @@ from ottla.cluster.peers.network import (
     TrafficClass,
     check_greeting,
 )
-from ottla.lab.links import Links
 
 QUEUE_FRAMES = 64
 

@@ -8,8 +8,8 @@ import time
 from collections.abc import Callable, Sequence
 from enum import Enum
 from functools import partial
-from pathlib import Path
 
+from ottla.cluster.node.pid_file import process_stat, read_pid_file, start_time, write_pid_file
 from ottla.local.errors import LocalClusterError
 from ottla.local.forking import can_fork, fork_node
 from ottla.local.layout import LocalNode
@@ -40,7 +40,7 @@ def start(node: LocalNode, settings: Sequence[str] = ()) -> int:
         _children[number] = partial(os.waitpid, number, os.WNOHANG)
     else:
         number = _spawn(node, settings)
-    node.pid_file.write_text(f"{number} {_start_time(number)}\n", encoding="ascii")
+    write_pid_file(node.pid_file, number)
     return number
 
 
@@ -56,14 +56,13 @@ def _spawn(node: LocalNode, settings: Sequence[str]) -> int:
 
 def pid(node: LocalNode) -> int | None:
     """Return the id of a node's running process, if any."""
-    try:
-        number, began = node.pid_file.read_text(encoding="ascii").split()
-    except (FileNotFoundError, ValueError):
+    if (found := read_pid_file(node.pid_file)) is None:
         return None
-    alive = _start_time(int(number)) == int(began) and not _has_ended(int(number))
-    if not alive and (ask := _children.pop(int(number), None)):
+    number, began = found
+    alive = start_time(number) == began and not _has_ended(number)
+    if not alive and (ask := _children.pop(number, None)):
         ask()
-    return int(number) if alive else None
+    return number if alive else None
 
 
 def state(node: LocalNode) -> ProcessState:
@@ -103,17 +102,8 @@ def last_lines(node: LocalNode, count: int = 5) -> str:
         return ""
 
 
-def _stat(number: int) -> list[str]:
-    """Return the fields of /proc/PID/stat from the state on, or none if there is no such process."""
-    try:
-        text = Path(f"/proc/{number}/stat").read_text(encoding="ascii", errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
-        return []
-    return text.rpartition(")")[2].split()
-
-
 def _status(number: int) -> str:
-    fields = _stat(number)
+    fields = process_stat(number)
     return fields[0] if fields else ""
 
 
@@ -121,11 +111,5 @@ def _has_ended(number: int) -> bool:
     """Return whether a process has ended completely. While its first thread is a zombie, others may still hold its
     files and the lock of its directory.
     """
-    fields = _stat(number)
+    fields = process_stat(number)
     return not fields or fields[0] == "X" or (fields[0] == "Z" and int(fields[17]) <= 1)
-
-
-def _start_time(number: int) -> int:
-    """Return the start time of a process in clock ticks after boot, -1 if there is none (proc(5), field 22)."""
-    fields = _stat(number)
-    return int(fields[19]) if fields else -1

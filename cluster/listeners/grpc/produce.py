@@ -61,6 +61,7 @@ class GrpcProduce:
         self._memory = memory or RequestMemory()
         self._requests = requests
         self._handler = handler
+        self.slow_requests = handler.slow_requests
         self._errors = errors
         self._now_wall_ms = clock.wall_ms
 
@@ -69,7 +70,10 @@ class GrpcProduce:
         began_ns = perf_counter_ns()
         results = await self.append_request(caller, request)
         await self._handler.wait_for_replicas(results, _timeout_s(request, time_left_s))
-        return await self.respond(results, began_ns)
+        committed_ns = perf_counter_ns()
+        response = await self.respond(results, began_ns)
+        self.slow_requests.note_answered("Produce", caller, results, began_ns, committed_ns)
+        return response
 
     async def stream(
         self, caller: Caller, context: "grpc.aio.ServicerContext[pb.StreamProduceRequest, pb.StreamProduceResponse]"
@@ -141,7 +145,8 @@ class _StreamSession:
         self._produce = produce
         self._caller = caller
         self._context = context
-        self._answers: deque[pb.StreamProduceResponse] = deque()
+        self._answers: deque[tuple[pb.StreamProduceResponse, list[Produced], int, int]] = deque()
+        """Each with its results, and the times at which its request arrived and was committed."""
         self._answered = asyncio.Event()
         self._idle = asyncio.Event()
         self._in_flight = memory
@@ -178,18 +183,22 @@ class _StreamSession:
     async def _complete(
         self, message: pb.StreamProduceRequest, results: list[Produced], size: int, began_ns: int
     ) -> None:
+        committed_ns = perf_counter_ns()
         response = await self._produce.respond(results, began_ns)
-        self._answers.append(pb.StreamProduceResponse(correlation_id=message.correlation_id, response=response))
+        answer = pb.StreamProduceResponse(correlation_id=message.correlation_id, response=response)
+        self._answers.append((answer, results, began_ns, committed_ns))
         self._answered.set()
         self._in_flight.release(size)
 
     async def answer(self) -> None:
         """Write responses as they become available."""
+        slow_requests = self._produce.slow_requests
         while True:
             await self._answered.wait()
             while self._answers:
-                await self._context.write(self._answers[0])
-                self._answers.popleft()
+                await self._context.write(self._answers[0][0])
+                _, results, began_ns, committed_ns = self._answers.popleft()
+                slow_requests.note_answered("StreamProduce", self._caller, results, began_ns, committed_ns)
             self._answered.clear()
             self._idle.set()
 

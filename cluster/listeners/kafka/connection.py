@@ -115,6 +115,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         "_paused",
         "_processing",
         "_queued",
+        "_received_ns",
         "_sending",
         "_slots",
         "_starved",
@@ -139,6 +140,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._muted: asyncio.TimerHandle | None = None
         self.active_s = 0.0
         self._fetch_due_s = 0.0
+        self._received_ns = 0
         self.quiet: IdlePoll | None = None
         self.software = ""
         """The name and the version that the client has sent in ApiVersions."""
@@ -207,6 +209,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if self._queued is None:
             self._queued = deque()
         self._queued.extend(frames)
+        self._received_ns = perf_counter_ns()
         self._process_requests()
 
     def resume_reading(self) -> None:
@@ -377,7 +380,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def _client(self, header: RequestHeader) -> Client:
         if header.client_id != self.caller.client_id:
             self.caller = self.caller._replace(client_id=header.client_id)
-        return Client(self.caller, header.api_version, self)
+        return Client(self.caller, header.api_version, self, self._received_ns)
 
     def _repeat_idle_poll(self, frame: memoryview) -> bool:
         """Wait for new records if this repeats the last poll, which found none. Returns False for any other request."""

@@ -34,11 +34,15 @@ class Connection(Protocol):
 
 
 class Client(NamedTuple):
-    """The sender of a request, with the protocol version and the connection."""
+    """The sender of a request, with the protocol version and the connection.
+
+    received_ns: when the request was read, from `perf_counter_ns`; 0 if that is unknown.
+    """
 
     caller: Caller
     api_version: int
     connection: Connection | None = None
+    received_ns: int = 0
 
 
 class ResponseSlot(Protocol):

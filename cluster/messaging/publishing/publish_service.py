@@ -5,6 +5,7 @@ same leader, to the next one, and by the client to another node.
 """
 
 from collections.abc import Sequence
+from time import perf_counter_ns
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -115,10 +116,11 @@ class PublishLeader:
 
     async def handle_rpc(self, sent: PublishBatches) -> CommittedBatches:
         """Append the batches, together with those of other requests, and wait for the commit."""
+        received_ns = perf_counter_ns()
         async with self._rounds.joined():
-            return await self._append(sent)
+            return await self._append(sent, received_ns)
 
-    async def _append(self, sent: PublishBatches) -> CommittedBatches:
+    async def _append(self, sent: PublishBatches, received_ns: int) -> CommittedBatches:
         """Append the batches one by one and stop at the first refusal: that batch is retried and must come first."""
         results: list[Produced] = []
         yield_budget = YieldBudget()
@@ -135,6 +137,7 @@ class PublishLeader:
                 break
             await yield_budget.pause()
         await self._produce.wait_for_replicas(results, sent.timeout_ms / 1000)
+        self._produce.slow_requests.note_answered("Publish", sent.caller, results, received_ns, perf_counter_ns())
         offsets: list[int] = []
         for result in results:
             if result.error is not None:

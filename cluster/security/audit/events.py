@@ -27,6 +27,7 @@ class AuditKind(StrEnum):
     CERTIFICATES_LOADED = "certificates_loaded"
     CERTIFICATES_REFUSED = "certificates_refused"
     RECOVERY = "recovery"
+    LAB_ACTION = "lab_action"
     DROPPED = "dropped"
 
 

@@ -13,8 +13,8 @@ from typing import Any, Literal, NamedTuple
 
 from ottla.callbacks import Callbacks
 from ottla.cluster.clocks.cluster_clock import SystemClock
+from ottla.cluster.peers.links import MAX_WAIT_S, Links
 from ottla.cluster.peers.network import PeerGoneError
-from ottla.lab.links import MAX_WAIT_S, Links
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import Disk, DiskFile
 

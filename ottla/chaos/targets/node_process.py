@@ -17,9 +17,9 @@ from ottla.chaos.targets.impairments import ImpairedClock, ImpairedDisk, Impairm
 from ottla.chaos.targets.page_reclaim import blocks_read, reclaim_pages
 from ottla.cluster.node.platform import HostPlatform, MountedDisk
 from ottla.cluster.node.process import run_node
+from ottla.cluster.peers.links import LinkedNetwork
 from ottla.cluster.peers.network import PeerNetwork
 from ottla.concurrency import run_until_first_ends
-from ottla.lab.links import LinkedNetwork
 
 REPORT_EVERY_S = 0.1
 

@@ -1,6 +1,7 @@
 """Produce over the Kafka protocol: appends at once and answers when the replicas have the records."""
 
 from collections.abc import Callable, Coroutine, Sequence
+from time import perf_counter_ns
 from typing import Any
 
 from ottla.clock import real_time
@@ -54,6 +55,7 @@ class KafkaProduce:
         connection's next request begins. Raises WireError.
         """
         began_s = None if self._quotas.none else real_time.perf_counter()
+        received_ns = client.received_ns or perf_counter_ns()
         request = decode_produce(frame[header.body_at :], header.api_version)
         throttle_s = 0.0 if began_s is None else self._throttle_s(client.caller, len(frame))
         if throttle_s:
@@ -69,9 +71,11 @@ class KafkaProduce:
                 return
 
             def respond() -> None:
+                committed_ns = perf_counter_ns()
                 flexible = header.api_version >= FLEXIBLE
                 head = response_header(ApiKey.PRODUCE, header.correlation_id, flexible=flexible)
                 slot.answer((head, self._encode_response(client, results, throttle_s)))
+                self._service.slow_requests.note_answered("Produce", client.caller, results, received_ns, committed_ns)
 
             call_when_replicated(results, request.timeout_ms / 1000, respond)
 

@@ -46,6 +46,15 @@ class Links:
         """Add a delay from source to target. A negative number reduces it."""
         self._delays_s[source, target] = self._delays_s.get((source, target), 0.0) + by_s
 
+    def end_delays(self) -> None:
+        """Undo all delays."""
+        self._delays_s.clear()
+
+    @property
+    def has_faults(self) -> bool:
+        """Whether a link is cut, or was slowed down since `end_delays`."""
+        return bool(self._cut or self._delays_s)
+
     def is_open(self, source: int, target: int) -> bool:
         """Return whether the link from source to target is open."""
         return (source, target) not in self._cut
@@ -70,6 +79,8 @@ class Links:
 
         Subclasses use size, in bytes, and opened_s, the loop's time at which the frame's stream was opened.
         """
+        if not self._cut and not self._delays_s:
+            return
         delay_s = self._delays_s.get((source, target), 0.0)
         if delay_s > 0:
             await asyncio.sleep(delay_s)
@@ -114,7 +125,7 @@ class LinkedNetwork:
         await self._links.pass_through(self._node_id, peer.node_id)
         async with self._network.open_stream(peer, method) as stream:
             await self._links.pass_through(peer.node_id, self._node_id)
-            yield _LinkedStream(stream, self._node_id, self._links)
+            yield LinkedStream(stream, self._node_id, self._links)
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
         """Probe a peer. It is silent when a link between the nodes is cut."""
@@ -128,7 +139,9 @@ class LinkedNetwork:
         await self._network.close_network()
 
 
-class _LinkedStream:
+class LinkedStream:
+    """A stream whose frames pass the links in both directions; implements PeerStream."""
+
     def __init__(self, stream: PeerStream, node_id: int, links: Links) -> None:
         self._stream = stream
         self._opened_s = asyncio.get_running_loop().time()
@@ -137,13 +150,16 @@ class _LinkedStream:
 
     @property
     def peer_id(self) -> int:
+        """The id of the node at the other end."""
         return self._stream.peer_id
 
     async def send(self, frame: bytes) -> None:
+        """Send a frame once the link has let it pass."""
         await self._links.pass_through(self._node_id, self.peer_id, len(frame), self._opened_s)
         await self._stream.send(frame)
 
     async def receive(self) -> bytes:
+        """Return the next frame once the link has let it pass."""
         frame = await self._stream.receive()
         await self._links.pass_through(self.peer_id, self._node_id, len(frame), self._opened_s)
         return frame

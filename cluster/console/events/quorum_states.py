@@ -1,0 +1,58 @@
+"""Asks each node for its own view of the quorum. Unlike DescribeQuorum, this also works without a leader."""
+
+import asyncio
+
+from msgspec import Struct
+
+from ottla.clock import Clock
+from ottla.cluster.peers.network import TrafficClass
+from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.errors import OttlaError
+from ottla.kraft.driver import RaftDriver
+from ottla.kraft.raft.status import RaftStatus
+
+TIMEOUT_S = 0.3
+FRESH_S = 0.5
+
+
+class QuorumState(Struct, frozen=True):
+    """The state of one node. now_ms: the time of the monotonic clock that the status uses."""
+
+    status: RaftStatus
+    now_ms: int
+
+
+GET_QUORUM_STATE: RpcMethod[None, QuorumState] = RpcMethod("GetQuorumState", None, QuorumState, TrafficClass.CLIENTS)
+
+
+class QuorumStates:
+    """Answers for this node, and asks the others."""
+
+    def __init__(self, driver: RaftDriver, rpc: PeerRpc, clock: Clock) -> None:
+        self._driver = driver
+        self._clock = clock
+        self._peers = rpc.register(GET_QUORUM_STATE, self)
+        self._asking = asyncio.Lock()
+        self._asked_s = -FRESH_S
+        self._states: dict[int, QuorumState] = {}
+
+    async def handle_rpc(self, _request: None) -> QuorumState:
+        """Return this node's state."""
+        return QuorumState(self._driver.status(), self._clock.now_ms())
+
+    async def ask_members(self) -> dict[int, QuorumState]:
+        """Return the states of this node and of the members that answer, at most half a second old."""
+        async with self._asking:
+            loop = asyncio.get_running_loop()
+            if loop.time() - self._asked_s >= FRESH_S:
+                nodes = {self._driver.node_id, *(each.node_id for each in self._driver.node.membership.members)}
+                found = await asyncio.gather(*map(self._ask_member, sorted(nodes)))
+                self._states = {each.status.node_id: each for each in found if each is not None}
+                self._asked_s = loop.time()
+            return self._states
+
+    async def _ask_member(self, node_id: int) -> QuorumState | None:
+        try:
+            return await self._peers.ask(node_id, None, TIMEOUT_S)
+        except OttlaError:
+            return None

@@ -1,0 +1,127 @@
+// Draws one failover: the steps of the cluster, and below them each partition, on one time axis.
+import { clock, duration, number, plural } from "../../ui/format.js";
+import { path } from "../../ui/location.js";
+import { html, loadStyles } from "../../ui/preact.js";
+
+await loadStyles(import.meta.url);
+
+const DRAWING_S = 1.2;
+const FAULTS = { kill: "was killed", pause: "was paused", isolate: "was isolated", slow: "was slowed down" };
+const TRIGGERS = { connection_lost: "died", silence: "fell silent", shutdown: "shut down", unknown: "was fenced" };
+
+/** "Node 2 was killed" */
+export function failoverTitle({ broker, lab_fault, trigger }) {
+  return `Node ${broker} ${FAULTS[lab_fault] ?? TRIGGERS[trigger]}`;
+}
+
+/** Returns the latest of the times that were measured, or null. */
+function latest(times) {
+  const known = times.filter((each) => each != null);
+  return known.length ? Math.max(...known) : null;
+}
+
+function detection({ trigger, broker, election, fencing_ms }) {
+  const end = election ? election.began_ms : fencing_ms;
+  if (trigger === "connection_lost") return { name: "Connection lost", note: `node ${broker} is found dead`, end, kind: "detect" };
+  return trigger === "silence" && { name: "Silence", note: `the others wait for node ${broker}`, end, kind: "detect" };
+}
+
+/** Returns the measured steps. Each begins where the one before it ends. */
+function stepsOf(failover) {
+  const { broker, election, trigger, moved, isr_shrinks } = failover;
+  const busy = failover.partitions.filter((each) => each.is_busy && each.first_ack_ms);
+  const fenced = trigger !== "shutdown";
+  const steps = [
+    detection(failover),
+    election && { name: "Quorum election", note: `node ${election.leader} wins term ${election.term}`, end: election.elected_ms, kind: "vote" },
+    election && { name: "Controller takes over", note: `it decides to fence node ${broker}`, end: failover.fencing_ms, kind: "vote" },
+    {
+      name: !moved ? (fenced ? "Fenced" : "Shutdown") : fenced ? "Fenced, leaders elected" : "Leaders elected",
+      note: moved ? `${plural(moved, "partition")} moved` : `node ${broker} leaves ${plural(isr_shrinks, "ISR")}`,
+      end: failover.elected_ms ?? (fenced ? failover.fenced_ms : failover.began_ms),
+      kind: "elect",
+    },
+    { name: "First append", note: "producers find the new leaders", end: latest(busy.map((each) => each.first_append_ms)), kind: "append" },
+    { name: "First ack", note: "the followers have the records", end: latest(busy.map((each) => each.first_ack_ms)), kind: "ack" },
+  ];
+  let start = failover.began_ms;
+  return steps
+    .filter((step) => step && step.end != null)
+    .map((step) => ({ ...step, start, end: (start = Math.max(start, step.end)) }));
+}
+
+/** Returns about five round times from 0 to at most `totalMs`. */
+function ticksOf(totalMs) {
+  const power = 10 ** Math.floor(Math.log10(Math.max(totalMs / 5, 1)));
+  const step = [1, 2, 5, 10].map((each) => each * power).find((each) => totalMs / each <= 5);
+  return Array.from({ length: Math.floor(totalMs / step) + 1 }, (_, index) => index * step);
+}
+
+function Track({ axis, bars }) {
+  const share = (ms) => Math.min(Math.max(ms / axis.totalMs, 0), 1);
+  const style = ({ start, end }) => {
+    const [left, width] = [share(start - axis.beganMs), share(end - start)];
+    return { left: `${100 * left}%`, width: `${100 * width}%`, animationDelay: `${DRAWING_S * left}s`, animationDuration: `${DRAWING_S * width}s` };
+  };
+  const title = ({ name, start, end }) => `${name}: ${duration(end - start)}, until ${clock(end, { millis: true })}`;
+  return html`<div class="track">
+    ${axis.ticks.map((ms) => html`<i style=${{ left: `${100 * share(ms)}%` }} />`)}
+    ${bars.map((bar) => html`<span key=${bar.name} class="bar ${bar.kind}" style=${style(bar)} title=${title(bar)} />`)}
+  </div>`;
+}
+
+function PartitionLane({ axis, each }) {
+  const { topic, partition, leader, elected_ms, first_append_ms, first_ack_ms, is_busy, gap_ms } = each;
+  const bars = [{ name: "Until the new leader", start: axis.beganMs, end: elected_ms, kind: "waiting" }];
+  if (is_busy && first_append_ms) bars.push({ name: "Until the first append", start: elected_ms, end: first_append_ms, kind: "append" });
+  if (is_busy && first_append_ms && first_ack_ms) bars.push({ name: "Until the first ack", start: first_append_ms, end: first_ack_ms, kind: "ack" });
+  return html`<li class="lane partition">
+    <span class="lane-name"><a href=${path`/topics/${topic}`}>${topic}-${partition}</a> <span class="muted">→ node ${leader}</span></span>
+    <${Track} axis=${axis} bars=${bars} />
+    <span class="lane-time ${gap_ms == null ? "muted" : ""}">${gap_ms != null ? duration(gap_ms) : is_busy ? "no ack" : "idle"}</span>
+  </li>`;
+}
+
+function Consequences({ failover }) {
+  const { gap_ms, errors, leaderless, back_ms, began_ms, broker, cause, partitions, moved } = failover;
+  const refused = Object.entries(errors).map(([code, count]) => `${number(count)} × ${code}`);
+  const noGap = partitions.some((each) => each.is_busy) ? "No first acknowledgement was measured." : moved ? "No measured partition was receiving records." : "";
+  return html`<p class="consequences muted">
+    ${leaderless > 0 && html`<span class="toned critical">${plural(leaderless, "partition")} had no replica that could lead. </span>`}
+    ${gap_ms == null ? noGap : html`Up to <b>${duration(gap_ms)}</b> passed between a partition's last append and its next ack.`}
+    ${refused.length ? ` Nodes refused batches with retriable errors: ${refused.join(", ")}.` : ""}
+    ${cause && ` The controller fenced node ${broker} because ${cause}.`}
+    ${back_ms ? ` The node was back after ${duration(back_ms - began_ms)}.` : ` The node is not back yet.`}
+  </p>`;
+}
+
+/** failover: with its partitions. rows: how many partitions to draw. */
+export function FailoverPicture({ failover, rows = Infinity }) {
+  const totalMs = Math.max(failover.duration_ms, 1);
+  const axis = { beganMs: failover.began_ms, totalMs, ticks: ticksOf(totalMs) };
+  const shown = failover.partitions.slice(0, rows);
+  return html`<figure class="failover" key=${failover.id} aria-label="${failoverTitle(failover)}: the steps of the failover">
+    <div class="lane axis" aria-hidden="true">
+      <span />
+      <div class="track">${axis.ticks.map((ms) => html`<span style=${{ left: `${(100 * ms) / totalMs}%` }}>${ms ? duration(ms) : "0"}</span>`)}</div>
+    </div>
+    <ol aria-label="Steps">
+      ${stepsOf(failover).map(
+        (step) => html`<li class="lane" key=${step.name}>
+          <span class="lane-name"><b>${step.name}</b> <span class="muted optional">${step.note}</span></span>
+          <${Track} axis=${axis} bars=${[step]} />
+          <span class="lane-time">${duration(step.end - step.start)}</span>
+        </li>`,
+      )}
+    </ol>
+    ${shown.length > 0 &&
+    html`<div class="lane lane-head">
+        <span class="lane-name">${shown.length < failover.moved ? `${shown.length} of ${plural(failover.moved, "partition")}` : "Partitions"}</span>
+        <span class="lane-time" title="From the last append of the previous leader to the first acknowledgement of the new one">Ack gap</span>
+      </div>
+      <ul aria-label="Partitions">
+        ${shown.map((each) => html`<${PartitionLane} key="${each.topic}-${each.partition}" axis=${axis} each=${each} />`)}
+      </ul>`}
+    <${Consequences} failover=${failover} />
+  </figure>`;
+}

@@ -1,0 +1,62 @@
+// The latest failovers, and the picture of one of them.
+import { Ago, Badge, Card, Empty, Loaded, Notice, Page, Stat, Stats } from "../ui/components.js";
+import { dateTime, duration, number } from "../ui/format.js";
+import { useLive } from "../ui/live.js";
+import { useQuery, withQuery } from "../ui/location.js";
+import { html } from "../ui/preact.js";
+import { useSession } from "../ui/session.js";
+import { Table } from "../ui/table.js";
+import { FailoverPicture, failoverTitle } from "./events/failover_picture.js";
+
+const COLUMNS = [
+  { key: "id", label: "Failover", cell: (row) => html`<a href=${withQuery("/failovers", { id: row.id })}>${failoverTitle(row)}</a>` },
+  { key: "began_ms", label: "When", cell: (row) => html`<${Ago} ms=${row.began_ms} />` },
+  { key: "election", label: "Quorum election", optional: true, cell: (row) => (row.election ? `term ${row.election.term}` : "none") },
+  { key: "back_ms", label: "Node", optional: true, cell: (row) => (row.back_ms ? `back after ${duration(row.back_ms - row.began_ms)}` : html`<${Badge} tone="warning">Not back<//>`) },
+  { key: "moved", label: "Partitions", numeric: true, optional: true, format: number },
+  { key: "gap_ms", label: "Ack gap", numeric: true, optional: true, format: duration },
+  { key: "duration_ms", label: "Duration", numeric: true, format: duration },
+];
+
+function Selected({ failover }) {
+  const { began_ms, elected_ms, moved, leaderless, gap_ms, errors } = failover;
+  const refused = Object.values(errors).reduce((sum, count) => sum + count, 0);
+  return html`<${Stats}>
+      <${Stat} label="Duration" value=${duration(failover.duration_ms)} note="until the last step below" />
+      <${Stat} label="New leaders after" value=${duration(elected_ms && elected_ms - began_ms)} note="partitions moved: ${number(moved)}" />
+      <${Stat} label="Longest ack gap" value=${duration(gap_ms)} note="of partitions that were receiving records" />
+      <${Stat} label="Refused batches" value=${number(refused)} note="producers send them again" />
+      ${leaderless > 0 && html`<${Stat} label="Left without a leader" value=${number(leaderless)} tone="critical" />`}
+    <//>
+    <${Card} title=${failoverTitle(failover)} note=${dateTime(began_ms, { millis: true })}>
+      <${FailoverPicture} failover=${failover} rows=${failover.moved > 24 ? 16 : 24} />
+    <//>`;
+}
+
+function NoFailovers() {
+  const { lab_enabled } = useSession();
+  return html`<${Card}>
+    <${Empty} title="No failover since these nodes started." command=${lab_enabled ? undefined : "ottla demo"}>
+      When a node dies, falls silent or shuts down, this page draws how the others take over.${" "}
+      ${lab_enabled ? html`<a href="/lab">Kill a node in the lab</a> to see one.` : "The demo shows one on a cluster of its own."}
+    <//>
+  <//>`;
+}
+
+export default function Failovers() {
+  const [{ id }] = useQuery();
+  const result = useLive(withQuery("/failovers", { id }));
+  return html`<${Page} title="Failovers" subtitle="The nodes measure each step, and keep the latest failovers in memory.">
+    <${Loaded} result=${result}>
+      ${({ failovers, selected }) => html`
+        ${id && !selected && html`<${Notice} tone="warning" title="The nodes no longer know this failover." />`}
+        ${selected && html`<${Selected} failover=${selected} />`}
+        ${failovers.length
+          ? html`<${Card} title="Latest failovers" flush>
+              <${Table} label="Latest failovers" columns=${COLUMNS} rows=${failovers} rowKey=${(row) => row.id}
+                rowTone=${(row) => row.id === selected?.id && "accent"} />
+            <//>`
+          : html`<${NoFailovers} />`}`}
+    <//>
+  <//>`;
+}
