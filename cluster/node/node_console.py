@@ -1,4 +1,4 @@
-"""The web console of a node. Only this module is loaded until the first request.
+"""The web console of a node. Its pages and its API are loaded at the first request.
 
 `console_routes.py` lists the objects that answer the API.
 """
@@ -34,10 +34,10 @@ class NodeConsole:
 
     def __init__(self, config: NodeConfig, security: NodeSecurity) -> None:
         self._config = config
-        self.security = security.listeners
+        self._security = security.listeners
         self._peer_tls = security.peers
-        self.calls = OpenCalls()
-        self.sessions: SharedSessions | None = None
+        self._calls = OpenCalls()
+        self._sessions: SharedSessions | None = None
         self.observer: NodeObserver | None = None
         self.client_streams = ClientStreams(is_enabled=config.console_enable)
         self.events: NodeEvents | None = None
@@ -50,11 +50,11 @@ class NodeConsole:
     def open_console(self, broker: Broker) -> None:
         """Create the parts that answer other nodes, once the data directory is open."""
         self._broker = broker
-        http = [self.security[name] for name, each in listeners(self._config).items() if each.is_http]
+        http = [self._security[name] for name, each in listeners(self._config).items() if each.is_http]
         if self._config.console_enable and any(each.protocol.uses_sasl for each in http):
             from ottla.cluster.console.site.shared_sessions import SharedSessions
 
-            self.sessions = SharedSessions(broker.rpc, broker.metadata, broker.clock)
+            self._sessions = SharedSessions(broker.rpc, broker.metadata, broker.clock)
 
     def observe_node(self, broker: Broker, kafka: "Sequence[ConnectedClients]", metrics: "MetricFamilies") -> None:
         """Create the sampler, if the console is enabled."""
@@ -65,7 +65,7 @@ class NodeConsole:
 
     async def end_console_requests(self) -> None:
         """End all requests and streams of the API, so that pages move to other nodes; then end the worker."""
-        await self.calls.end_open_calls()
+        await self._calls.end_open_calls()
         if self._worker is not None:
             await self._worker.close_worker()
 
@@ -87,15 +87,18 @@ class NodeConsole:
             return await self._pages.answer_page(request, None)
         if request.path.startswith(API) and request.path != OPENAPI:
             return await self._assembled_api(self._broker).answer_api(request, sender)
-        uses_tls = self.security[request.listener].protocol.uses_tls
+        uses_tls = self._security[request.listener].protocol.uses_tls
         nodes = console_nodes(self._broker.image, request.listener, uses_tls=uses_tls)
         return await self._pages.answer_page(request, [each.url for each in nodes])
 
     def _assembled_api(self, broker: Broker) -> "ConsoleApi":
         from ottla.cluster.console.worker_process import ConsoleWorker
-        from ottla.cluster.node.console_routes import assemble_api
+        from ottla.cluster.node.console_routes import ConsoleParts
 
         if self._api is None:
+            assert self.observer is not None
+            assert self.events is not None
             self._worker = ConsoleWorker(broker.config, broker.metadata, self._peer_tls)
-            self._api = assemble_api(broker, self, self._worker)
+            parts = ConsoleParts(broker, self._security, self._sessions, self.observer, self.events, self._worker)
+            self._api = parts.assemble_api(self._calls)
         return self._api
