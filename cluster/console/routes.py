@@ -11,6 +11,7 @@ and its console worker both use this module.
 """
 
 import inspect
+import re
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
 from urllib.parse import parse_qs, unquote
@@ -66,7 +67,7 @@ class ApiRoute(NamedTuple):
         pairs = list(zip(expected, given, strict=True))
         if any(part != value for part, value in pairs if not part.startswith("{")):
             return None
-        return {part.strip("{}"): unquote(value) for part, value in pairs if part.startswith("{")}
+        return {part.strip("{}"): _decode_segment(value) for part, value in pairs if part.startswith("{")}
 
     def decode_request(self, request: ApiRequest, path_fields: dict[str, str]) -> msgspec.Struct:
         """Return the validated parameters. Raises InvalidRequestError."""
@@ -90,6 +91,11 @@ class ApiRoute(NamedTuple):
 
 def _is_list(annotation: Any) -> bool:
     return get_origin(get_args(annotation)[0] if get_origin(annotation) is Annotated else annotation) is list
+
+
+def _decode_segment(segment: str) -> str:
+    """Decode a variable part of a path. Browsers resolve `.` and `..`, so these names have a leading `~`."""
+    return segment[1:] if re.fullmatch(r"~+\.\.?", segment) else unquote(segment)
 
 
 def route(method: str, pattern: str) -> Callable[[MethodT], MethodT]:

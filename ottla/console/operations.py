@@ -3,7 +3,15 @@
 from collections.abc import Sequence
 
 from ottla.cluster.console.worker_protocol import WorkerSettings
+from ottla.console.administration.groups import GroupOperations
+from ottla.console.administration.offsets import OffsetOperations
+from ottla.console.administration.replicas import ReplicaOperations
+from ottla.console.administration.topics import TopicOperations
+from ottla.console.failures.dead_letter_operations import DeadLetterOperations
+from ottla.console.failures.handler_topics import HandlerTopicCache
+from ottla.console.failures.retry_operations import RetryOperations
 from ottla.console.lab_load import LabLoads
+from ottla.console.messages.record_viewer import RecordViewer
 
 
 def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings) -> list[object]:
@@ -12,5 +20,13 @@ def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings) -> lis
     bootstrap: the peer listeners of all nodes; the worker keeps this list current. An SDK client that an operation
     creates with it acts as the caller of that request, and must end with the request.
     """
-    del settings
-    return [LabLoads(bootstrap)]
+    viewer, handler_topics = RecordViewer(settings), HandlerTopicCache()
+    return [
+        LabLoads(bootstrap),
+        TopicOperations(bootstrap),
+        ReplicaOperations(bootstrap),
+        GroupOperations(bootstrap),
+        OffsetOperations(bootstrap),
+        RetryOperations(bootstrap, handler_topics, viewer),
+        DeadLetterOperations(bootstrap, handler_topics, viewer),
+    ]

@@ -1,4 +1,5 @@
 // The table of pages. A page's module is loaded when it is first shown; its default export gets the path's variables.
+import { decodeSegment } from "./ui/location.js";
 
 /** The entries of the navigation. key: follows "g" as a shortcut. icon: an SVG path in a square of 16. */
 export const SECTIONS = [
@@ -29,7 +30,7 @@ export async function loadPage(pathname) {
   for (const [pattern, name] of MODULES) {
     const match = pattern.exec(pathname);
     if (!match) continue;
-    const variables = Object.entries(match.groups ?? {}).map(([key, value]) => [key, decodeURIComponent(value)]);
+    const variables = Object.entries(match.groups ?? {}).map(([key, value]) => [key, decodeSegment(value)]);
     return { View: (await import(`./pages/${name ?? match[1]}.js`)).default, variables: Object.fromEntries(variables) };
   }
   return null;

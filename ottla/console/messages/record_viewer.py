@@ -91,9 +91,9 @@ class RecordViewer:
             self.is_masked(record),
         )
 
-    def mask_failure_text(self, topic: str, text: str) -> str:
+    def mask_failure_text(self, topic: str, text: str, headers: Sequence[Header] = ()) -> str:
         """Mask the message or the traceback of an exception that a record of this topic has caused."""
-        mask = self._masks.find_mask(topic)
+        mask = self._masks.find_mask(topic, headers)
         return text if mask is None else mask.mask_quotation(text)
 
     def is_masked(self, record: ConsumerRecord) -> bool:

@@ -9,9 +9,14 @@ export function navigate(url, { replace = false } = {}) {
   currentUrl.set(new URL(location.href));
 }
 
-/** Encodes the values in a path: path`/topics/${name}`. */
+/** Encodes the values in a path: path`/topics/${name}`. A browser would resolve . and .., so they get a leading ~. */
 export function path(parts, ...values) {
-  return String.raw({ raw: parts }, ...values.map(encodeURIComponent));
+  return String.raw({ raw: parts }, ...values.map((each) => encodeURIComponent(each).replace(/^~*\.\.?$/, "~$&")));
+}
+
+/** Returns the value that `path` has encoded. */
+export function decodeSegment(segment) {
+  return decodeURIComponent(segment.replace(/^~(~*\.\.?)$/, "$1"));
 }
 
 /** Returns a path with a query. It leaves out empty values and repeats a parameter for an array. */

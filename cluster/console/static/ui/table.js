@@ -46,11 +46,12 @@ function Heading({ column, sort, onSort }) {
  * label: for screen readers. rowKey: a function of a row. rowTone: a function that returns a tone for a marked row.
  * sort: the column to sort by at first, with "-" for descending; without it, the table keeps the order of its rows.
  * sortParameter: the parameter of the URL for the user's choice. empty: shown instead of no rows.
+ * fixed: the columns keep their widths and cut long texts, as they do in a long table.
  *
  * A column has `key` and `label`, and optionally `cell(row)`, `format(value)`, `value(row)` for sorting, `width`,
  * `hint`, and the flags `numeric`, `optional` (hidden on phones), `wrap` (only in short tables) and `sortable`.
  */
-export function Table({ label, columns, rows, rowKey, rowTone, sort: firstSort, sortParameter = "sort", empty }) {
+export function Table({ label, columns, rows, rowKey, rowTone, sort: firstSort, sortParameter = "sort", empty, fixed }) {
   const [query, setQuery] = useQuery();
   const [step, setStep] = useState(0);
   const sort = firstSort === undefined ? "" : (query[sortParameter] ?? firstSort);
@@ -62,7 +63,7 @@ export function Table({ label, columns, rows, rowKey, rowTone, sort: firstSort, 
   const shown = ordered.slice(first, first + count);
   const gap = (key, size) => size > 0 && html`<tr key=${key} aria-hidden="true" style=${{ height: `${size * ROW_PX}px` }} />`;
   const onSort = firstSort !== undefined && ((next) => setQuery({ [sortParameter]: next }));
-  return html`<div class="table ${isLong ? "long" : ""}" tabindex="0" role="group" aria-label=${label}
+  return html`<div class="table ${isLong ? "long" : fixed ? "fixed" : ""}" tabindex="0" role="group" aria-label=${label}
     onScroll=${(event) => setStep(Math.floor(event.currentTarget.scrollTop / ROW_PX / STEP_ROWS))}>
     <table aria-label=${label} aria-rowcount=${rows.length + 1}>
       <thead>

@@ -1,0 +1,98 @@
+// The records that handlers have given up: all groups that have any, or those of one group.
+import { Ago, Badge, Card, Choice, Empty, Loaded, Page } from "../ui/components.js";
+import { number, plural } from "../ui/format.js";
+import { useLive } from "../ui/live.js";
+import { path, useQuery, withQuery } from "../ui/location.js";
+import { html, useState } from "../ui/preact.js";
+import { useRights } from "../ui/session.js";
+import { Table } from "../ui/table.js";
+import { DeadLetterDetails, Decision } from "./failures/dead_letter_dialogs.js";
+import * as parts from "./failures/parts.js";
+
+const STATUSES = [["waiting", "Waiting"], ["redriven", "Redriven"], ["discarded", "Discarded"]];
+const time = (key, label) => ({ key, label, numeric: true, optional: true, width: "140px", cell: (row) => html`<${Ago} ms=${row[key]} />` });
+
+const GROUP_COLUMNS = [
+  { key: "group", label: "Group", cell: ({ group }) => html`<a href=${withQuery("/dead-letters", { group })}>${group}</a>` },
+  { key: "waiting", label: "Dead letters", numeric: true, width: "120px", cell: (row) => html`<b>${number(row.waiting)}</b>` },
+  parts.EXCEPTIONS_COLUMN,
+  time("oldest_ms", "Oldest"),
+  time("newest_ms", "Newest"),
+];
+const COLUMNS = [
+  { key: "number", label: "No.", width: "64px", optional: true },
+  parts.keyColumn((row) => ({ number: row.number })),
+  { key: "exception", label: "Exception", cell: (row) => html`${row.is_edited && html`<${Badge}>edited<//>`} <${parts.Cause} ...${row} />` },
+  { key: "topic", label: "Partition", width: "14%", optional: true, cell: (row) => `${row.topic}-${row.partition}` },
+  { key: "attempts", label: "Attempts", numeric: true, optional: true, width: "84px" },
+  time("given_up_ms", "Given up"),
+  {
+    key: "details",
+    width: "92px",
+    numeric: true,
+    optional: true,
+    cell: (row) => html`<a class="button small" aria-label="Details of ${row.number}" href=${parts.changedUrl({ number: row.number })}>Details</a>`,
+  },
+];
+
+function Overview() {
+  const empty = html`<${Empty} title="No dead letter waits." command="ottla new my-app">
+    The handlers of an ottla.App give up a record after its last attempt. It then waits here until somebody redrives or discards it.
+  <//>`;
+  return html`<${Page} title="Dead letters" subtitle="Records that handlers have given up. Choose a group to inspect, edit and redrive them.">
+    <${Loaded} result=${useLive("/dead-letters")}>
+      ${({ groups, coverage }) => html`<${parts.Coverage} coverage=${coverage} command="ottla dead-letters list GROUP" />
+        <${Card} flush>
+          <${Table} label="Groups with dead letters" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} sort="-waiting" empty=${empty} />
+        <//>`}
+    <//>
+  <//>`;
+}
+
+function Paging({ list: { rows, matching, next_start }, start }) {
+  if (rows.length === matching) return null;
+  return html`<div class="row">
+    <span class="muted">This page has ${number(rows.length)} of ${number(matching)}, the oldest first.</span>
+    ${start && html`<a class="button" href=${parts.changedUrl({ start: "" })}>First page</a>`}
+    ${next_start !== null && html`<a class="button" href=${parts.changedUrl({ start: next_start })}>Next page</a>`}
+  </div>`;
+}
+
+/** A discard must not include dead letters that arrive while the user reads the question. */
+function DecideAll({ group, verdict, list, filter, onClose }) {
+  const [{ matching, last_number }] = useState(list);
+  const selection = verdict === "discard" ? { ...filter, up_to: last_number } : filter;
+  const subject = plural(matching, "dead letter") + parts.describeFilter(filter);
+  return html`<${Decision} group=${group} verdict=${verdict} selection=${selection} subject=${subject} onClose=${onClose} />`;
+}
+
+function OfGroup({ group }) {
+  const [{ status = "waiting", start, number: chosen }, setQuery] = useQuery();
+  const filter = parts.useFilter();
+  const result = parts.useLatest(useLive(withQuery(path`/groups/${group}/dead-letters`, { ...filter, status, start })));
+  const [verdict, setVerdict] = useState();
+  const list = result.data;
+  const mayWrite = useRights({ topic: list?.log_topic })("Produce");
+  const which = list && `${parts.describeFilter(filter) ? "" : "all "}${number(list.matching)}${parts.describeFilter(filter) && " matching"}`;
+  const actions = mayWrite && status === "waiting" && list?.matching > 0 && html`
+    <button type="button" class="danger" disabled=${!result.isCurrent} onClick=${() => setVerdict("discard")}>Discard ${which}</button>
+    <button type="button" class="primary" disabled=${!result.isCurrent} onClick=${() => setVerdict("redrive")}>Redrive ${which}</button>`;
+  const empty = html`<${Empty} title="There is no ${status} dead letter${parts.describeFilter(filter)}${start ? " on this page" : ""}." />`;
+  return html`<${parts.GroupFailuresPage} group=${group} kind="Dead letters" other=${{ label: "Its retries", href: "/retries" }} actions=${actions}>
+    <${Loaded} result=${result}>
+      ${() => html`<${parts.Filters} list=${list}>
+          <${Choice} label="Status" options=${STATUSES} value=${status} onChange=${(each) => setQuery({ status: each, start: "" })} />
+        <//>
+        <${parts.Coverage} coverage=${list.coverage} command="ottla dead-letters list ${parts.shellWord(group)}" />
+        <${Paging} list=${list} start=${start} />
+        <${Card} flush><${Table} label="Dead letters" columns=${COLUMNS} rows=${list.rows} rowKey=${(row) => row.number} fixed empty=${empty} /><//>
+        ${verdict && html`<${DecideAll} group=${group} verdict=${verdict} list=${list} filter=${filter} onClose=${() => setVerdict()} />`}
+        ${chosen && html`<${DeadLetterDetails} key=${chosen} group=${group} chosen=${chosen} mayWrite=${mayWrite} onClose=${() => setQuery({ number: "" })} />`}`}
+    <//>
+  <//>`;
+}
+
+export default function DeadLetters() {
+  const [{ group }] = useQuery();
+  return group ? html`<${OfGroup} key=${group} group=${group} />` : html`<${Overview} />`;
+}

@@ -1,0 +1,108 @@
+// The details of a dead letter, and the dialogs that edit, redrive and discard dead letters.
+import { request, stream, useRequest } from "../../ui/api.js";
+import { Ago, Badge, Facts, Field, Loaded, Meter, Notice } from "../../ui/components.js";
+import { ActionButton, Dialog, FormDialog, toast } from "../../ui/dialog.js";
+import { number, plural } from "../../ui/format.js";
+import { path } from "../../ui/location.js";
+import { html, useEffect, useMemo, useState } from "../../ui/preact.js";
+import { RecordDetails } from "../../ui/record.js";
+import { changedUrl, Position } from "./parts.js";
+
+const VERDICTS = {
+  redrive: {
+    verb: "Redrive",
+    past: "redriven",
+    effect: "The group's handler gets each record once more. Those of one key stay in order, and newer records of the key wait for them.",
+  },
+  discard: { verb: "Discard", past: "discarded", effect: "The handler never gets these records. Newer records that wait for them are then processed." },
+};
+
+async function decide(group, verdict, selection, onProgress, signal) {
+  let last;
+  for await (last of stream("POST", path`/groups/${group}/dead-letters/${verdict}`, selection, signal)) onProgress?.(last);
+  toast(`${plural(last.done, "dead letter")} ${VERDICTS[verdict].past}.`);
+}
+
+/** Asks before it redrives or discards. subject: the selected dead letters in words. Closing it stops the work. */
+export function Decision({ group, verdict, selection, subject, onDone, onClose }) {
+  const [progress, setProgress] = useState();
+  const abort = useMemo(() => new AbortController(), []);
+  useEffect(() => () => abort.abort(), []);
+  const { verb, past, effect } = VERDICTS[verdict];
+  const stopped = (error) => (abort.signal.aborted ? toast(`Stopped. Those that were not ${past} still wait.`, "warning") : Promise.reject(error));
+  const submit = () => decide(group, verdict, selection, setProgress, abort.signal).then(onDone, stopped);
+  return html`<${FormDialog} title="${verb} ${subject}" submit=${verb} danger=${verdict === "discard"} onSubmit=${submit} onClose=${onClose}>
+    <p>${effect}</p>
+    ${progress &&
+    html`<div role="status">
+      <${Meter} progress label="Progress" value=${progress.done / progress.total} />
+      <p class="hint">${number(progress.done)} of ${number(progress.total)} ${past}</p>
+    </div>`}
+  <//>`;
+}
+
+function Edit({ address, detail: { row, record }, onSaved, onClose }) {
+  const [text, setText] = useState(record.value.text);
+  const hint = useMemo(() => {
+    try {
+      if (record.value.format === "json") JSON.parse(text);
+      return "The handler gets this value when the dead letter is redriven. The key and the headers stay.";
+    } catch (error) {
+      return `The old value was JSON, and this one is not: ${error.message}`;
+    }
+  }, [text]);
+  async function save() {
+    await request("POST", `${address}/value`, { value: text });
+    toast(`Dead letter ${row.number} was edited.`);
+    onSaved();
+  }
+  return html`<${FormDialog} title="Edit dead letter ${row.number}" wide submit="Save" onSubmit=${save} onClose=${onClose}>
+    <${Field} label="Value" as="textarea" rows="12" value=${text} onInput=${(event) => setText(event.target.value)} hint=${hint} />
+  <//>`;
+}
+
+function Content({ detail: { row, record, traceback, earlier_of_key }, children }) {
+  const facts = [
+    ["Status", html`<${Badge} tone=${row.status === "waiting" ? "warning" : "neutral"}>${row.status}<//> ${row.is_edited && html`<${Badge}>edited<//>`}`],
+    ["Exception", html`<b>${row.exception}</b> ${row.message}`],
+    ["Given up", html`<${Ago} ms=${row.given_up_ms} />, after ${plural(row.attempts, "attempt")}`],
+    ["Read from", html`<${Position} ...${row} />`],
+  ];
+  const ofKey = changedUrl({ key: row.key.text, exception: "", number: "", start: "" });
+  return html`<div class="stack">
+    <${Facts} items=${facts} />
+    ${earlier_of_key > 0 && row.status === "waiting" &&
+    html`<${Notice} tone="warning">
+      This key has ${plural(earlier_of_key, "older dead letter")}. To keep their order, redrive${" "}
+      ${row.key.format === "text" ? html`<a href=${ofKey}>all of this key</a>` : "those first"}.
+    <//>`}
+    ${children}
+    <${RecordDetails} record=${record} />
+    ${traceback && html`<div><h3>Traceback</h3><pre>${traceback}</pre></div>`}
+  </div>`;
+}
+
+/** mayWrite: whether the user may change the group's dead letters. */
+export function DeadLetterDetails({ group, chosen, mayWrite, onClose }) {
+  const address = path`/groups/${group}/dead-letters/${chosen}`;
+  const result = useRequest(address);
+  const [view, setView] = useState("details");
+  const back = () => setView("details");
+  const selection = { numbers: [chosen] };
+  if (view === "edit") return html`<${Edit} address=${address} detail=${result.data} onSaved=${result.reload} onClose=${back} />`;
+  if (view === "discard") {
+    return html`<${Decision} group=${group} verdict="discard" selection=${selection} subject="dead letter ${chosen}" onDone=${onClose} onClose=${back} />`;
+  }
+  return html`<${Dialog} title="Dead letter ${chosen} of ${group}" wide onClose=${onClose}>
+    <${Loaded} result=${result}>
+      ${(detail) => html`<${Content} detail=${detail}>
+        ${mayWrite && detail.row.status === "waiting" &&
+        html`<div class="row">
+          <${ActionButton} class="primary" action=${() => decide(group, "redrive", selection).then(onClose)}>Redrive<//>
+          ${detail.is_editable && html`<button type="button" onClick=${() => setView("edit")}>Edit</button>`}
+          <button type="button" class="danger" onClick=${() => setView("discard")}>Discard</button>
+        </div>`}
+      <//>`}
+    <//>
+  <//>`;
+}

@@ -1,0 +1,107 @@
+// What the pages of retries and of dead letters have in common.
+import { Notice, Page, Prose, Search } from "../../ui/components.js";
+import { number, plural, sentence } from "../../ui/format.js";
+import { path, useQuery, withQuery } from "../../ui/location.js";
+import { html, useEffect, useState } from "../../ui/preact.js";
+import { visible } from "../../ui/record.js";
+
+const TYPING_MS = 250;
+
+/** Returns the name of an exception without its module. */
+export const shortName = (exception) => exception.split(".").at(-1);
+
+/** Returns the address of this page with other parameters. */
+export function changedUrl(changes) {
+  return withQuery(location.pathname, { ...Object.fromEntries(new URLSearchParams(location.search)), ...changes });
+}
+
+/** Returns the filter in the URL, after the user has paused typing. */
+export function useFilter() {
+  const [{ topic, key, exception }] = useQuery();
+  const [filter, setFilter] = useState({ topic, key, exception });
+  useEffect(() => {
+    const timer = setTimeout(setFilter, TYPING_MS, { topic, key, exception });
+    return () => clearTimeout(timer);
+  }, [topic, key, exception]);
+  return filter;
+}
+
+/** Returns the last result that has arrived, so that the view stays while a new filter is applied. */
+export function useLatest(result) {
+  const [latest] = useState({});
+  if (result.data || result.error) latest.result = result;
+  return { ...(latest.result ?? result), isCurrent: latest.result === result };
+}
+
+/** Returns the words for a filter, such as " with the key anna". */
+export function describeFilter({ topic, key, exception }) {
+  return [topic && ` from ${topic}`, key && ` with the key ${key}`, exception && ` whose exception contains "${exception}"`].filter(Boolean).join("");
+}
+
+/** The frame of the page for one group. */
+export function GroupFailuresPage({ group, kind, other, actions, children }) {
+  const links = html`<a href=${path`/groups/${group}`}>The group</a> · <a href=${withQuery(other.href, { group })}>${other.label}</a>`;
+  return html`<${Page} title="${kind} of ${group}" parent=${{ label: kind, href: location.pathname }} subtitle=${links} actions=${actions}>${children}<//>`;
+}
+
+/** list: a response with the counts of topics and exceptions. */
+export function Filters({ list, children }) {
+  const [{ topic = "", exception }, setQuery] = useQuery();
+  const topics = new Set([...list.topics.map((each) => each.name), topic].filter(Boolean));
+  return html`<div class="row">
+      <${Search} label="Key (exact)" name="key" />
+      <${Search} label="Exception or message" name="exception" />
+      <select aria-label="Topic" value=${topic} onChange=${(event) => setQuery({ topic: event.target.value })}>
+        <option value="">All topics</option>
+        ${[...topics].map((each) => html`<option>${each}</option>`)}
+      </select>
+      ${children}
+    </div>
+    ${!exception && list.exceptions.length > 1 &&
+    html`<div class="row">
+      ${list.exceptions.map(({ name, count }) => html`<a class="button small" href=${changedUrl({ exception: name, start: "" })} title=${name}>
+        ${shortName(name)} <span class="muted">${number(count)}</span>
+      </a>`)}
+    </div>`}`;
+}
+
+/** Says what a response lacks. command: one that has no limit. */
+export function Coverage({ coverage: { unread, skipped, problems }, command }) {
+  return html`${unread > 0 && html`<${Notice} role="status">This list is not complete yet: ${plural(unread, "record")} must still be read.<//>`}
+    ${skipped > 0 &&
+    html`<${Notice} tone="warning" command=${command}>
+      This list leaves out ${plural(skipped, "record")} of a log that is too long for the console. Actions for all that match include them.
+    <//>`}
+    ${problems.length > 0 &&
+    html`<${Notice} tone="warning" title="This list is not complete.">
+      <${Prose} text=${sentence(problems[0])} /> ${problems.length > 1 && `There are ${number(problems.length - 1)} more such problems.`}
+    <//>`}`;
+}
+
+/** Returns a name as one word of a shell command. */
+export function shellWord(name) {
+  return /^[\w.-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
+}
+
+export function Cause({ exception, message }) {
+  return html`<span title=${`${exception} ${message}`}><b>${shortName(exception)}</b> <span class="muted">${message}</span></span>`;
+}
+
+export function Position({ topic, partition, offset }) {
+  return html`<a href=${withQuery(path`/topics/${topic}/messages`, { partition, offset })}>${topic}-${partition}, offset ${offset}</a>`;
+}
+
+/** The column of keys. A key links to the details of its record. */
+export function keyColumn(detailsOf) {
+  const text = ({ key }) => (key.format === "null" ? html`<i>no key</i>` : visible(key.text) || html`<i>empty</i>`);
+  return { key: "key", label: "Key", width: "18%", cell: (row) => html`<a href=${changedUrl(detailsOf(row))} title=${row.key.text}>${text(row)}</a>` };
+}
+
+/** The column of an overview that has the most frequent exceptions of a group. */
+export const EXCEPTIONS_COLUMN = {
+  key: "exceptions",
+  label: "Exceptions",
+  optional: true,
+  sortable: false,
+  format: (counts) => counts.map(({ name, count }) => `${shortName(name)} (${number(count)})`).join(", "),
+};

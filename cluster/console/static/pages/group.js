@@ -1,0 +1,158 @@
+// One group: its lag, why it does not move, its partitions and its members.
+import { useRequest } from "../ui/api.js";
+import { Chart } from "../ui/chart.js";
+import { Ago, Badge, Card, Empty, Loaded, Notice, Page, Prose, Stat, Stats } from "../ui/components.js";
+import { DialogButton } from "../ui/dialog.js";
+import { duration, number, plural, rate, UNKNOWN } from "../ui/format.js";
+import { useLive } from "../ui/live.js";
+import { path, withQuery } from "../ui/location.js";
+import { MissingNodes } from "../ui/missing_nodes.js";
+import { html } from "../ui/preact.js";
+import { useRights } from "../ui/session.js";
+import { Table } from "../ui/table.js";
+import { DeleteGroup, DeleteOffsets, ResetOffsets } from "./group/actions.js";
+import { behindMs, GroupStatus, statusOf } from "./group/status.js";
+
+const HISTORY_EVERY_MS = 5000;
+const HEADLINES = {
+  Stuck: "This group is stuck.",
+  "Handlers fail": "The handlers of this group fail.",
+  "No members": "Nobody reads for this group.",
+  "Falling behind": "This group is falling behind.",
+};
+const keyOf = (row) => `${row.topic}-${row.partition}`;
+const nameOf = (member) => member.instance_id || member.member_id;
+
+function nextRecord({ topic, partition, committed_offset, log_start_offset }) {
+  return withQuery(path`/topics/${topic}/messages`, { partition, offset: Math.max(committed_offset, log_start_offset ?? 0) });
+}
+
+/** Returns ascending numbers as "0–3, 7". */
+function ranges(numbers) {
+  const isInner = (index) => numbers[index - 1] === numbers[index] - 1 && numbers[index + 1] === numbers[index] + 1;
+  return numbers.map((each, index) => (isInner(index) ? "–" : each)).join(", ").replace(/(, –)+, /g, "–");
+}
+
+/** Joins what the worker and the node know about each partition. */
+function partitionRows({ positions, members }, lags = []) {
+  const byKey = new Map(lags.map((each) => [keyOf(each), each]));
+  const byId = new Map(members.map((each) => [each.member_id, each]));
+  return positions.map((each) => {
+    const isKnown = each.committed_offset !== null && each.high_watermark !== null;
+    const lag = isKnown ? Math.max(each.high_watermark - each.committed_offset, 0) : null;
+    return { ...byKey.get(keyOf(each)), ...each, lag, member: byId.get(each.member_id) };
+  });
+}
+
+const figure = { numeric: true, optional: true, format: number, width: "120px" };
+const PARTITION_COLUMNS = [
+  {
+    key: "partition",
+    label: "Partition",
+    value: keyOf,
+    cell: (row) => html`${row.exists ? html`<a href=${path`/topics/${row.topic}`}>${keyOf(row)}</a>` : keyOf(row)}${" "}
+      ${!row.exists && html`<${Badge}>Deleted<//>`} ${row.stuck && row.member && html`<${Badge} tone="critical">Stuck<//>`}`,
+  },
+  { key: "member_id", label: "Member", optional: true, cell: ({ member }) => (member ? html`<span title=${nameOf(member)}>${nameOf(member)}</span>` : UNKNOWN) },
+  { key: "committed_offset", label: "Committed", ...figure },
+  { key: "committed_ms", label: "Last commit", ...figure, width: "136px", cell: (row) => html`<${Ago} ms=${row.committed_ms} />` },
+  { key: "lag", label: "Lag", ...figure, optional: false, width: "96px" },
+  { key: "lag_s", label: "Behind by", ...figure, width: "110px", value: behindMs, cell: (row) => duration(behindMs(row)) },
+  { key: "next", numeric: true, width: "110px", cell: (row) => row.lag > 0 && html`<a href=${nextRecord(row)}>Next record</a>` },
+];
+const MEMBER_COLUMNS = [
+  { key: "member_id", label: "Member", cell: nameOf },
+  { key: "client_id", label: "Client", optional: true },
+  { key: "host", label: "Host", optional: true, width: "150px" },
+  {
+    key: "partitions",
+    label: "Partitions",
+    format: (topics) => Object.entries(topics).map(([topic, numbers]) => `${topic} ${ranges(numbers)}`).join("; ") || "none",
+  },
+];
+
+function Reasons({ diagnosis: { reasons, is_measuring }, summary, rows }) {
+  const { label, tone } = summary ? statusOf(summary) : {};
+  const stuck = rows.find((each) => each.stuck && each.member && each.lag);
+  const actions = stuck && html`<a class="button" href=${nextRecord(stuck)}>Show the record it waits at</a>`;
+  return html`<${Notice} tone=${HEADLINES[label] ? tone : "neutral"} title=${HEADLINES[label]} actions=${actions}>
+    ${reasons.map((each) => html`<p><${Prose} text=${each} /></p>`)}
+    ${is_measuring && html`<p>Measuring its progress for a few seconds…</p>`}
+  <//>`;
+}
+
+function Figures({ group, summary }) {
+  const { lag, trend, lag_change_per_s, caught_up_in_s, retries, dead_letters } = summary;
+  const change = ["rising", "falling"].includes(trend) ? `, ${trend} by ${rate(Math.abs(lag_change_per_s))}` : "";
+  const isCatchingUp = lag > 0 && caught_up_in_s !== null;
+  const failures = (page) => withQuery(page, { group });
+  return html`<${Stats}>
+    <${Stat} label="Lag" value=${number(lag)} note="records${change}" />
+    <${Stat} label="Behind by" value=${duration(behindMs(summary))} note="age of the oldest unread record" />
+    <${Stat} label="Caught up" value=${!lag ? "Yes" : isCatchingUp ? `in ${duration(caught_up_in_s * 1000)}` : UNKNOWN}
+      note=${lag > 0 && (isCatchingUp ? "at the rate of the last minute" : trend !== "unknown" && "the lag does not fall")} />
+    <${Stat} label="Retries" value=${number(retries)} tone=${retries ? "warning" : ""} note=${html`<a href=${failures("/retries")}>Show retries</a>`} />
+    <${Stat} label="Dead letters" value=${number(dead_letters)} tone=${dead_letters ? "warning" : ""}
+      note=${html`<a href=${failures("/dead-letters")}>Show dead letters</a>`} />
+  <//>`;
+}
+
+function History({ group }) {
+  const history = useRequest(path`/groups/${group}/history`, { everyMs: HISTORY_EVERY_MS });
+  return html`<${Loaded} result=${history}>
+    ${({ times_ms, lag, consumed_per_s, produced_per_s }) => html`<div class="columns">
+      <${Card} title="Lag in the last hour">
+        <${Chart} label="The lag over time" height=${120} times=${times_ms} series=${[{ label: "Records", values: lag }]} />
+      <//>
+      <${Card} title="Records per second">
+        <${Chart} label="Consumed and produced records over time" height=${120} times=${times_ms} format=${rate}
+          series=${[{ label: "Consumed", values: consumed_per_s }, { label: "Produced", values: produced_per_s }]} />
+      <//>
+    </div>`}
+  <//>`;
+}
+
+function Actions({ group, diagnosis }) {
+  const may = useRights({ group, topic: diagnosis.positions[0]?.topic });
+  const hasOffsets = diagnosis.positions.some((each) => each.committed_offset !== null);
+  const button = (label, View, style) => html`<${DialogButton} label=${label} class=${style}>
+    ${(close) => html`<${View} group=${group} diagnosis=${diagnosis} onClose=${close} />`}
+  <//>`;
+  return html`${hasOffsets && may("OffsetCommit") && button("Reset offsets", ResetOffsets)}
+    ${hasOffsets && may("OffsetDelete") && button("Delete offsets", DeleteOffsets)}
+    ${may("DeleteGroups") && button("Delete", DeleteGroup, "danger")}`;
+}
+
+function Tables({ diagnosis: { members }, rows }) {
+  return html`<${Card} title="Partitions" flush>
+      <${Table} label="Partitions" columns=${PARTITION_COLUMNS} rows=${rows} rowKey=${keyOf} sort="partition"
+        rowTone=${(row) => row.stuck && row.member && "critical"} empty=${html`<${Empty} title="The group has no partitions and no offsets." />`} />
+    <//>
+    <${Card} title="Members" flush>
+      <${Table} label="Members" columns=${MEMBER_COLUMNS} rows=${members} rowKey=${(row) => row.member_id}
+        empty=${html`<${Empty} title="The group has no members." />`} />
+    <//>`;
+}
+
+export default function Group({ group }) {
+  const result = useLive(path`/groups/${group}`);
+  const lag = useLive(path`/groups/${group}/lag`).data;
+  const [diagnosis, summary] = [result.data, lag?.summary];
+  const rows = diagnosis && partitionRows(diagnosis, lag?.partitions);
+  const subtitle = diagnosis && [
+    diagnosis.state,
+    plural(diagnosis.members.length, "member"),
+    `${diagnosis.protocol} protocol`,
+    diagnosis.assignor && `${diagnosis.assignor} assignor`,
+    `coordinated by broker ${diagnosis.coordinator}`,
+  ].filter(Boolean).join(" · ");
+  return html`<${Page} title=${group} subtitle=${subtitle} parent=${{ label: "Groups", href: "/groups" }}
+    badges=${summary && html`<${GroupStatus} summary=${summary} />`} actions=${diagnosis && html`<${Actions} group=${group} diagnosis=${diagnosis} />`}>
+    <${Loaded} result=${result}>${() => html`<${Reasons} diagnosis=${diagnosis} summary=${summary} rows=${rows} />`}<//>
+    ${lag &&
+    html`<${MissingNodes} nodes=${lag.missing_nodes} />
+      <${Figures} group=${group} summary=${summary} />
+      <${History} group=${group} />`}
+    ${diagnosis && html`<${Tables} diagnosis=${diagnosis} rows=${rows} />`}
+  <//>`;
+}

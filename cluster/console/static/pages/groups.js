@@ -1,0 +1,73 @@
+// The list of groups, with those that need attention first.
+import { Card, Empty, Loaded, Notice, Page, Search } from "../ui/components.js";
+import { duration, number, plural, rate } from "../ui/format.js";
+import { useLive } from "../ui/live.js";
+import { path, useQuery, withQuery } from "../ui/location.js";
+import { MissingNodes } from "../ui/missing_nodes.js";
+import { html, useMemo } from "../ui/preact.js";
+import { Table } from "../ui/table.js";
+import { behindMs, GroupStatus, statusOf } from "./group/status.js";
+
+const NAMES_MAX = 5;
+const ARROWS = { rising: "↗", falling: "↘" };
+const link = ({ group }) => html`<a href=${path`/groups/${group}`} title=${group}>${group}</a>`;
+const toneOf = (row) => ["critical", "warning"].find((each) => each === statusOf(row).tone);
+
+function failures(key, label, page, width) {
+  const cell = (row) => (row[key] ? html`<a href=${withQuery(page, { group: row.group })}>${number(row[key])}</a>` : html`<span class="muted">${number(row[key])}</span>`);
+  return { key, label, cell, width, numeric: true, optional: true };
+}
+
+const COLUMNS = [
+  { key: "group", label: "Group", cell: link },
+  { key: "status", label: "Status", width: "124px", value: (row) => statusOf(row).rank, cell: (row) => html`<${GroupStatus} summary=${row} />` },
+  { key: "topics", label: "Topics", optional: true, value: (row) => row.topics.join(), format: (topics) => topics.join(", ") },
+  { key: "members", label: "Members", numeric: true, optional: true, format: number, width: "90px" },
+  {
+    key: "lag",
+    label: "Lag",
+    hint: "Records after the committed offsets",
+    numeric: true,
+    width: "110px",
+    cell: (row) => html`<span class="muted" title=${row.trend}>${row.lag > 0 && ARROWS[row.trend]}</span> ${number(row.lag)}`,
+  },
+  { key: "lag_s", label: "Behind by", numeric: true, optional: true, width: "110px", value: behindMs, cell: (row) => duration(behindMs(row)) },
+  { key: "consumed_per_s", label: "Consumed", numeric: true, optional: true, format: rate, width: "100px" },
+  failures("retries", "Retries", "/retries", "80px"),
+  failures("dead_letters", "Dead letters", "/dead-letters", "114px"),
+];
+
+function StuckGroups({ groups }) {
+  const stuck = groups.filter((each) => toneOf(each) === "critical");
+  if (!stuck.length) return null;
+  return html`<${Notice} tone="critical" title="${plural(stuck.length, "group has", "groups have")} members but no progress.">
+    Find out why: ${stuck.slice(0, NAMES_MAX).map((each, index) => html`${index > 0 && ", "}${link(each)}`)}
+    ${stuck.length > NAMES_MAX && ` and ${number(stuck.length - NAMES_MAX)} more`}
+  <//>`;
+}
+
+function GroupTable({ groups }) {
+  const [{ q = "" }] = useQuery();
+  const text = q.trim().toLowerCase();
+  const rows = useMemo(() => groups.filter((each) => [each.group, ...each.topics].some((name) => name.toLowerCase().includes(text))), [groups, text]);
+  const empty = groups.length
+    ? html`<${Empty} title="No group matches." />`
+    : html`<${Empty} title="There are no groups yet." command="ottla consume orders --group billing">A group exists as soon as a consumer joins it.<//>`;
+  return html`<div class="row toolbar">
+      <${Search} label="Filter by group or topic" />
+      <span class="muted count">${number(rows.length)} of ${plural(groups.length, "group")}</span>
+    </div>
+    <${Card} flush>
+      <${Table} label="Groups" columns=${COLUMNS} rows=${rows} rowKey=${(row) => row.group} rowTone=${toneOf} sort="status" empty=${empty} />
+    <//>`;
+}
+
+export default function Groups() {
+  return html`<${Page} title="Groups">
+    <${Loaded} result=${useLive("/groups")}>
+      ${({ groups, missing_nodes }) => html`<${MissingNodes} nodes=${missing_nodes} />
+        <${StuckGroups} groups=${groups} />
+        <${GroupTable} groups=${groups} />`}
+    <//>
+  <//>`;
+}

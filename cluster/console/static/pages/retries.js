@@ -1,0 +1,140 @@
+// The records that wait for a retry: all groups that have any, or those of one group by key.
+import { request, useRequest } from "../ui/api.js";
+import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page } from "../ui/components.js";
+import { ActionButton, Dialog, FormDialog, toast } from "../ui/dialog.js";
+import { number, plural } from "../ui/format.js";
+import { now, useLive } from "../ui/live.js";
+import { path, useQuery, withQuery } from "../ui/location.js";
+import { html, useState } from "../ui/preact.js";
+import { RecordDetails } from "../ui/record.js";
+import { useRights } from "../ui/session.js";
+import { Table } from "../ui/table.js";
+import * as parts from "./failures/parts.js";
+
+const DETAILS_EVERY_MS = 2000;
+const positionOf = ({ topic, partition, offset }) => ({ topic, partition, offset });
+const nameOf = (row) => `${row.topic}:${row.partition}:${row.offset}`;
+
+function NextAttempt({ state, due_ms }) {
+  if (state === "running") return html`<${Badge} tone="accent">Running<//>`;
+  if (state === "blocked") return html`<${Badge} tone="warning" title="Until its dead letter is redriven or discarded">Blocked<//>`;
+  return due_ms > now() ? html`<${Ago} ms=${due_ms} />` : "due now";
+}
+
+const NEXT_COLUMN = { key: "due_ms", label: "Next attempt", numeric: true, width: "126px", cell: (row) => html`<${NextAttempt} ...${row} />` };
+const GROUP_COLUMNS = [
+  {
+    key: "group",
+    label: "Group",
+    cell: ({ group, is_outage }) => html`<a href=${withQuery("/retries", { group })}>${group}</a> ${is_outage && html`<${Badge} tone="critical">Outage<//>`}`,
+  },
+  { key: "keys", label: "Keys", numeric: true, format: number, width: "90px", optional: true },
+  { key: "waiting", label: "Records", numeric: true, width: "100px", cell: (row) => html`<b>${number(row.waiting)}</b>` },
+  parts.EXCEPTIONS_COLUMN,
+  NEXT_COLUMN,
+];
+
+function Overview() {
+  const empty = html`<${Empty} title="No record waits for a retry." command="ottla new my-app">
+    When a handler of an ottla.App fails, the record waits here with the later records of its key, and all other keys continue.
+  <//>`;
+  return html`<${Page} title="Retries" subtitle="Records whose handlers have failed and will get them again. Choose a group to see its keys.">
+    <${Loaded} result=${useLive("/retries")}>
+      ${({ groups, coverage }) => html`<${parts.Coverage} coverage=${coverage} command="ottla retries list GROUP" />
+        <${Card} flush>
+          <${Table} label="Groups with retries" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} sort="-waiting" empty=${empty} />
+        <//>`}
+    <//>
+  <//>`;
+}
+
+async function retryNow(group, selection) {
+  const { changed } = await request("POST", path`/groups/${group}/retries/retry-now`, selection);
+  toast(`The app retries ${plural(changed, "record")} now, if it runs.`);
+}
+
+function GiveUp({ group, selection, subject, onClose }) {
+  async function giveUp() {
+    const { changed } = await request("POST", path`/groups/${group}/retries/give-up`, selection);
+    toast(`The app moves ${plural(changed, "record")} to the dead letters, if it runs.`);
+  }
+  return html`<${FormDialog} title="Give up ${subject}" submit="Give up" danger onSubmit=${giveUp} onClose=${onClose}>
+    <p>A record that is given up becomes a dead letter without further attempts. There it can be edited and redriven.</p>
+  <//>`;
+}
+
+function Details({ group, chosen, actionsOf, onClose }) {
+  const [topic, partition, offset] = chosen.split(":");
+  const result = useRequest(path`/groups/${group}/retries/${topic}/${partition}/${offset}`, { everyMs: DETAILS_EVERY_MS });
+  const factsOf = (row) => [
+    ["Exception", html`<b>${row.exception}</b> ${row.message}`],
+    ["Attempts", html`${row.attempts}${row.failed_ms && html`, the first failure <${Ago} ms=${row.failed_ms} />`}`],
+    ["Next attempt", html`<${NextAttempt} ...${row} />`],
+    ["Behind it", `${plural(row.behind, "later record")} of its key`],
+    ["Read from", html`<${parts.Position} ...${row} />`],
+  ];
+  return html`<${Dialog} title="A retry of ${group}" wide onClose=${onClose}>
+    <${Loaded} result=${result.error?.status === 404 ? { error: result.error } : result}>
+      ${({ row, record }) => html`<div class="stack">
+        <${Facts} items=${factsOf(row)} />${actionsOf && html`<div class="row">${actionsOf(row)}</div>`}<${RecordDetails} record=${record} />
+      </div>`}
+    <//>
+  <//>`;
+}
+
+function columnsOf(actionsOf) {
+  return [
+    parts.keyColumn((row) => ({ record: nameOf(row) })),
+    { key: "exception", label: "Exception", cell: (row) => html`<${parts.Cause} ...${row} />` },
+    { key: "topic", label: "Partition", width: "12%", optional: true, cell: (row) => `${row.topic}-${row.partition}` },
+    { key: "attempts", label: "Attempts", numeric: true, optional: true, width: "84px" },
+    { key: "behind", label: "Behind it", hint: "Later records of the key that wait for it", numeric: true, optional: true, format: number, width: "84px" },
+    NEXT_COLUMN,
+    actionsOf && { key: "actions", width: "186px", optional: true, cell: (row) => html`<div class="row end">${actionsOf(row, "small")}</div>` },
+  ].filter(Boolean);
+}
+
+function OfGroup({ group }) {
+  const [{ record: chosen }, setQuery] = useQuery();
+  const filter = parts.useFilter();
+  const result = parts.useLatest(useLive(withQuery(path`/groups/${group}/retries`, filter)));
+  const [givenUp, setGivenUp] = useState();
+  const list = result.data;
+  const mayWrite = useRights({ topic: list?.log_topics[0] })("Produce");
+  const words = parts.describeFilter(filter);
+  const closeDetails = () => setQuery({ record: "" });
+  function askToGiveUp(selection, subject) {
+    closeDetails();
+    setGivenUp({ selection, subject });
+  }
+  const actionsOf = mayWrite && ((row, size) => html`
+    <${ActionButton} class=${size ?? "primary"} action=${() => retryNow(group, positionOf(row)).then(closeDetails)}>Retry now<//>
+    <button type="button" class=${size} onClick=${() => askToGiveUp(positionOf(row), `offset ${row.offset} of ${row.topic}-${row.partition}`)}>Give up</button>`);
+  const which = list && (words ? `${number(list.matching)} matching` : `all ${number(list.matching)}`);
+  const actions = mayWrite && list?.matching > 0 && html`
+    <button type="button" class="danger" disabled=${!result.isCurrent}
+      onClick=${() => askToGiveUp(filter, plural(list.matching, "record") + words)}>Give up ${which}</button>
+    <${ActionButton} class="primary" disabled=${!result.isCurrent} action=${() => retryNow(group, filter)}>Retry ${which} now<//>`;
+  return html`<${parts.GroupFailuresPage} group=${group} kind="Retries" other=${{ label: "Its dead letters", href: "/dead-letters" }} actions=${actions}>
+    <${Loaded} result=${result}>
+      ${({ rows, matching, coverage }) => html`<${parts.Filters} list=${list} />
+        <${parts.Coverage} coverage=${coverage} command="ottla retries list ${parts.shellWord(group)}" />
+        ${rows.some((each) => each.state === "outage") &&
+        html`<${Notice} tone="critical" title="The handler fails for most keys.">
+          The app treats this as an outage: it tries one record at a time, and gives up none.
+        <//>`}
+        ${rows.length < matching && html`<p class="muted">These are the ${number(rows.length)} of ${number(matching)} keys that have waited longest.</p>`}
+        <${Card} flush>
+          <${Table} label="Retries" columns=${columnsOf(actionsOf)} rows=${rows} rowKey=${nameOf} fixed
+            empty=${html`<${Empty} title="No record${words} waits for a retry." />`} />
+        <//>
+        ${chosen && html`<${Details} key=${chosen} group=${group} chosen=${chosen} actionsOf=${actionsOf} onClose=${closeDetails} />`}`}
+    <//>
+    ${givenUp && html`<${GiveUp} group=${group} ...${givenUp} onClose=${() => setGivenUp()} />`}
+  <//>`;
+}
+
+export default function Retries() {
+  const [{ group }] = useQuery();
+  return group ? html`<${OfGroup} key=${group} group=${group} />` : html`<${Overview} />`;
+}

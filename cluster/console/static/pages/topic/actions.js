@@ -1,0 +1,55 @@
+// The dialogs that add partitions to a topic, truncate it and delete it.
+import { request } from "../../ui/api.js";
+import { Field } from "../../ui/components.js";
+import { FormDialog, toast } from "../../ui/dialog.js";
+import { bytes, parseDateTime, plural, zone } from "../../ui/format.js";
+import { navigate, path } from "../../ui/location.js";
+import { html, useState } from "../../ui/preact.js";
+
+export function AddPartitions({ topic, count, onClose }) {
+  async function add({ total }) {
+    await request("POST", path`/topics/${topic}/partitions`, { total });
+    toast(`Topic ${topic} now has ${total} partitions.`);
+  }
+  return html`<${FormDialog} title="Add partitions" submit="Add" onSubmit=${add} onClose=${onClose}>
+    <p>Most keys then belong to another partition, so new records of a key can be read before its older ones. Partitions cannot be removed.</p>
+    <${Field} label="New number of partitions" name="total" type="number" min=${count + 1} required hint="The topic has ${count}." />
+  <//>`;
+}
+
+export function Truncate({ topic, count, onClose }) {
+  const [range, setRange] = useState("everything");
+  async function truncate({ partition, time, offset }) {
+    const limit = time ? { before_ms: parseDateTime(time) } : offset ? { before_offset: offset } : { everything: true };
+    const { changed } = await request("POST", path`/topics/${topic}/truncate`, { partition: partition || null, ...limit });
+    toast(`${plural(changed, "partition")} truncated.`);
+  }
+  return html`<${FormDialog} title="Truncate ${topic}" submit="Delete the records" danger confirmName=${topic} onSubmit=${truncate} onClose=${onClose}>
+    <p>This deletes records permanently, even those that a group has not read. The topic and its settings stay.</p>
+    <div class="fields">
+      <${Field} label="Records" as="select" onChange=${(event) => setRange(event.target.value)}>
+        <option value="everything">All records</option>
+        <option value="time">Those before a time</option>
+        <option value="offset">Those before an offset</option>
+      <//>
+      <${Field} label="Partition" name="partition" type="number" min="0" max=${count - 1} required=${range === "offset"}
+        placeholder=${range === "offset" ? "" : "All"} />
+    </div>
+    ${range === "time" && html`<${Field} label="Time (${zone.value === "utc" ? "UTC" : "local"})" name="time" type="datetime-local" step="1" required />`}
+    ${range === "offset" && html`<${Field} label="First offset to keep" name="offset" type="number" min="0" required />`}
+  <//>`;
+}
+
+export function DeleteTopic({ topic, detail: { summary, groups }, onClose }) {
+  async function remove() {
+    await request("DELETE", path`/topics/${topic}`);
+    toast(`Topic ${topic} was deleted.`);
+    navigate("/topics");
+  }
+  return html`<${FormDialog} title="Delete ${topic}" submit="Delete the topic" danger confirmName=${topic} onSubmit=${remove} onClose=${onClose}>
+    <p>
+      This permanently deletes the topic with ${plural(summary.records ?? 0, "record")} (${bytes(summary.size_bytes ?? 0)}).
+      ${groups.length > 0 && ` ${plural(groups.length, "group has", "groups have")} offsets in it.`}
+    </p>
+  <//>`;
+}

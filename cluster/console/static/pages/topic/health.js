@@ -1,0 +1,20 @@
+// The health of a topic, from its summary.
+import { Badge } from "../../ui/components.js";
+import { number } from "../../ui/format.js";
+import { html } from "../../ui/preact.js";
+
+/** Returns the tone of a topic that needs attention, or "". */
+export function topicTone({ offline, under_replicated, reassigning }) {
+  return offline ? "critical" : under_replicated > (reassigning ?? 0) ? "warning" : reassigning ? "accent" : "";
+}
+
+export function TopicHealth({ summary }) {
+  const tone = topicTone(summary);
+  if (!tone) return html`<span class="muted">In sync</span>`;
+  const [count, state] = {
+    critical: [summary.offline, "without leader"],
+    warning: [summary.under_replicated, "under-replicated"],
+    accent: [summary.reassigning, "moving"],
+  }[tone];
+  return html`<${Badge} tone=${tone} title="Partitions">${number(count)} ${state}<//>`;
+}

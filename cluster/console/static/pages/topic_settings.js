@@ -1,0 +1,93 @@
+// The settings of a topic.
+import { request, useRequest } from "../ui/api.js";
+import { Badge, Card, Check, Empty, Field, Loaded, Prose, Search, TopicPage } from "../ui/components.js";
+import { FormDialog, toast } from "../ui/dialog.js";
+import { bytes, duration } from "../ui/format.js";
+import { path, useQuery } from "../ui/location.js";
+import { html, useState } from "../ui/preact.js";
+import { useRights } from "../ui/session.js";
+import { Table } from "../ui/table.js";
+
+const RELOAD_EVERY_MS = 5000;
+const SOURCES = { topic: "This topic", broker: "Broker", cluster: "Cluster", static: "Node's file", default: "Default" };
+
+/** Returns a number of milliseconds or bytes in a readable unit, or "". */
+function inWords(name, value) {
+  const format = name.endsWith(".ms") ? duration : name.endsWith(".bytes") ? bytes : null;
+  if (!format || !/^(-1|\d+)$/.test(value)) return "";
+  if (value === "-1" || Number(value) > Number.MAX_SAFE_INTEGER) return "no limit";
+  return Number(value) < 1000 ? "" : format(Number(value));
+}
+
+function Value({ name, value }) {
+  if (!value) return html`<span class="muted">empty</span>`;
+  const words = inWords(name, value);
+  return html`<code>${value}</code>${words && html`<p class="hint">${words}</p>`}`;
+}
+
+function ChangeSetting({ setting: { name, value, description }, onChange, onClose }) {
+  const [typed, setTyped] = useState(value);
+  return html`<${FormDialog} title="Change ${name}" submit="Save" onSubmit=${() => onChange({ set: { [name]: typed } })} onClose=${onClose}>
+    <p class="muted"><${Prose} text=${description} /></p>
+    <${Field} label="Value" class="mono" value=${typed} onInput=${(event) => setTyped(event.target.value)} hint=${inWords(name, typed)} />
+  <//>`;
+}
+
+function ResetSetting({ setting: { name, value, inherited }, onChange, onClose }) {
+  const shown = (each) => html`<code>${each || "empty"}</code>${inWords(name, each) && ` (${inWords(name, each)})`}`;
+  return html`<${FormDialog} title="Reset ${name}" submit="Reset" onSubmit=${() => onChange({ reset: [name] })} onClose=${onClose}>
+    <p>The value changes from ${shown(value)} to ${inherited === null ? "its default" : shown(inherited)}, and then follows the cluster's setting.</p>
+  <//>`;
+}
+
+function columnsOf(open) {
+  const button = (label, View, setting) => html`<button type="button" class="small" aria-label="${label} ${setting.name}"
+    onClick=${() => open({ View, setting })}>${label}</button>`;
+  return [
+    { key: "name", label: "Setting", wrap: true, cell: (row) => html`<b>${row.name}</b><p class="hint optional"><${Prose} text=${row.description} /></p>` },
+    { key: "value", label: "Value", width: "200px", cell: (row) => html`<${Value} ...${row} />` },
+    {
+      key: "source",
+      label: "Source",
+      width: "110px",
+      cell: ({ source }) => source === "default"
+        ? html`<span class="muted">Default</span>`
+        : html`<${Badge} tone=${source === "topic" ? "accent" : "neutral"}>${SOURCES[source] ?? source}<//>`,
+    },
+    open && {
+      key: "actions",
+      width: "160px",
+      cell: (row) => !row.read_only && html`<div class="row end">
+        ${row.source === "topic" && button("Reset", ResetSetting, row)} ${button("Change", ChangeSetting, row)}
+      </div>`,
+    },
+  ].filter(Boolean);
+}
+
+export default function TopicSettings({ topic }) {
+  const address = path`/topics/${topic}/settings`;
+  const result = useRequest(address, { everyMs: RELOAD_EVERY_MS });
+  const may = useRights({ topic });
+  const [{ q = "", own }, setQuery] = useQuery();
+  const [dialog, setDialog] = useState();
+  async function change(changes) {
+    await request("POST", address, changes);
+    toast(`${dialog.setting.name} was ${changes.set ? "changed" : "reset"}.`);
+    result.reload();
+  }
+  const isOwn = (each) => each.source === "topic";
+  const matches = (each) => (!own || isOwn(each)) && `${each.name} ${each.description}`.toLowerCase().includes(q.trim().toLowerCase());
+  return html`<${TopicPage} topic=${topic}>
+    <${Loaded} result=${result}>
+      ${({ settings }) => html`<div class="row toolbar">
+          <${Search} label="Filter settings" />
+          <${Check} label="Only those set on this topic" checked=${!!own} onChange=${(event) => setQuery({ own: event.target.checked && "1" })} />
+        </div>
+        <${Card} flush>
+          <${Table} label="Settings" columns=${columnsOf(may("AlterConfigs") && setDialog)} rowKey=${(row) => row.name}
+            rows=${settings.filter(matches).sort((a, b) => isOwn(b) - isOwn(a))} empty=${html`<${Empty} title="No setting matches." />`} />
+        <//>`}
+    <//>
+    ${dialog && html`<${dialog.View} setting=${dialog.setting} onChange=${change} onClose=${() => setDialog()} />`}
+  <//>`;
+}

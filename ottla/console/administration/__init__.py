@@ -1,0 +1,1 @@
+"""The operations that change topics and groups."""

@@ -1,0 +1,1 @@
+"""The operations for records whose handlers have failed: retries and dead letters."""

@@ -1,0 +1,74 @@
+"""Finds the retry logs and dead-letter topics of groups."""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ottla.client.admin import Admin
+from ottla.cluster.security.caller import Caller
+from ottla.retries import topic_names
+
+KEPT_S = 3.0
+CALLERS_MAX = 16
+
+
+class LogTopic(NamedTuple):
+    """A topic. topic_id: changes when it is recreated. leaders: by partition, -1 for none."""
+
+    name: str
+    topic_id: str
+    leaders: tuple[int, ...]
+
+
+class HandlerTopics:
+    """The topics that one caller may describe, as they belong to groups."""
+
+    def __init__(self, topics: Mapping[str, LogTopic]) -> None:
+        self.topics = topics
+        self._retry_logs: dict[str, dict[str, LogTopic]] = {}
+
+    def dead_letter_topic(self, group: str) -> LogTopic | None:
+        """Return the dead-letter topic of a group, if it has one."""
+        return self.topics.get(topic_names.dead_letters(group))
+
+    def retry_logs(self, group: str) -> Mapping[str, LogTopic]:
+        """Return the retry logs of a group, by the topics that it reads."""
+        if group in self._retry_logs:
+            return self._retry_logs[group]
+        names = {source: topic_names.retry_log(group, source) for source in sorted(self.topics)}
+        found = {source: self.topics[name] for source, name in names.items() if name in self.topics}
+        if self.dead_letter_topic(group):
+            self._retry_logs[group] = found
+        return found
+
+    async def list_handler_groups(self, admin: Admin) -> list[str]:
+        """Return the groups that have a dead-letter topic, including deleted groups."""
+        known = {topic_names.dead_letters(each.group_id): each.group_id for each in await admin.groups()}
+        suffix = f".{topic_names.DEAD_LETTERS}"
+        return sorted(known.get(name, name.removesuffix(suffix)) for name in self.topics if name.endswith(suffix))
+
+
+class HandlerTopicCache:
+    """Keeps each caller's list of topics for some seconds, so that live views do not request it every second."""
+
+    def __init__(self) -> None:
+        self._kept: OrderedDict[Caller, tuple[float, HandlerTopics]] = OrderedDict()
+
+    async def find_topics(self, admin: Admin, caller: Caller) -> HandlerTopics:
+        """Return the topics that the caller could describe a moment ago."""
+        now_s = asyncio.get_running_loop().time()
+        until_s, found = self._kept.get(caller) or (now_s, HandlerTopics({}))
+        if now_s < until_s:
+            return found
+        topics = {
+            each.name: LogTopic(each.name, each.topic_id, tuple(one.leader_id for one in each.partitions))
+            for each in await admin.topics()
+        }
+        if topics != found.topics:
+            found = HandlerTopics(topics)
+        self._kept[caller] = (now_s + KEPT_S, found)
+        self._kept.move_to_end(caller)
+        if len(self._kept) > CALLERS_MAX:
+            self._kept.popitem(last=False)
+        return found

@@ -1,0 +1,206 @@
+"""The worker's operations for topics, groups, retries and dead letters, through the HTTP API of a secure node."""
+
+import asyncio
+import json
+import random
+import ssl
+import time
+from base64 import b64encode
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from http.client import HTTPSConnection
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from ottla.client.security.acl_roles import allowing_acls
+from ottla.lab.waiting import ConditionWait
+from ottla.local.cluster import LocalCluster
+from ottla.local.ports import free_base_port
+from ottla.sync import Admin, Producer
+from ottla.v1 import admin_pb2
+from tests.integration.console.failing_app import running_app
+from tests.integration.node_logs import assert_quiet
+from tests.timeouts import LIMIT_S
+
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
+
+SETTINGS = {
+    "offsets.topic.num.partitions": "1",
+    "group.initial.rebalance.delay.ms": "0",
+    "console.masking.rules": '[{"topics": "cards", "fields": ["card"]}]',
+}
+CARD = "4111222233334444"
+
+
+class OperationAnswer(NamedTuple):
+    """body: the JSON, or the list of a stream's events."""
+
+    status: int
+    body: Any
+
+
+class OperationsClient:
+    """Calls the API as one user."""
+
+    def __init__(self, cluster: LocalCluster, user: str, password: str) -> None:
+        self.cluster = cluster
+        self._login = "Basic " + b64encode(f"{user}:{password}".encode()).decode()
+        self._tls = ssl.create_default_context(cafile=cluster.security.ca)
+
+    def ask(self, method: str, path: str, **body: Any) -> OperationAnswer:
+        headers = {"Authorization": self._login, "Content-Type": "application/json"}
+        with closing(HTTPSConnection(self.cluster.nodes[0].http, timeout=LIMIT_S, context=self._tls)) as client:
+            client.request(method, f"/api/v1{path}", None if method == "GET" else json.dumps(body), headers)
+            response = client.getresponse()
+            text = response.read().decode()
+        if "json" in response.headers["Content-Type"]:
+            return OperationAnswer(response.status, json.loads(text))
+        events = [each.removeprefix("data:") for each in text.split("\n\n") if each.startswith("data:")]
+        return OperationAnswer(response.status, [json.loads(each) for each in events])
+
+    def do(self, method: str, path: str, **body: Any) -> Any:
+        answer = self.ask(method, path, **body)
+        assert answer.status == 200, answer.body
+        return answer.body
+
+    def get_when(self, path: str, holds: Callable[[Any], object]) -> Any:
+        wait = ConditionWait(f"GET {path} has the expected content", LIMIT_S)
+        while (answer := self.ask("GET", path)).status != 200 or not holds(answer.body):
+            wait.saw(str(answer.body))
+            time.sleep(wait.pause_s)
+        return answer.body
+
+    def send_orders(self, topic: str, orders: list[tuple[str, dict[str, Any]]]) -> None:
+        with Producer(self.cluster.admin_access()) as producer:
+            for key, order in orders:
+                producer.send(topic, json.dumps(order).encode(), key=key.encode())
+
+
+@pytest.fixture(scope="module")
+def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OperationsClient]:
+    port = free_base_port(1, random.Random())
+    cluster = LocalCluster.init(tmp_path_factory.mktemp("api"), nodes=1, base_port=port, settings=SETTINGS, secure=True)
+    try:
+        asyncio.run(cluster.up(cluster.start_stopped()))
+        client = OperationsClient(cluster, "admin", cluster.security.password_file.read_text().strip())
+        client.get_when("/dead-letters", lambda found: found["groups"] == [])
+        yield client
+    finally:
+        cluster.down()
+        assert_quiet(node.log for node in cluster.nodes)
+
+
+def test_invalid_requests_change_nothing(api: OperationsClient) -> None:
+    api.do("POST", "/topics", topic="kept", partitions=1)
+    api.send_orders("kept", [("a", {})])
+    for status, method, path, body in [
+        (409, "POST", "/topics", {"topic": "kept"}),
+        (400, "POST", "/topics", {"topic": "a/b"}),
+        (400, "POST", "/topics", {"topic": "huge", "partitions": 2**40}),
+        (400, "POST", "/topics/kept/truncate", {}),
+        (400, "POST", "/topics/kept/truncate", {"everything": True, "partiton": 1}),
+        (400, "POST", "/topics/kept/truncate", {"before_offset": -1}),
+        (400, "POST", "/topics/kept/partitions", {"total": 1}),
+        (400, "POST", "/topics/kept/settings", {"set": {"retention.ms": "soon"}}),
+        (400, "GET", "/topics/kept/reassignment-plan?replication_factor=2", {}),
+        (404, "GET", "/topics/kept/reassignment-plan?move_off=9", {}),
+        (404, "DELETE", "/topics/missing", {}),
+        (404, "GET", "/groups/missing", {}),
+        (400, "GET", "/groups/missing/reset-plan?to=offset", {}),
+        (400, "GET", "/groups/missing/reset-plan?to=shift&value=1&topic=kept", {}),
+        (400, "POST", "/groups/missing/dead-letters/discard", {"keys": "a"}),
+        (404, "GET", "/groups/missing/dead-letters/0", {}),
+    ]:
+        answer = api.ask(method, path, **body)
+        assert answer.status == status, (path, body, answer.body)
+    assert api.do("GET", "/groups/missing/reset-plan?to=earliest&topic=kept")["offsets"][0]["offset"] == 0
+    refusal = api.do("POST", "/topics/kept/reassignments", moves=[{"partition": 0, "replicas": [9]}])
+    assert (refusal["changed"], len(refusal["refused"])) == (0, 1)
+
+
+@pytest.mark.parametrize(("group", "segment"), [("..", "~.."), ("~.", "~~."), ("a/../<b>", "a%2F..%2F%3Cb%3E")])
+def test_offsets_are_planned_reset_and_deleted(api: OperationsClient, group: str, segment: str) -> None:
+    topic, base = f"reset-{len(segment)}-{ord(group[0])}", f"/groups/{segment}"
+    api.do("POST", "/topics", topic=topic, partitions=1)
+    api.send_orders(topic, [("a", {})] * 5)
+    with Admin(api.cluster.admin_access()) as admin:
+        admin.alter_group_offsets(group, {(topic, 0): 4})
+
+        def committed() -> list[int]:
+            return [each.offset for each in admin.group_offsets(group).values() if each]
+
+        (planned,) = api.do("GET", f"{base}/reset-plan?to=shift&value=-3")["offsets"]
+        assert (planned["before"], planned["offset"], committed()) == (4, 1, [4])
+        api.do("POST", f"{base}/offsets", offsets=[planned])
+        assert committed() == [1]
+        assert "its lag is 4 records" in api.do("GET", base)["reasons"][0]
+        assert api.do("DELETE", f"{base}/offsets/{topic}")["changed"] == 1
+        assert committed() == []
+
+
+def test_dead_letters_are_paged_and_redriven_in_order(api: OperationsClient, tmp_path: Path) -> None:
+    base = "/groups/billing/dead-letters"
+    api.do("POST", "/topics", topic="orders", partitions=2)
+    api.send_orders("orders", [("ab"[each % 2], {"id": each, "fail": "invalid"}) for each in range(230)])
+    with running_app(tmp_path, api.cluster, "billing", "orders") as app:
+        first = api.get_when(base, lambda found: found["matching"] == 230)
+        second = api.do("GET", f"{base}?start={first['next_start']}")
+        assert [each["number"] for each in first["rows"] + second["rows"]] == list(range(230))
+        assert (len(first["rows"]), second["next_start"]) == (200, None)
+        assert api.ask("POST", "/groups/billing/offsets", offsets=[]).status == 400, "the group has a member"
+        app.repair()
+        assert api.do("POST", f"{base}/redrive", key="a")[-1] == {"done": 115, "total": 115}
+        app.wait_until_handled(list(range(0, 230, 2)))
+        assert api.do("POST", f"{base}/redrive", key="a")[-1] == {"done": 0, "total": 0}
+        left = api.do("GET", base)["rows"]
+        assert api.do("POST", f"{base}/discard", up_to=left[9]["number"])[-1]["done"] == 10
+        assert api.do("GET", base)["matching"] == 105
+    api.do("POST", "/topics/billing.dead-letters/truncate", everything=True)
+    assert api.do("GET", base)["matching"] == 0, "deleted records leave the summary"
+
+
+@pytest.fixture(scope="module")
+def failed_cards(api: OperationsClient, tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+    """Return the paths that show a dead letter and a retry of a masked topic. The admin has read them."""
+    api.do("POST", "/topics", topic="cards", partitions=1)
+    api.send_orders("cards", [(how, {"id": 1, "card": CARD, "fail": how}) for how in ("invalid", "later")])
+    paths = ["/groups/bank/dead-letters", "/groups/bank/retries"]
+    with running_app(tmp_path_factory.mktemp("bank"), api.cluster, "bank", "cards"):
+        for path in paths:
+            api.get_when(path, lambda found: found["matching"] == 1 and found["rows"][0]["exception"])
+    return [*paths, f"{paths[0]}/0", f"{paths[1]}/cards/0/1", "/dead-letters", "/retries"]
+
+
+def test_masked_values_are_not_shown_searched_or_edited(api: OperationsClient, failed_cards: list[str]) -> None:
+    for path in failed_cards:
+        text = json.dumps(api.do("GET", path))
+        assert "Error" in text, path
+        assert CARD not in text, path
+    for path in failed_cards[:2]:
+        assert api.do("GET", f"{path}?exception=error")["matching"] == 1
+        assert api.do("GET", f"{path}?exception={CARD[:6]}")["matching"] == 0
+    assert api.do("POST", "/groups/bank/dead-letters/redrive", exception=CARD[:6])[-1]["total"] == 0
+    assert api.ask("POST", "/groups/bank/dead-letters/0/value", value='{"card": "***"}').status == 400
+
+
+def test_a_user_gets_nothing_that_was_read_for_another(api: OperationsClient, failed_cards: list[str]) -> None:
+    with Admin(api.cluster.admin_access()) as admin:
+        admin.set_password("watcher", "only describes")
+        for kind in (admin_pb2.ACL_RESOURCE_TYPE_TOPIC, admin_pb2.ACL_RESOURCE_TYPE_GROUP):
+            admin.create_acls(allowing_acls("User:watcher", ["describe"], kind, "*"))
+    watcher = OperationsClient(api.cluster, "watcher", "only describes")
+    watcher.get_when("/groups/bank", bool)
+    for path in failed_cards:
+        text = json.dumps(watcher.ask("GET", path).body)
+        assert "ValueError" not in text, path
+        assert "ConnectionError" not in text, path
+    assert watcher.do("GET", "/dead-letters")["coverage"]["problems"]
+    for method, path in [
+        ("DELETE", "/topics/cards"),
+        ("DELETE", "/groups/bank"),
+        ("POST", "/groups/bank/dead-letters/discard"),
+        ("POST", "/groups/bank/retries/give-up"),
+    ]:
+        assert watcher.ask(method, path).status == 403, path
