@@ -29,19 +29,21 @@ DESCRIPTION = (
 Schema = dict[str, Any]
 
 
-def route_classes(folder: str) -> Iterator[type]:
-    """Return the classes with operations in a folder and its subfolders."""
+def routes_in(folder: str) -> Iterator[ApiRoute]:
+    """Return the operations of all classes in a folder and its subfolders."""
     for path in sorted((ROOT / folder).rglob("*.py")):
         if "@route(" in path.read_text(encoding="utf-8"):
             parts = path.relative_to(ROOT).with_suffix("").parts
             module = import_module(".".join(("ottla", *parts)).replace("ottla.ottla.", "ottla."))
-            classes = (each for _, each in inspect.getmembers(module, inspect.isclass))
-            yield from (each for each in classes if each.__module__ == module.__name__ and routes_of(each))
+            for _, owner in inspect.getmembers(module, inspect.isclass):
+                if owner.__module__ == module.__name__:
+                    yield from routes_of(owner)
 
 
 def openapi_document() -> str:
     """Return the document, with one line for each path and for each schema."""
-    routes = [each for folder in (NODE, WORKER) for owner in route_classes(folder) for each in routes_of(owner)]
+    # An operation of the node hides that of the worker with the same path.
+    routes = {(each.pattern, each.method): each for each in (*routes_in(WORKER), *routes_in(NODE))}.values()
     types = list(dict.fromkeys([ApiErrorBody, *(it for each in routes for it in (each.request, _sent_type(each)))]))
     references, components = msgspec.json.schema_components(types, ref_template=REFERENCE)
     schemas = dict(zip(types, references, strict=True))
@@ -49,7 +51,6 @@ def openapi_document() -> str:
     for each in sorted(routes, key=lambda it: (it.pattern, it.method)):
         request = components[schemas[each.request]["$ref"].rpartition("/")[2]]
         operations = paths.setdefault(each.pattern, {})
-        assert each.method.lower() not in operations, f"two operations answer {each.method} {each.pattern}"
         operations[each.method.lower()] = {
             "operationId": f"{each.method.lower()}{re.sub(r'[^a-z]+', '_', each.pattern).rstrip('_')}",
             "description": each.description,

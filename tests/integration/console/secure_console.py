@@ -66,7 +66,11 @@ class SecureConsole:
             yield client.getresponse()
 
     def ask(self, node_id: int, method: str, path: str, headers: Mapping[str, str], body: object = None) -> ApiAnswer:
+        """Of a stream, return the first event after its ticks; a failure has its own status."""
         with self.opened(node_id, method, path, headers, body) as response:
+            if response.headers["Content-Type"] == "text/event-stream":
+                event = json.loads(next(line for line in response if line.startswith(b"data: {"))[len("data: ") :])
+                return ApiAnswer(event.get("status", 200), event, dict(response.headers))
             is_json = "json" in response.headers["Content-Type"]
             return ApiAnswer(response.status, json.load(response) if is_json else None, dict(response.headers))
 

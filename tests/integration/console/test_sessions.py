@@ -10,8 +10,8 @@ import msgspec
 import pytest
 from playwright.sync_api import expect
 
-from docs.openapi import NODE, WORKER, route_classes
-from ottla.cluster.console.routes import PREFIX, ApiRoute, routes_of
+from docs.openapi import NODE, WORKER, routes_in
+from ottla.cluster.console.routes import PREFIX, ApiRoute
 from ottla.v1 import admin_pb2 as pb
 from tests.integration.console.secure_console import PASSWORD, READ_ONLY_NODE, SecureConsole, running_secure_console
 from tests.integration.console.tab import ConsoleTab
@@ -23,8 +23,8 @@ SESSION = "/api/v1/session"
 NODES = (1, 2, 3)
 TOPIC = "payroll"
 NEEDS_NO_RIGHT = ("/session", "/live", "/rights")
-FILTERED = ("/topics", "/groups")
-"""These list what the caller may describe."""
+FILTERED = ("/topics", "/groups", "/health")
+"""These show only what the caller may describe."""
 
 
 @pytest.fixture(scope="module")
@@ -145,13 +145,9 @@ def ask_route(console: SecureConsole, node_id: int, route: ApiRoute, cookie: dic
     return console.ask(node_id, route.method, path, cookie, fields)[:2]
 
 
-def all_routes(*folders: str) -> list[ApiRoute]:
-    return [each for folder in folders for owner in route_classes(folder) for each in routes_of(owner)]
-
-
 def test_every_operation_of_the_node_checks_rights(console: SecureConsole) -> None:
     cookie = console.log_in("nobody")
-    routes = [each for each in all_routes(NODE) if each.pattern not in NEEDS_NO_RIGHT]
+    routes = [each for each in routes_in(NODE) if each.pattern not in NEEDS_NO_RIGHT]
     answers = {(each.method, each.pattern): ask_route(console, 1, each, cookie) for each in routes}
     served = {key: answer for key, answer in answers.items() if answer[0] != 403}
     assert answers
@@ -161,7 +157,7 @@ def test_every_operation_of_the_node_checks_rights(console: SecureConsole) -> No
 
 def test_a_read_only_node_refuses_every_change(console: SecureConsole) -> None:
     cookie = console.log_in("admin", READ_ONLY_NODE, admin_password(console))
-    routes = [each for each in all_routes(NODE, WORKER) if each.method != "GET" and each.pattern != "/session"]
+    routes = [it for it in (*routes_in(NODE), *routes_in(WORKER)) if it.method != "GET" and it.pattern != "/session"]
     assert routes
     for each in routes:
         status, body = ask_route(console, READ_ONLY_NODE, each, cookie)
