@@ -11,7 +11,7 @@ COPY cluster cluster
 COPY ottla ottla
 RUN python3 -m venv /opt/ottla \
  && /opt/ottla/bin/pip install --no-cache-dir --quiet --constraint constraints.txt pip \
- && /opt/ottla/bin/pip install --no-cache-dir --quiet --constraint constraints.txt --build-constraint constraints.txt . \
+ && /opt/ottla/bin/pip install --no-cache-dir --quiet --constraint constraints.txt --build-constraint constraints.txt ".[console]" \
  && rm -rf /src \
  && useradd --system --home-dir /var/lib/ottla --create-home ottla
 ENV PATH=/opt/ottla/bin:$PATH PYTHONUNBUFFERED=1

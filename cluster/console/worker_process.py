@@ -1,7 +1,8 @@
 """Runs the console worker (`ottla/console`) as a child process, and relays requests to it.
 
 The worker decodes and searches records, so that hostile contents can neither block the node's event loop nor use up its
-memory. It starts with the first request, again after a crash, and ends when it is idle.
+memory. It starts with the first request, again after a crash, and ends when it is idle. Requests with a filter
+expression go to a second worker: an expression can exceed the limits of its process, which ends all requests there.
 """
 
 import asyncio
@@ -12,6 +13,7 @@ import sys
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, closing, suppress
 from typing import TYPE_CHECKING
+from urllib.parse import parse_qs
 
 import msgspec
 
@@ -69,14 +71,12 @@ class ConsoleWorker:
     """Relays the requests of one node. Call `close_worker` when the node stops."""
 
     def __init__(self, config: NodeConfig, metadata: Metadata, peer_tls: "PeerTls | None") -> None:
-        self._config = config
+        self._node_id = config.node_id
         self._metadata = metadata
         self._peer_tls = peer_tls
-        self._process: _WorkerChild | None = None
-        self._starting = asyncio.Lock()
-        self._requests = 0
-        self._idle_timer: asyncio.TimerHandle | None = None
-        self._is_closed = False
+        settings = _settings_of(config)
+        self._general = _WorkerSlot(config.node_id, settings)
+        self._for_filters = _WorkerSlot(config.node_id, settings)
 
     async def relay(self, request: ApiRequest) -> bytes | AsyncGenerator[bytes, None] | Download:
         """Return an operation's JSON, a generator of the JSON of its events, or its file.
@@ -93,20 +93,17 @@ class ConsoleWorker:
             return await anext(payloads)
 
     async def close_worker(self) -> None:
-        """End the process, and refuse further requests."""
-        self._is_closed = True
-        async with self._starting:
-            if self._idle_timer is not None:
-                self._idle_timer.cancel()
-            if self._process is not None:
-                await self._process.kill_and_wait()
+        """End the processes, and refuse further requests."""
+        await self._general.close_slot()
+        await self._for_filters.close_slot()
 
     async def _exchange(self, request: ApiRequest) -> AsyncGenerator[bytes, None]:
         """Yield the head of the reply, then its data."""
-        self._begin_request()
+        slot = self._for_filters if "filter" in parse_qs(request.query) else self._general
+        slot.begin_request()
         try:
             message = msgspec.json.encode(WorkerRequest(request, self._peer_access()))
-            reader, writer = await (await self._running_process()).open_connection()
+            reader, writer = await (await slot.running_process()).open_connection()
             with closing(writer):
                 async with asyncio.timeout(FIRST_REPLY_S):
                     await WorkerFrame(WorkerFrameKind.REQUEST, message).write_frame(writer)
@@ -118,58 +115,25 @@ class ConsoleWorker:
                     frame = await read_worker_frame(reader)
         except TimeoutError:
             raise WorkerUnavailableError(
-                f"the console worker of node {self._config.node_id} has not answered in {FIRST_REPLY_S:.0f} s: check "
+                f"the console worker of node {self._node_id} has not answered in {FIRST_REPLY_S:.0f} s: check "
                 f"whether the action has taken effect before you try again"
             ) from None
         except (EOFError, OSError) as error:
-            reason = "it has ended" if isinstance(error, EOFError | ConnectionError) else str(error)
+            reason = (
+                "it has ended, perhaps at its limit for memory or CPU time"
+                if isinstance(error, EOFError | ConnectionError)
+                else str(error)
+            )
             raise WorkerUnavailableError(
-                f"the console worker of node {self._config.node_id} has failed ({reason}): try again; the node's log "
+                f"the console worker of node {self._node_id} has failed ({reason}): try again; the node's log "
                 f"may say more"
             ) from None
         finally:
-            self._end_request()
-
-    def _begin_request(self) -> None:
-        if self._requests >= REQUESTS_MAX:
-            raise WorkerBusyError(
-                f"the console of node {self._config.node_id} already runs {REQUESTS_MAX} operations: close some tabs, "
-                f"or use another node"
-            )
-        self._requests += 1
-        if self._idle_timer is not None:
-            self._idle_timer.cancel()
-
-    def _end_request(self) -> None:
-        self._requests -= 1
-        if not self._requests and self._process is not None and not self._is_closed:
-            self._idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._process.kill_child)
-
-    async def _running_process(self) -> "_WorkerChild":
-        async with self._starting:
-            if self._is_closed:
-                raise WorkerUnavailableError(f"node {self._config.node_id} is stopping: use another one")
-            if self._process is None or not self._process.is_usable:
-                await run_uncancelled(self._start_process())
-            assert self._process is not None
-            return self._process
-
-    async def _start_process(self) -> None:
-        config = self._config
-        memory = min(max((memory_limit() or 2 * MEMORY_BYTES_MAX) // 2, MEMORY_BYTES_MIN), MEMORY_BYTES_MAX)
-        settings = WorkerSettings(
-            config.log_level,
-            config.log_format,
-            memory,
-            config.console_download_enable,
-            parse_masking_rules(config.console_masking_rules),
-            config.console_schema_registry_url.reveal(),
-        )
-        self._process = _WorkerChild(*await asyncio.to_thread(_spawn, settings))
+            slot.end_request()
 
     def _peer_access(self) -> PeerAccess:
         """List this node first and fenced nodes last: the SDK tries them in this order."""
-        image, tls, own = self._metadata.image, self._peer_tls, self._config.node_id
+        image, tls, own = self._metadata.image, self._peer_tls, self._node_id
         peers = [
             PeerListener(each.node_id, f"{found.host}:{found.port}", tls.name_of(each.node_id) if tls else "")
             for each in sorted(image.brokers.values(), key=lambda each: (each.fenced, each.node_id != own))
@@ -182,6 +146,54 @@ class ConsoleWorker:
             keys = tls.key_material
             certificate = NodeCertificate(keys.trusted_pem, keys.key_pem, keys.chain_pem, tls.migrates)
         return PeerAccess(own, image.cluster_id, peers, certificate)
+
+
+class _WorkerSlot:
+    """Has a process while there are requests, and for IDLE_S after the last one."""
+
+    def __init__(self, node_id: int, settings: WorkerSettings) -> None:
+        self._node_id = node_id
+        self._settings = settings
+        self._process: _WorkerChild | None = None
+        self._starting = asyncio.Lock()
+        self._requests = 0
+        self._idle_timer: asyncio.TimerHandle | None = None
+        self._is_closed = False
+
+    def begin_request(self) -> None:
+        if self._requests >= REQUESTS_MAX:
+            raise WorkerBusyError(
+                f"the console of node {self._node_id} already runs {REQUESTS_MAX} operations: close some tabs, "
+                f"or use another node"
+            )
+        self._requests += 1
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+
+    def end_request(self) -> None:
+        self._requests -= 1
+        if not self._requests and self._process is not None and not self._is_closed:
+            self._idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._process.kill_child)
+
+    async def running_process(self) -> "_WorkerChild":
+        async with self._starting:
+            if self._is_closed:
+                raise WorkerUnavailableError(f"node {self._node_id} is stopping: use another one")
+            if self._process is None or not self._process.is_usable:
+                await run_uncancelled(self._start_process())
+            assert self._process is not None
+            return self._process
+
+    async def _start_process(self) -> None:
+        self._process = _WorkerChild(*await asyncio.to_thread(_spawn, self._settings))
+
+    async def close_slot(self) -> None:
+        self._is_closed = True
+        async with self._starting:
+            if self._idle_timer is not None:
+                self._idle_timer.cancel()
+            if self._process is not None:
+                await self._process.kill_and_wait()
 
 
 class _WorkerChild:
@@ -224,6 +236,17 @@ class _WorkerChild:
         if not was_expected:
             log.warning("the console worker has ended; the next request starts a new one", status=status)
         self._ended.set()
+
+
+def _settings_of(config: NodeConfig) -> WorkerSettings:
+    return WorkerSettings(
+        config.log_level,
+        config.log_format,
+        min(max((memory_limit() or 4 * MEMORY_BYTES_MAX) // 4, MEMORY_BYTES_MIN), MEMORY_BYTES_MAX),
+        config.console_download_enable,
+        parse_masking_rules(config.console_masking_rules),
+        config.console_schema_registry_url.reveal(),
+    )
 
 
 def _spawn(settings: WorkerSettings) -> tuple[subprocess.Popen[bytes], socket.socket]:

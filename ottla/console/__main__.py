@@ -11,7 +11,8 @@ import msgspec
 
 from ottla.cluster.console.worker_protocol import WorkerSettings
 
-NICENESS = 10
+NICENESS = 5
+"""On a busy core, the worker gets a third of the time that the node gets."""
 
 
 def main() -> None:

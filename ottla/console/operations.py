@@ -11,7 +11,9 @@ from ottla.console.failures.dead_letter_operations import DeadLetterOperations
 from ottla.console.failures.handler_topics import HandlerTopicCache
 from ottla.console.failures.retry_operations import RetryOperations
 from ottla.console.lab_load import LabLoads
+from ottla.console.messages.record_operations import MessageOperations
 from ottla.console.messages.record_viewer import RecordViewer
+from ottla.console.messages.search_operations import MessageSearchOperations
 
 
 def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings) -> list[object]:
@@ -29,4 +31,6 @@ def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings) -> lis
         OffsetOperations(bootstrap),
         RetryOperations(bootstrap, handler_topics, viewer),
         DeadLetterOperations(bootstrap, handler_topics, viewer),
+        MessageSearchOperations(bootstrap, viewer, settings),
+        MessageOperations(bootstrap, viewer),
     ]

@@ -14,10 +14,16 @@ async def fetch_once(view: ClusterView, where: TopicPartition, offset: int, max_
 
     Raises BrokerError, or NoBrokerError if the leader does not respond for some seconds.
     """
+    batches = await fetch_batches(view, where, offset, max_bytes)
+    return [each for each in decode_batches(batches) if each.offset >= offset]
+
+
+async def fetch_batches(view: ClusterView, where: TopicPartition, offset: int, max_bytes: int) -> bytes:
+    """Like `fetch_once`, but return whole batches without decoding them."""
     return await retry_while_unavailable(view, [where.topic], lambda: _fetch(view, where, offset, max_bytes))
 
 
-async def _fetch(view: ClusterView, where: TopicPartition, offset: int, max_bytes: int) -> list[Record]:
+async def _fetch(view: ClusterView, where: TopicPartition, offset: int, max_bytes: int) -> bytes:
     leader = view.leader(*where)
     if leader.node_id < 0:
         raise view.errors.get(where.topic) or NoBrokerError(
@@ -29,4 +35,4 @@ async def _fetch(view: ClusterView, where: TopicPartition, offset: int, max_byte
     found = reply.partitions[0]
     if found.HasField("error"):
         raise BrokerError(found.error)
-    return [each for each in decode_batches(found.batches) if each.offset >= offset]
+    return found.batches

@@ -1,0 +1,154 @@
+// The messages of a topic: the newest ones, a search, or a live tail. One of them can be open beside the list.
+import { API } from "../ui/api.js";
+import { Card, Choice, Empty, Failure, Meter, Notice, TopicPage } from "../ui/components.js";
+import { DialogButton } from "../ui/dialog.js";
+import { dateTime, number, plural, sentence } from "../ui/format.js";
+import { path, useQuery, withQuery } from "../ui/location.js";
+import { html, loadStyles, useEffect, useMemo, useRef, useStore } from "../ui/preact.js";
+import { PayloadPreview, visible } from "../ui/record.js";
+import { useRights } from "../ui/session.js";
+import { Table } from "../ui/table.js";
+import { DownloadDialog, ProduceDialog } from "./messages_dialogs.js";
+import { MessageList, ROWS_MAX } from "./messages_list.js";
+import { RecordPanel } from "./messages_record.js";
+import { CONDITIONS, SearchForm } from "./messages_search.js";
+
+await loadStyles(import.meta.url);
+
+/** A search that has only a beginning continues from there. */
+function orderOf(query) {
+  const hasOnlyStart = (query.from_ms || query.from_offset) && !query.to_ms && !query.to_offset;
+  return query.order ?? (hasOnlyStart ? "oldest" : "newest");
+}
+
+function useMessageList(topic, query) {
+  const selection = { ...Object.fromEntries(CONDITIONS.map((name) => [name, query[name]])), format: query.format, order: orderOf(query) };
+  const list = useMemo(() => new MessageList(path`/topics/${topic}/messages`, selection), [topic, JSON.stringify(selection)]);
+  useEffect(() => {
+    list.search();
+    return () => list.close();
+  }, [list]);
+  const state = useStore(list.state);
+  const isLive = Boolean(query.live && state.last);
+  useEffect(() => (isLive ? list.follow() : undefined), [list, isLive]);
+  return [list, state];
+}
+
+function Progress({ list, state, isLive, hasConditions }) {
+  const { rows, last, isSearching, isCancelled, received } = state;
+  if (isSearching) {
+    return html`<div class="row search-progress">
+      <${Meter} progress label="Search" value=${last ? last.read / last.total : 0} />
+      <span class="muted">${last ? `Read ${number(last.read)} of ${plural(last.total, "record")}, ${plural(rows.length, "match", "matches")}` : "Reading…"}</span>
+      <button type="button" class="small" onClick=${() => list.cancelSearch()}>Cancel</button>
+    </div>`;
+  }
+  if (!last) return html`<span class="muted">${isCancelled && "Cancelled."}</span>`;
+  if (received || isLive) {
+    return html`<span class="muted list-status">
+      <i class=${isLive ? "live-dot on" : "live-dot"} />${isLive ? "Live" : "Paused"}: ${plural(received, "new record")}
+    </span>`;
+  }
+  const searched = `${plural(rows.length, "match", "matches")} in ${number(last.read)}${last.positions ? ` of ${number(last.total)}` : ""}`;
+  return html`<span class="muted list-status" role="status">
+    ${isCancelled && "Cancelled: "}${hasConditions ? `${searched} ${last.total === 1 ? "record" : "records"}` : `${number(rows.length)} of ${plural(last.total, "record")}`}
+  </span>`;
+}
+
+function Remarks({ state: { last, problems, skipped, error, isSearching }, query, setQuery }) {
+  const readsOnePartition = query.key && !query.partitions && !query.all_partitions && last?.partition_count > 1;
+  return html`<${Failure} error=${error} />
+    ${readsOnePartition && !isSearching &&
+    html`<${Notice} tone="neutral" actions=${html`<button type="button" class="small" onClick=${() => setQuery({ all_partitions: true })}>Search all partitions</button>`}>
+      Java's and Ottla's producers put this key into partition ${last.partitions[0]}, so only that one was read. librdkafka and
+      confluent-kafka choose another partition by default.
+    <//>`}
+    ${skipped > 0 &&
+    html`<${Notice} tone="warning">Skipped ${plural(skipped, "record")}: more have arrived than the page can show. A search reads all of them.<//>`}
+    ${problems?.filter_failures > 0 &&
+    html`<${Notice} tone="neutral">
+      The filter has no result for ${plural(problems.filter_failures, "record")}, which therefore do not match: ${visible(sentence(problems.filter_reason))}
+    <//>`}
+    ${problems?.unreadable > 0 &&
+    html`<${Notice} tone="warning">${plural(problems.unreadable, "record")} cannot be read: ${sentence(problems.unreadable_reason)}<//>`}`;
+}
+
+function NoRecords({ topic, state, hasConditions, isLive }) {
+  if (state.isSearching) return html`<p class=${state.last ? "empty muted" : "loading"}>No match yet.</p>`;
+  if (state.error || !state.last) return null;
+  if (hasConditions) return html`<${Empty} title="No record matches">${isLive && "New matches appear here."}<//>`;
+  return html`<${Empty} title="This topic has no records" command=${`echo hello | ottla produce ${topic}`}>
+    ${isLive && "New records appear here."}
+  <//>`;
+}
+
+function RecordTable({ topic, list, state, query, empty }) {
+  const frame = useRef();
+  const linkTo = ({ partition, offset }) => withQuery(path`/topics/${topic}/messages`, { ...query, partition, offset });
+  const isOpen = (row) => `${row.partition}` === query.partition && `${row.offset}` === query.offset;
+  const columns = [
+    { key: "timestamp_ms", label: "Time", width: "190px", optional: true, format: (ms) => dateTime(ms, { millis: true }) },
+    { key: "partition", label: "Partition", width: "76px", numeric: true, optional: true },
+    { key: "offset", label: "Offset", width: "104px", numeric: true, cell: (row) => html`<a href=${linkTo(row)}>${row.offset}</a>` },
+    { key: "key", label: "Key", width: "18%", cell: (row) => html`<${PayloadPreview} payload=${row.key} />` },
+    { key: "value", label: "Value", cell: (row) => html`<${PayloadPreview} payload=${row.value} />` },
+  ];
+  function openRow(event) {
+    if (!event.target.closest("a") && getSelection().isCollapsed) event.target.closest("tbody tr")?.querySelector("a")?.click();
+  }
+  function showNew() {
+    frame.current.querySelector(".table").scrollTop = 0;
+    list.holdRows(false);
+  }
+  return html`<div class="record-table" ref=${frame} onClick=${openRow} onScrollCapture=${(event) => list.holdRows(event.target.scrollTop > 0)}>
+    ${state.held > 0 && html`<button type="button" class="primary small new-records" onClick=${showNew}>↑ ${number(state.held)} new</button>`}
+    <${Table} label="Records" columns=${columns} rows=${state.rows} rowKey=${(row) => `${row.partition}:${row.offset}`}
+      rowTone=${(row) => isOpen(row) && "accent"} empty=${empty} />
+  </div>`;
+}
+
+function ListActions({ list, state, query, setQuery }) {
+  const toggleLive = () => setQuery(query.live ? { live: "" } : { live: 1, order: orderOf(query) === "oldest" ? "newest" : query.order, to_ms: "", to_offset: "" });
+  return html`<${Choice} label="Order" value=${orderOf(query)} options=${[["newest", "Newest"], ["oldest", "Oldest"]]}
+      onChange=${(order) => setQuery({ order, live: "" })} />
+    ${state.last?.may_download &&
+    html`<${DialogButton} label="Download">${(close) => html`<${DownloadDialog} url=${`${API}${list.base}/download`} selection=${list.selection} onClose=${close} />`}<//>`}
+    <button type="button" class="live-button" onClick=${toggleLive}>${query.live ? "Pause" : state.received ? "Resume" : "Live tail"}</button>`;
+}
+
+export default function Messages({ topic }) {
+  const [query, setQuery] = useQuery();
+  const [list, state] = useMessageList(topic, query);
+  const mayProduce = useRights({ topic })("Produce");
+  const hasConditions = CONDITIONS.some((name) => query[name]);
+  const isLive = Boolean(query.live);
+  const isOpen = query.partition !== undefined && query.offset !== undefined;
+  function showSent({ partition, offset }) {
+    setQuery({ partition, offset }, { replace: false });
+    if (!isLive && !hasConditions) list.restart();
+  }
+  const produce = mayProduce && html`<${DialogButton} label="Produce" class="primary">
+    ${(close) => html`<${ProduceDialog} topic=${topic} onSent=${showSent} onClose=${close} />`}
+  <//>`;
+  const hasMore = state.last?.positions && !state.isSearching && !state.isTrimmed;
+  return html`<${TopicPage} topic=${topic} actions=${produce}>
+    <${SearchForm} partitionCount=${state.last?.partition_count} onRepeat=${() => list.restart()} />
+    <div class=${isOpen ? "messages with-record" : "messages"}>
+      <${Card} flush>
+        <div class="list-head">
+          <${Progress} list=${list} state=${state} isLive=${isLive} hasConditions=${hasConditions} />
+          <div class="row"><${ListActions} list=${list} state=${state} query=${query} setQuery=${setQuery} /></div>
+        </div>
+        <${Remarks} state=${state} query=${query} setQuery=${setQuery} />
+        <${RecordTable} topic=${topic} list=${list} state=${state} query=${query}
+          empty=${html`<${NoRecords} topic=${topic} state=${state} hasConditions=${hasConditions} isLive=${isLive} />`} />
+        ${hasMore && html`<div class="list-foot">
+          ${state.rows.length < ROWS_MAX
+            ? html`<button type="button" class="small" onClick=${() => list.search()}>${state.isCancelled || state.error ? "Continue" : `Show ${orderOf(query) === "newest" ? "older" : "newer"} records`}</button>`
+            : html`<span class="muted">The list is full. Narrow the search, or download its records.</span>`}
+        </div>`}
+      <//>
+      ${isOpen && html`<${RecordPanel} topic=${topic} mayProduce=${mayProduce} onSent=${showSent} />`}
+    </div>
+  <//>`;
+}

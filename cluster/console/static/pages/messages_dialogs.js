@@ -1,0 +1,73 @@
+// The dialogs for producing a record and for downloading the records of a search.
+import { ApiError, request } from "../ui/api.js";
+import { Field } from "../ui/components.js";
+import { FormDialog, toast } from "../ui/dialog.js";
+import { path, withQuery } from "../ui/location.js";
+import { html, useState } from "../ui/preact.js";
+
+const VALUE_FORMATS = [["json", "JSON"], ["text", "Text"], ["msgpack", "MessagePack, written as JSON"], ["hex", "Bytes in hex"], ["null", "No value (tombstone)"]];
+const isWhole = (payload, formats) => formats.includes(payload.format) && !payload.is_cut && !payload.note;
+const isOneLine = (payload, formats) => isWhole(payload, formats) && !/[\r\n]/.test(payload.text);
+
+/** Whether the form can show all of a record. A copy of another record would silently differ from it. */
+export function isEditable({ key, value, headers, header_count, is_masked }) {
+  return (
+    !is_masked &&
+    isOneLine(key, ["text", "null"]) &&
+    isWhole(value, ["json", "text", "hex", "null"]) &&
+    headers.length === header_count &&
+    headers.every((each) => isOneLine(each.value, ["text"]) && !/[=\r\n]/.test(each.name))
+  );
+}
+
+function parseHeaders(text) {
+  return text.split(/\r?\n/).filter((line) => line.trim()).map((line) => {
+    const at = line.indexOf("=");
+    if (at < 1) throw new ApiError(`The header "${line}" is invalid: write name=value.`, 400);
+    return [line.slice(0, at), line.slice(at + 1)];
+  });
+}
+
+/** original: a record whose contents fill the form. onSent: gets the position of the new record. */
+export function ProduceDialog({ topic, original, onSent, onClose }) {
+  const [format, setFormat] = useState(original?.value.format ?? "json");
+  async function produce({ key, value, headers, partition }) {
+    const sent = await request("POST", path`/topics/${topic}/messages`, {
+      key: key || null,
+      value: format === "null" ? null : value,
+      value_format: format === "null" ? "text" : format,
+      headers: parseHeaders(headers),
+      partition: partition === "" ? null : Number(partition),
+    });
+    toast(`Produced offset ${sent.offset} of partition ${sent.partition}.`);
+    onSent(sent);
+  }
+  return html`<${FormDialog} wide title="Produce to ${topic}" submit="Produce" onSubmit=${produce} onClose=${onClose}>
+    <div class="fields">
+      <${Field} name="key" label="Key" placeholder="none" defaultValue=${original?.key.text} />
+      <${Field} name="partition" label="Partition" type="number" min="0" placeholder="chosen by the key" defaultValue=${original?.partition} />
+      <${Field} as="select" label="Format" value=${format} onChange=${(event) => setFormat(event.target.value)}>
+        ${VALUE_FORMATS.map(([value, label]) => html`<option value=${value}>${label}</option>`)}
+      <//>
+    </div>
+    <${Field} as="textarea" name="value" label="Value" rows="10" disabled=${format === "null"} defaultValue=${original?.value.text} />
+    <${Field} as="textarea" name="headers" label="Headers" rows="2" hint="One on each line, as name=value."
+      defaultValue=${original?.headers.map((each) => `${each.name}=${each.value.text}`).join("\n")} />
+  <//>`;
+}
+
+/** The browser saves the file while the node makes it. */
+export function DownloadDialog({ url, selection, onClose }) {
+  function download(values) {
+    Object.assign(document.createElement("a"), { href: withQuery(url, { ...selection, ...values }), download: "" }).click();
+  }
+  return html`<${FormDialog} title="Download records" submit="Download" onSubmit=${download} onClose=${onClose}>
+    <p>The file has the records that match the search, ${selection.order} first, also those that the list does not show yet.</p>
+    <div class="fields">
+      <${Field} as="select" name="file_format" label="File">
+        <option value="jsonl">JSON lines</option><option value="csv">CSV</option>
+      <//>
+      <${Field} name="limit" label="At most" type="number" required min="1" max="1000000" defaultValue="100000" />
+    </div>
+  <//>`;
+}

@@ -1,0 +1,58 @@
+// One record beside the list. `?partition=P&offset=O` opens it.
+import { request, useRequest } from "../ui/api.js";
+import { CopyButton, Loaded } from "../ui/components.js";
+import { DialogButton, FormDialog, toast } from "../ui/dialog.js";
+import { dateTime } from "../ui/format.js";
+import { path, useQuery, withQuery } from "../ui/location.js";
+import { html, useEffect, useRef } from "../ui/preact.js";
+import { RecordDetails } from "../ui/record.js";
+import { isEditable, ProduceDialog } from "./messages_dialogs.js";
+import { FORMATS } from "./messages_search.js";
+
+function SendAgain({ topic, record, address, onSent }) {
+  async function resend() {
+    const sent = await request("POST", `${address}/resend`);
+    toast(`Sent again as offset ${sent.offset} of partition ${sent.partition}.`);
+    onSent(sent);
+  }
+  return html`<${DialogButton} label="Resend" class="small">
+      ${(close) => html`<${FormDialog} title="Resend offset ${record.offset}" submit="Resend" onSubmit=${resend} onClose=${close}>
+        <p>This appends the same key, value and headers to partition ${record.partition}, byte for byte. All groups that read the topic get the record again.</p>
+      <//>`}
+    <//>
+    ${isEditable(record) && html`<${DialogButton} label="Edit a copy" class="small">
+      ${(close) => html`<${ProduceDialog} topic=${topic} original=${record} onSent=${onSent} onClose=${close} />`}
+    <//>`}`;
+}
+
+export function RecordPanel({ topic, mayProduce, onSent }) {
+  const [{ partition, offset, format }, setQuery] = useQuery();
+  const address = path`/topics/${topic}/messages/${partition}/${offset}`;
+  const result = useRequest(withQuery(address, { format }));
+  const panel = useRef();
+  useEffect(() => panel.current.focus(), [address]);
+  const close = () => setQuery({ partition: "", offset: "" });
+  const link = location.origin + withQuery(path`/topics/${topic}/messages`, { partition, offset });
+  const formats = html`<select aria-label="Format of values" onChange=${(event) => setQuery({ format: event.target.value })}>
+    ${FORMATS.map(([value, label]) => html`<option value=${value} selected=${value === (format ?? "")}>${label}</option>`)}
+  </select>`;
+  return html`<section class="card record-panel" aria-label="Record" tabindex="-1" ref=${panel}
+    onKeyDown=${(event) => event.key === "Escape" && !event.target.closest("dialog") && close()}>
+    <div class="card-head">
+      <div>
+        <h2>Partition ${partition}, offset ${offset}</h2>
+        <p class="muted">${result.data ? dateTime(result.data.timestamp_ms, { millis: true }) : "\u00a0"}</p>
+      </div>
+      <button type="button" class="quiet" aria-label="Close the record" onClick=${close}>✕</button>
+    </div>
+    <div class="card-body stack">
+      <${Loaded} result=${result}>
+        ${(record) => html`<div class="row">
+            <${CopyButton} label="Copy link" text=${link} />
+            ${mayProduce && html`<${SendAgain} topic=${topic} record=${record} address=${address} onSent=${onSent} />`}
+          </div>
+          <${RecordDetails} record=${record} valueActions=${!record.is_masked && formats} />`}
+      <//>
+    </div>
+  </section>`;
+}

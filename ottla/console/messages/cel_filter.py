@@ -1,0 +1,64 @@
+"""Evaluates the filter expressions of users, in the Common Expression Language (https://cel.dev).
+
+CEL has no loops except over lists, and the library stops after 10,000 iterations. An expression can still build huge
+strings; the worker's limits for memory and CPU time end it then.
+"""
+
+import re
+from typing import Any
+
+from ottla.errors import ErrorCode, OttlaError
+
+_STATUS_NAMES = re.compile(r"^[A-Z_]+: (ERROR: <input>:\d+:\d+: )?| \[[A-Z_]+\]$| \(in container ''\)")
+
+
+class CelFilterError(OttlaError):
+    """An expression is invalid, or has no result for a record."""
+
+    code = ErrorCode.INVALID_REQUEST
+
+
+class CelMemoryError(OttlaError):
+    """An expression has used up the worker's memory. This ends the search."""
+
+    code = ErrorCode.INVALID_REQUEST
+
+
+class CelFilter:
+    """One compiled expression."""
+
+    def __init__(self, expression: str) -> None:
+        """Raises CelFilterError."""
+        try:
+            from cel_expr_python import cel
+        except ModuleNotFoundError:
+            raise CelFilterError("filter expressions need `pip install 'ottla[console]'` on the node") from None
+        variables = dict.fromkeys(("key", "value", "headers", "partition", "offset", "timestamp_ms"), cel.Type.DYN)
+        self.names = {name for name in variables if name in expression}
+        """Contains the variables that the expression uses. The others need not be decoded."""
+        self._error_type = cel.Type.ERROR
+        self._environment = cel.NewEnv(variables=variables)
+        try:
+            self._program = self._environment.compile(expression)
+        except RuntimeError as error:
+            raise CelFilterError(
+                f"the filter is invalid ({_reason(error)}): write CEL about {', '.join(variables)}, such as "
+                f'`value.total > 100 && key.startsWith("eu-")`'
+            ) from None
+
+    def is_true_for(self, variables: dict[str, Any]) -> bool:
+        """Raises CelFilterError, for example if the value lacks a field, and CelMemoryError."""
+        try:
+            result = self._program.eval(data=variables)
+            found = result.value()
+        except MemoryError:
+            raise CelMemoryError("the filter needs more memory than the console has: build no long strings") from None
+        except (RuntimeError, ValueError, TypeError) as error:
+            raise CelFilterError(_reason(error)) from None
+        if isinstance(found, bool):
+            return found
+        raise CelFilterError(_reason(found) if result.type() == self._error_type else "it is neither true nor false")
+
+
+def _reason(error: object) -> str:
+    return _STATUS_NAMES.sub("", str(error)[:300].partition("\n")[0])
