@@ -1,6 +1,7 @@
 """The part of the console's state that runs on every node: it samples the node, and answers the other nodes."""
 
 import asyncio
+import re
 from collections.abc import Coroutine
 from typing import Any
 
@@ -25,8 +26,10 @@ from ottla.cluster.logging.setup import RECENT_LINES
 from ottla.cluster.metrics.exposition import render
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.secret import HIDDEN
 
 REPLY_VALUES_MAX = 500_000
+_URL_LOGIN = re.compile(r"://[^/\s]*@")
 
 
 class NodeObserver:
@@ -82,5 +85,7 @@ class NodeObserver:
         config = self.node.config
         # The text of a `Secret` does not contain it.
         settings = {each.encode_name: str(getattr(config, each.name)) for each in msgspec.structs.fields(config)}
+        settings = {key: _URL_LOGIN.sub(f"://{HIDDEN}@", value) for key, value in settings.items()}
+        settings |= {f"cluster:{key}": value for key, value in self.node.metadata.image.cluster_config.items()}
         metrics = await render(await self.node.metrics.families(""), openmetrics=False)
         return NodeSupportFiles(settings, metrics.decode(), list(RECENT_LINES))

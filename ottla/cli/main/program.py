@@ -35,6 +35,7 @@ from ottla.cli import (
     unregister,
 )
 from ottla.cli.chaos import commands as chaos
+from ottla.cli.console import commands as console
 from ottla.cli.handlers import dead_letters, retries
 from ottla.cli.handlers.new import new
 from ottla.cli.handlers.run import run
@@ -91,6 +92,7 @@ app.command()(run)
 app.command()(server.server)
 app.command()(demo.demo)
 app.command()(health.health)
+app.command()(console.top)
 topics.app.command()(reassign.reassign)
 topics.app.command()(reassign.reassignments)
 topics.app.command()(elect.elect)
@@ -98,6 +100,7 @@ topics.app.command()(trim.trim)
 groups.app.command()(remove_member.remove_member)
 cluster.cluster_app.command("configs")(configs.broker_configs)
 cluster.cluster_app.command()(check.check)
+cluster.cluster_app.command()(console.report)
 cluster.cluster_app.command()(unregister.unregister)
 app.add_typer(local.app, name="local")
 app.add_typer(topics.app, name="topics")

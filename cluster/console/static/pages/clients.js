@@ -1,0 +1,103 @@
+// The clients of all nodes: their connections, their quotas and their errors.
+import { Ago, Badge, Card, Empty, Loaded, Page, Search, Stat, Stats } from "../ui/components.js";
+import { byteRate, compact, duration, number, plural, UNKNOWN } from "../ui/format.js";
+import { useLive } from "../ui/live.js";
+import { useQuery } from "../ui/location.js";
+import { MissingNodes } from "../ui/missing_nodes.js";
+import { html } from "../ui/preact.js";
+import { Table } from "../ui/table.js";
+
+const MEANINGS = {
+  NOT_LEADER_OR_FOLLOWER: "The leader has changed; clients retry.",
+  FENCED_LEADER_EPOCH: "The leader has changed; clients retry.",
+  UNKNOWN_LEADER_EPOCH: "The leader has changed; clients retry.",
+  UNKNOWN_TOPIC_OR_PARTITION: "The topic does not exist, or is new.",
+  NOT_ENOUGH_REPLICAS: "Too few replicas were in sync.",
+  NOT_ENOUGH_REPLICAS_AFTER_APPEND: "Too few replicas were in sync.",
+  REQUEST_TIMED_OUT: "The replicas did not confirm in time.",
+  OFFSET_OUT_OF_RANGE: "A consumer's offset is not in the log.",
+  MESSAGE_TOO_LARGE: "A batch exceeded max.message.bytes.",
+  TOPIC_AUTHORIZATION_FAILED: "No ACL allows the request.",
+};
+const QUOTA_UNITS = { request_percentage: (value) => `${compact(value)}\u00a0%`, controller_mutation_rate: (value) => `${compact(value)} partitions/s` };
+
+const orDash = (text) => text || html`<span class="muted">${UNKNOWN}</span>`;
+const limit = (quota, value) => (QUOTA_UNITS[quota] ?? byteRate)(value);
+const total = (values) => values.reduce((sum, each) => sum + each, 0);
+const keyOf = (...parts) => JSON.stringify(parts);
+
+const CLIENT_COLUMNS = [
+  { key: "client_id", label: "Client id", format: orDash, hint: "Only Kafka clients send one" },
+  { key: "software", label: "Software", format: orDash, width: "24%" },
+  { key: "principal", label: "Principal", optional: true, width: "17%" },
+  { key: "listener", label: "Listener", optional: true, width: "100px" },
+  { key: "hosts", label: "Hosts", optional: true, sortable: false, format: (hosts) => hosts.join(", "), width: "17%" },
+  { key: "connections", label: "Connections", numeric: true, format: number, width: "120px" },
+];
+const ERROR_COLUMNS = [
+  { key: "code", label: "Code", cell: (row) => html`<code>${row.code}</code>` },
+  { key: "meaning", label: "Meaning", optional: true, wrap: true, cell: (row) => html`<span class="muted">${MEANINGS[row.code]}</span>` },
+  { key: "count", label: "Count", numeric: true, format: number },
+];
+const QUOTA_COLUMNS = [
+  { key: "entity", label: "Applies to", format: (entity) => Object.entries(entity).map(([kind, name]) => (name === null ? `each ${kind}` : `${kind} ${name}`)).join(", ") },
+  { key: "quota", label: "Quota", cell: (row) => html`<code>${row.quota}</code>` },
+  { key: "rate", label: "Limit per node", numeric: true, cell: (row) => limit(row.quota, row.rate) },
+];
+const THROTTLED_COLUMNS = [
+  { key: "client_id", label: "Client id", format: (name) => name || "all" },
+  { key: "user", label: "User", format: (name) => name || "all" },
+  { key: "node_id", label: "Node", numeric: true },
+  { key: "quota", label: "Quota", optional: true, cell: (row) => html`<code>${row.quota}</code> of ${limit(row.quota, row.rate)}` },
+  { key: "last_throttled_ms", label: "Throttled", cell: (row) =>
+    row.delay_ms ? html`<${Badge} tone="warning">now, by ${duration(row.delay_ms)}<//>` : html`<${Ago} ms=${row.last_throttled_ms} />` },
+];
+
+function Connections({ data: { clients, unlisted } }) {
+  const wanted = (useQuery()[0].q ?? "").toLowerCase();
+  const rows = clients.filter((each) => [each.client_id, each.software, each.principal, ...each.hosts].join(" ").toLowerCase().includes(wanted));
+  const empty = wanted ? html`<${Empty} title="No client matches" />` : html`<${Empty} title="No clients" command="ottla consume TOPIC" />`;
+  const note = `Kafka connections, and gRPC connections with an open stream.${unlisted ? ` ${number(unlisted)} more are not listed.` : ""}`;
+  return html`<${Card} title="Connections" note=${note} actions=${html`<${Search} label="Find a client" />`} flush>
+    <${Table} label="Connections" columns=${CLIENT_COLUMNS} rows=${rows} sort="-connections" empty=${empty}
+      rowKey=${(row) => keyOf(row.client_id, row.software, row.principal, row.listener)} />
+  <//>`;
+}
+
+function Quotas({ quotas }) {
+  const rows = (quotas ?? []).flatMap(({ entity, rates }) => Object.entries(rates).map(([quota, rate]) => ({ entity, quota, rate })));
+  const command = "ottla kafka-configs --bootstrap-server HOST:PORT --client NAME --alter --add-config producer_byte_rate=1000000";
+  const empty = quotas ? html`<${Empty} title="No quotas" command=${command} />` : html`<${Empty} title="You may not describe quotas" />`;
+  return html`<${Card} title="Quotas" note="A node delays the clients that exceed one." flush>
+    <${Table} label="Quotas" columns=${QUOTA_COLUMNS} rows=${rows} rowKey=${(row) => keyOf(row.entity, row.quota)} empty=${empty} />
+  <//>`;
+}
+
+function Activity({ data }) {
+  const errors = Object.entries(data.errors).map(([code, count]) => ({ code, count }));
+  const delayed = new Set(data.throttled.filter((each) => each.delay_ms).map((each) => keyOf(each.user, each.client_id))).size;
+  return html`<${Stats}>
+      <${Stat} label="Connections" value=${number(total(data.clients.map((each) => each.connections)) + data.unlisted)} note="to all nodes" />
+      <${Stat} label="Errors" value=${number(total(errors.map((each) => each.count)))} note="in the last hour" />
+      <${Stat} label="Throttled now" value=${data.quotas ? number(delayed) : UNKNOWN} tone=${delayed ? "warning" : ""}
+        note=${data.quotas && plural(total(data.quotas.map((each) => Object.keys(each.rates).length)), "quota")} />
+    <//>
+    <${MissingNodes} nodes=${data.missing_nodes}>Some connections and errors may be missing.<//>
+    <${Connections} data=${data} />
+    ${data.throttled.length > 0 &&
+    html`<${Card} title="Throttling" note="Clients that have exceeded a quota in the last hour." flush>
+      <${Table} label="Throttling" columns=${THROTTLED_COLUMNS} rows=${data.throttled} sort="client_id" sortParameter="throttled"
+        rowKey=${(row) => keyOf(row.node_id, row.quota, row.user, row.client_id)} />
+    <//>`}
+    <div class="columns">
+      <${Card} title="Errors" note="Of produce and fetch requests in the last hour, one for each partition." flush>
+        <${Table} label="Errors" columns=${ERROR_COLUMNS} rows=${errors} rowKey=${(row) => row.code} empty=${html`<${Empty} title="No errors" />`} />
+      <//>
+      <${Quotas} quotas=${data.quotas} />
+    </div>`;
+}
+
+export default function Clients() {
+  const clients = useLive("/clients");
+  return html`<${Page} title="Clients"><${Loaded} result=${clients}>${(data) => html`<${Activity} data=${data} />`}<//><//>`;
+}

@@ -1,0 +1,135 @@
+// The first page: the cluster's health, its problems, and its last hour.
+import { Chart } from "../ui/chart.js";
+import { Badge, Card, Choice, CopyButton, Empty, Failure, Loaded, Page, Prose, Stat, Stats, ToneIcon } from "../ui/components.js";
+import { byteRate, compact, duration, number, percent, plural, rate, UNKNOWN } from "../ui/format.js";
+import { useLive } from "../ui/live.js";
+import { path, useQuery, withQuery } from "../ui/location.js";
+import { MissingNodes } from "../ui/missing_nodes.js";
+import { Condition, Share } from "../ui/node_figures.js";
+import { html, loadStyles } from "../ui/preact.js";
+import { Table } from "../ui/table.js";
+
+await loadStyles(import.meta.url);
+
+const RANGES = [["60", "1 min"], ["300", "5 min"], ["900", "15 min"], ["", "Up to 1 h"]];
+const PAGE_NAMES = { quorum: "Quorum", brokers: "Brokers", topics: "Topics", groups: "Group", retries: "Retries", "dead-letters": "Dead letters" };
+
+function Problem({ problem: { level, text, advice, page } }) {
+  const command = /`(ottla [^`]+)`/.exec(advice)?.[1];
+  const section = page.split(/[/?]/)[1];
+  return html`<li>
+    <${ToneIcon} tone=${level === "notice" ? "neutral" : level} />
+    <div><strong>${text}</strong><p class="muted"><${Prose} text=${advice} /></p></div>
+    <div class="row">
+      ${command && html`<${CopyButton} text=${command} label="Copy command" />`}
+      <a class="button small" href=${page}>${page.startsWith("/topics/") ? "Topic" : PAGE_NAMES[section]} →</a>
+    </div>
+  </li>`;
+}
+
+function Health({ overview }) {
+  const { health, problems, problems_left_out: leftOut, controller } = overview;
+  return html`<section class="card overview-health ${health.level}" aria-label="Health">
+    <div class="verdict">
+      <${ToneIcon} tone=${health.level} />
+      <div>
+        <h2>${health.sentence}</h2>
+        <p class="muted">
+          <a href="/quorum">${controller === null ? "No known leader of the quorum" : `Node ${controller} leads the quorum in term ${overview.term}`}</a>
+          ${" · "}<a href="/topics">${plural(overview.topics, "topic")}</a> with ${plural(overview.partitions, "partition")}
+          ${" · "}<a href="/groups">${plural(overview.groups, "group")}</a>
+        </p>
+      </div>
+    </div>
+    ${problems.length > 0 &&
+    html`<ul class="problems" aria-label="Problems">
+      ${problems.map((problem) => html`<${Problem} key=${problem.page + problem.text} problem=${problem} />`)}
+      ${leftOut > 0 && html`<li class="muted">and ${plural(leftOut, "more problem")}</li>`}
+    </ul>`}
+  </section>`;
+}
+
+function Figures({ overview: now }) {
+  const behind = now.slowest_groups.filter((each) => each.lag > 0);
+  const oldest = Math.max(...behind.map((each) => each.lag_s ?? -1));
+  return html`<${Stats}>
+    <${Stat} label="Records in" value=${rate(now.records_in_per_s)} note=${byteRate(now.bytes_in_per_s)} />
+    <${Stat} label="Records out" value=${rate(now.records_out_per_s)} note=${byteRate(now.bytes_out_per_s)} />
+    <${Stat} label="Ack latency, p99" value=${duration(now.ack_p99_ms)}
+      note=${now.ack_p50_ms === null ? "no writes" : `median ${duration(now.ack_p50_ms)}`} />
+    <${Stat} label="Consumer lag" value=${now.groups ? compact(now.lag) : UNKNOWN} href="/groups"
+      note=${!now.groups ? "no groups" : oldest >= 0 ? `records, up to ${duration(oldest * 1000)} old` : "records"} />
+    <${Stat} label="Connections" value=${number(now.connections)} href="/clients" note="Kafka and gRPC" />
+    <${Stat} label="Disk used" value=${percent(now.disk_used)} href="/brokers" note="on the fullest node" />
+  <//>`;
+}
+
+function Charts({ history }) {
+  const { times_ms: times, groups } = history;
+  const range = [times[0], times.at(-1)];
+  const chart = (title, format, series, more = {}) => html`<${Card} title=${title}>
+    <${Chart} label=${title} times=${times} range=${range} format=${format} height=${124} ...${more}
+      series=${Object.entries(series).map(([label, values]) => ({ label, values }))} />
+  <//>`;
+  return html`<div class="overview-grid">
+      ${chart("Records", rate, { In: history.records_in_per_s, Out: history.records_out_per_s })}
+      ${chart("Ack latency", duration, { p50: history.ack_p50_ms, p99: history.ack_p99_ms })}
+      ${chart("Consumer lag", compact, { "Records, all groups": groups.lag }, { times: groups.times_ms, floor: 10 })}
+      ${chart("Bytes", byteRate, { In: history.bytes_in_per_s, Out: history.bytes_out_per_s }, { floor: 100 })}
+      ${chart("Connections", compact, { "All nodes": history.connections }, { floor: 5 })}
+      ${chart("Disk used", percent, { "Fullest node": history.disk_used }, { floor: 0.92 })}
+    </div>
+    <${MissingNodes} nodes=${history.missing_nodes}>Each node keeps its own samples, so the charts show only the others.<//>`;
+}
+
+function Lists({ overview }) {
+  const nodes = [
+    { key: "node_id", label: "Node", cell: (row) => html`<a href="/brokers">Node ${row.node_id}</a>` },
+    { key: "condition", label: "State", cell: (row) => html`<${Condition} condition=${row.condition} />` },
+    { key: "leads", label: "Leads", numeric: true, format: number, hint: "Partitions that this node leads" },
+    { key: "cpu", label: "CPU", cell: (row) => html`<${Share} value=${row.cpu} label="CPU of node ${row.node_id}" />` },
+  ];
+  const topics = [
+    { key: "name", label: "Topic", cell: (row) => html`<a href=${path`/topics/${row.name}`}>${row.name}</a>` },
+    { key: "records_in_per_s", label: "In", numeric: true, format: rate, width: "84px" },
+    { key: "records_out_per_s", label: "Out", numeric: true, format: rate, width: "88px" },
+  ];
+  const trend = (row) => (row.stuck ? html`<${Badge} tone="warning">stuck<//>` : html`<span class="muted">${row.trend === "unknown" ? UNKNOWN : row.trend}</span>`);
+  const groups = [
+    { key: "group", label: "Group", cell: (row) => html`<a href=${path`/groups/${row.group}`}>${row.group}</a>` },
+    { key: "lag", label: "Lag", numeric: true, format: compact, width: "76px" },
+    { key: "trend", label: "Trend", cell: trend, width: "88px" },
+  ];
+  const noTraffic = html`<${Empty} title="No traffic" command=${overview.topics ? "ottla produce TOPIC" : "ottla topics create orders"} />`;
+  const noGroups = html`<${Empty} title="No groups" command="ottla consume TOPIC --group NAME" />`;
+  return html`<div class="overview-grid">
+    <${Card} title="Nodes" flush><${Table} label="Nodes" columns=${nodes} rows=${overview.nodes} rowKey=${(row) => row.node_id} /><//>
+    <${Card} title="Busiest topics" flush>
+      <div class="names"><${Table} label="Busiest topics" columns=${topics} rows=${overview.busiest_topics} rowKey=${(row) => row.name} empty=${noTraffic} /></div>
+    <//>
+    <${Card} title="Groups with the most lag" flush>
+      <div class="names"><${Table} label="Groups with the most lag" columns=${groups} rows=${overview.slowest_groups} rowKey=${(row) => row.group} empty=${noGroups} /></div>
+    <//>
+  </div>`;
+}
+
+export default function Overview() {
+  const [query, setQuery] = useQuery();
+  const overview = useLive("/overview");
+  const history = useLive(withQuery("/history", { range_s: query.range_s }));
+  if (overview.error?.status === 403) {
+    return html`<${Page} title="Overview">
+      <${Failure} error=${overview.error} />
+      <p>You can still see your <a href="/topics">topics</a> and <a href="/groups">groups</a>.</p>
+    <//>`;
+  }
+  const ranges = html`<${Choice} label="Time range" options=${RANGES} value=${query.range_s ?? ""} onChange=${(range_s) => setQuery({ range_s })} />`;
+  return html`<${Page} title="Overview" actions=${ranges}>
+    <${Loaded} result=${overview}>
+      ${(data) => html`<${Health} overview=${data} />
+        <${Figures} overview=${data} />
+        <div class="overview-charts stack"><${Loaded} result=${history}>${(found) => html`<${Charts} history=${found} />`}<//></div>
+        <${Lists} overview=${data} />`}
+    <//>
+  <//>`;
+}

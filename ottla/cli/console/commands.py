@@ -1,0 +1,62 @@
+"""`ottla top` and `ottla cluster report`."""
+
+import sys
+import time
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from ottla.cli import common
+
+Urls = Annotated[
+    str,
+    typer.Option(
+        "--url",
+        metavar="URL[,URL]",
+        help="The consoles of one or more nodes, such as http://127.0.0.1:19391. By default, --bootstrap finds them.",
+    ),
+]
+
+
+def top(
+    once: Annotated[bool, typer.Option("--once", help="Print the overview once, as without a terminal.")] = False,
+    url: Urls = "",
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Show health, problems, throughput, latency and lag, every second until Ctrl-C. --json prints them once."""
+    from ottla.cli.console.api_client import ConsoleApiClient
+    from ottla.cli.console.top_screen import TopScreen
+
+    client = ConsoleApiClient.of_cluster(bootstrap, url)
+    if json:
+        typer.echo(client.get_json("/overview"), nl=False)
+    elif once or not sys.stdout.isatty():
+        TopScreen(client).print_once()
+    else:
+        TopScreen(client).show_until_interrupted()
+
+
+def report(
+    output: Annotated[
+        Path | None, typer.Option("--output", "-o", metavar="FILE", help="Default: ottla-report-TIME.tar.gz.")
+    ] = None,
+    url: Urls = "",
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Write a support bundle: the state of the cluster, recent events, and each node's settings without secrets, its
+    metrics and its last log lines. It names topics, groups, users and hosts.
+    """
+    from ottla.cli.console.api_client import ConsoleApiClient
+    from ottla.cli.console.support_bundle import SupportBundle
+
+    path = output or Path(time.strftime("ottla-report-%Y%m%d-%H%M%S.tar.gz"))
+    bundle = SupportBundle(ConsoleApiClient.of_cluster(bootstrap, url))
+    bundle.collect_files()
+    bundle.write_archive(path)
+    for part, reason in () if json else bundle.missing.items():
+        typer.echo(f"ottla: {part} is missing: {reason}", err=True)
+    facts = {"file": str(path), "nodes": bundle.nodes, "missing": bundle.missing}
+    common.report(json, facts, f"wrote {path} with the files of node {', '.join(map(str, bundle.nodes)) or '-'}")

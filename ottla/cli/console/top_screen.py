@@ -1,0 +1,133 @@
+"""Draws the overview of a cluster in a terminal."""
+
+import time
+from collections.abc import Iterable, Sequence
+
+import msgspec
+from rich.console import Console, Group, RenderableType
+from rich.filesize import decimal
+from rich.live import Live
+from rich.table import Table
+from rich.text import Text
+
+from ottla.cli.console.api_client import ConsoleApiClient, ConsoleUnreachableError
+from ottla.cluster.console.views.overview_responses import Overview, OverviewHistory
+
+REFRESH_S = 1.0
+BARS = "▁▂▃▄▅▆▇█"
+FIGURES_COLUMNS = 48
+"""The width of a figure's label and value, which its bars follow."""
+PROBLEMS_SHOWN = 5
+STYLES = {"ok": "green", "notice": "dim", "warning": "yellow", "critical": "red"}
+
+
+class TopScreen:
+    """Shows the overview from whichever node answers."""
+
+    def __init__(self, client: ConsoleApiClient) -> None:
+        self._client = client
+        self._console = Console(highlight=False)
+
+    def print_once(self) -> None:
+        """Print the overview. Raises OttlaError."""
+        self._console.print(self._read_screen())
+
+    def show_until_interrupted(self) -> None:
+        """Fill the terminal with the overview. While no node answers, the last one stays, with the reason."""
+        screen = self._read_screen()
+        with Live(screen, console=self._console, screen=True, auto_refresh=False) as live:
+            while True:
+                live.refresh()
+                time.sleep(REFRESH_S)
+                try:
+                    screen = self._read_screen()
+                    live.update(screen)
+                except ConsoleUnreachableError as error:
+                    live.update(Group(_plain(f"These figures are old: {error}", "reverse red"), screen))
+
+    def _read_screen(self) -> RenderableType:
+        overview = msgspec.json.decode(self._client.get_json("/overview"), type=Overview)
+        history = msgspec.json.decode(self._client.get_json("/history?range_s=120"), type=OverviewHistory)
+        figures = _figures(overview, history, max(self._console.width - FIGURES_COLUMNS, 1))
+        return Group(*_health(overview, self._client.url), "", figures, *_tables(overview))
+
+
+def _plain(text: str, style: str = "") -> Text:
+    """Return a text without control characters: clients choose the names of groups."""
+    return Text("".join(each if each.isprintable() else "?" for each in text), style)
+
+
+def _health(overview: Overview, url: str) -> Iterable[Text]:
+    yield _plain(overview.health.sentence, f"bold {STYLES[overview.health.level]}")
+    leader = "no known leader" if overview.controller is None else f"node {overview.controller} leads"
+    counts = f"topics: {overview.topics:,}, partitions: {overview.partitions:,}, groups: {overview.groups:,}"
+    yield _plain(f"quorum: {leader}; {counts}; from {url}", "dim")
+    for each in overview.problems[:PROBLEMS_SHOWN]:
+        yield _plain(f"{each.level}: ", STYLES[each.level]) + _plain(f"{each.text} ") + _plain(each.advice, "dim")
+    if more := len(overview.problems[PROBLEMS_SHOWN:]) + overview.problems_left_out:
+        yield _plain(f"and {more} more, at {url}", "dim")
+
+
+def _figures(now: Overview, history: OverviewHistory, width: int) -> Table:
+    rows = (
+        ("records in", _shown(now.records_in_per_s, "{:,.0f}/s"), _bytes(now.bytes_in_per_s), history.records_in_per_s),
+        (
+            "records out",
+            _shown(now.records_out_per_s, "{:,.0f}/s"),
+            _bytes(now.bytes_out_per_s),
+            history.records_out_per_s,
+        ),
+        ("ack p99", _shown(now.ack_p99_ms, "{:,.1f} ms"), _shown(now.ack_p50_ms, "p50 {:,.1f} ms"), history.ack_p99_ms),
+        ("lag", f"{now.lag:,}", "records", _stretched(history.groups.lag, len(history.times_ms))),
+        ("connections", _shown(now.connections, "{:,.0f}"), "", history.connections),
+    )
+    table = Table.grid(padding=(0, 2))
+    table.add_column(width=11)
+    table.add_column(width=13, justify="right", style="bold")
+    table.add_column(width=16, style="dim")
+    table.add_column(style="blue", no_wrap=True)
+    for *texts, values in rows:
+        table.add_row(*texts, bars(values[-width:]))
+    return table
+
+
+def _stretched(values: Sequence[float | None], length: int) -> list[float | None]:
+    return [values[index * len(values) // length] for index in range(length)]
+
+
+def bars(values: Sequence[float | None]) -> str:
+    """Return a bar for each value, from 0 to the largest, and a space for a gap."""
+    largest = max(filter(None, values), default=1)
+    return "".join(" " if each is None else BARS[round(each / largest * (len(BARS) - 1))] for each in values)
+
+
+def _tables(now: Overview) -> Iterable[RenderableType]:
+    nodes = [
+        (str(it.node_id), it.condition, f"{it.leads:,}", _shown(it.cpu, "{:.0%}"), _shown(it.disk_used, "{:.0%}"))
+        for it in now.nodes
+    ]
+    topics = [(it.name, f"{it.records_in_per_s:,.0f}", f"{it.records_out_per_s:,.0f}") for it in now.busiest_topics]
+    groups = [
+        (it.group, str(it.members), f"{it.lag:,}", _shown(it.lag_s, "{:,.0f} s"), "stuck" if it.stuck else it.trend)
+        for it in now.slowest_groups
+    ]
+    for headings, rows in (
+        (("node", "state", "leads", "cpu", "disk"), nodes),
+        (("topic", "in/s", "out/s"), topics),
+        (("group", "members", "lag", "behind", "trend"), groups),
+    ):
+        table = Table(box=None, pad_edge=False, header_style="bold")
+        table.add_column(headings[0], width=24, no_wrap=True)
+        for heading in headings[1:]:
+            table.add_column(heading, justify="right", min_width=11)
+        for row in rows:
+            table.add_row(*map(_plain, row))
+        yield from ("", table) if rows else ()
+
+
+def _shown(value: float | None, form: str) -> str:
+    return "-" if value is None else form.format(value)
+
+
+def _bytes(per_s: float | None) -> str:
+    return "" if per_s is None else f"{decimal(int(per_s))}/s"
