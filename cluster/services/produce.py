@@ -75,7 +75,7 @@ class ProduceService:
         self.on_refusal: Callbacks[OttlaError] = Callbacks()
         """Runs with the error when a partition's batches are not appended."""
         self.slow_requests = SlowRequestLog()
-        self._traffic = traffic or TrafficCounters()
+        self.traffic = traffic or TrafficCounters()
         self._find = partitions.find
         self._request_flush = partitions.request_flush
         self._now_ms = clock.now_ms
@@ -144,7 +144,7 @@ class ProduceService:
                 produced.done = partition.committed(appended)
         except OttlaError as error:
             return self._refused(produced, error)
-        counters = self._traffic.served(request.topic)
+        counters = self.traffic.served(request.topic)
         counters.produces += 1
         counters.records_in += appended.end_offset - appended.base_offset
         counters.bytes_in += len(request.batches)
@@ -163,16 +163,21 @@ class ProduceService:
 
     def _refused(self, produced: Produced, error: OttlaError) -> Produced:
         produced.error = error
-        counters = self._traffic.refused(produced.topic)
+        counters = self.traffic.refused(produced.topic)
         counters.produces += 1
         counters.failed_produces += 1
         self.on_refusal.run(error)
-        self._traffic.errors[error.code] += 1
+        self.traffic.errors[error.code] += 1
         return produced
 
     @staticmethod
-    async def wait_for_replicas(results: Sequence[Produced], timeout_s: float) -> None:
-        """Wait until every partition's records are committed. If that is not known in time, `error` has the reason."""
+    async def wait_for_replicas(
+        results: Sequence[Produced], timeout_s: float, traffic: TrafficCounters | None = None
+    ) -> None:
+        """Wait until every partition's records are committed. If that is not known in time, `error` has the reason.
+
+        traffic: counts the errors.
+        """
         waiting = [each.done for each in results if each.done is not None]
         if not waiting:
             return
@@ -180,10 +185,12 @@ class ProduceService:
         await asyncio.wait(waiting, timeout=timeout_s)
         for each in results:
             if each.done is not None:
-                _settle(each, timeout_s)
+                _settle(each, timeout_s, traffic)
 
 
-def call_when_replicated(results: Sequence[Produced], timeout_s: float, finished: Callable[[], None]) -> None:
+def call_when_replicated(
+    results: Sequence[Produced], timeout_s: float, finished: Callable[[], None], traffic: TrafficCounters | None = None
+) -> None:
     """Do the same as `ProduceService.wait_for_replicas` without a task; `finished` is called once."""
     waiting = [each.done for each in results if each.done is not None and not each.done.done()]
     left = len(waiting)
@@ -191,7 +198,7 @@ def call_when_replicated(results: Sequence[Produced], timeout_s: float, finished
     def over() -> None:
         for each in results:
             if each.done is not None:
-                _settle(each, timeout_s)
+                _settle(each, timeout_s, traffic)
         finished()
 
     def one_done(_: "asyncio.Future[None]") -> None:
@@ -217,7 +224,7 @@ def call_when_replicated(results: Sequence[Produced], timeout_s: float, finished
         done.add_done_callback(one_done)
 
 
-def _settle(produced: Produced, waited_s: float) -> None:
+def _settle(produced: Produced, waited_s: float, traffic: TrafficCounters | None) -> None:
     """Set the result of one partition after the wait."""
     done = produced.done
     assert done is not None
@@ -235,3 +242,5 @@ def _settle(produced: Produced, waited_s: float) -> None:
             raise error
         produced.error = error
     produced.base_offset = -1
+    if traffic is not None:
+        traffic.errors[produced.error.code] += 1

@@ -88,4 +88,4 @@ class NodeObserver:
         settings = {key: _URL_LOGIN.sub(f"://{HIDDEN}@", value) for key, value in settings.items()}
         settings |= {f"cluster:{key}": value for key, value in self.node.metadata.image.cluster_config.items()}
         metrics = await render(await self.node.metrics.families(""), openmetrics=False)
-        return NodeSupportFiles(settings, metrics.decode(), list(RECENT_LINES))
+        return NodeSupportFiles(settings, b"".join(metrics).decode(), list(RECENT_LINES))

@@ -8,8 +8,8 @@ from ottla.cluster.console.views.cluster_state import ClusterState
 from ottla.cluster.console.views.group_responses import GroupSummary, LagTrend, PartitionLag
 from ottla.cluster.metrics.reports import CommittedPosition
 
-COMMIT_INTERVAL_S = 5
-"""Consumers commit this often by default, so a lag varies by the records of this time without any trend."""
+STEADY_S = 7
+"""Consumers commit every five seconds by default, so a lag varies by the records of this time without any trend."""
 STEADY_RECORDS = 10
 
 
@@ -51,7 +51,7 @@ def lag_progress(lag: int, produced: int, consumed: int, passed_s: float) -> Lag
     """Return the trend of a lag, from the records that were produced and consumed in the last `passed_s`."""
     change, consumed_per_s = produced - consumed, max(consumed, 0) / passed_s
     rates = round(change / passed_s, 2), round(consumed_per_s, 2)
-    if abs(change) <= max(STEADY_RECORDS, min(produced / passed_s, consumed_per_s) * COMMIT_INTERVAL_S) or not lag:
+    if abs(change) <= max(STEADY_RECORDS, min(produced / passed_s, consumed_per_s) * STEADY_S) or not lag:
         return LagProgress("steady", *rates)
     if change > 0:
         return LagProgress("rising", *rates)

@@ -62,6 +62,7 @@ class GrpcProduce:
         self._requests = requests
         self._handler = handler
         self.slow_requests = handler.slow_requests
+        self.traffic = handler.traffic
         self._errors = errors
         self._now_wall_ms = clock.wall_ms
 
@@ -69,7 +70,7 @@ class GrpcProduce:
         """Append the records and wait for the replicas. The call's deadline shortens the wait."""
         began_ns = perf_counter_ns()
         results = await self.append_request(caller, request)
-        await self._handler.wait_for_replicas(results, _timeout_s(request, time_left_s))
+        await self._handler.wait_for_replicas(results, _timeout_s(request, time_left_s), self.traffic)
         committed_ns = perf_counter_ns()
         response = await self.respond(results, began_ns)
         self.slow_requests.note_answered("Produce", caller, results, began_ns, committed_ns)
@@ -177,7 +178,7 @@ class _StreamSession:
     async def _finish(
         self, message: pb.StreamProduceRequest, results: list[Produced], size: int, began_ns: int
     ) -> None:
-        await ProduceService.wait_for_replicas(results, _timeout_s(message.request, None))
+        await ProduceService.wait_for_replicas(results, _timeout_s(message.request, None), self._produce.traffic)
         await self._complete(message, results, size, began_ns)
 
     async def _complete(

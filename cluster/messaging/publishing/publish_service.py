@@ -136,7 +136,7 @@ class PublishLeader:
             if latest.error is not None:
                 break
             await yield_budget.pause()
-        await self._produce.wait_for_replicas(results, sent.timeout_ms / 1000)
+        await self._produce.wait_for_replicas(results, sent.timeout_ms / 1000, self._produce.traffic)
         self._produce.slow_requests.note_answered("Publish", sent.caller, results, received_ns, perf_counter_ns())
         offsets: list[int] = []
         for result in results:

@@ -96,7 +96,7 @@ def _reason(status: int, body: bytes) -> str:
         reason = msgspec.json.decode(body, type=_ErrorBody).error
     except msgspec.MsgspecError:
         reason = f"HTTP status {status}"
-    return f"{reason}; the node needs console.enable=true" if status == http.HTTPStatus.NOT_FOUND else reason
+    return f"{reason}; check console.enable and the node's release" if status == http.HTTPStatus.NOT_FOUND else reason
 
 
 async def _http_addresses(bootstrap: str) -> list[str]:

@@ -3,13 +3,13 @@
 import io
 import os
 import tarfile
-import time
 from pathlib import Path
 
 import msgspec
 
 from ottla.cli import common
 from ottla.cli.console.api_client import ConsoleApiClient, ConsoleRefusalError, ConsoleUnreachableError
+from ottla.clock import real_time
 from ottla.cluster.console.history.messages import NodeSupportFiles
 
 VIEWS = ("overview", "history", "topics", "groups", "clients", "quorum", "failovers", "events?limit=1000")
@@ -73,8 +73,8 @@ class SupportBundle:
     def write_archive(self, path: Path) -> None:
         """Write a new file that only its owner can read. Raises OSError, also if the file exists."""
         created = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with open(created, "wb") as file, tarfile.open(fileobj=file, mode="w:gz") as archive:
+        with os.fdopen(created, "wb") as file, tarfile.open(fileobj=file, mode="w:gz") as archive:
             for name, content in self._files.items():
                 entry = tarfile.TarInfo(f"{FOLDER}/{name}")
-                entry.size, entry.mtime = len(content), int(time.time())
+                entry.size, entry.mtime = len(content), real_time.time_ns() // 10**9
                 archive.addfile(entry, io.BytesIO(content))

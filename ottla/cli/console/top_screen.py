@@ -61,11 +61,12 @@ def _health(overview: Overview, url: str) -> Iterable[Text]:
     yield _plain(overview.health.sentence, f"bold {STYLES[overview.health.level]}")
     leader = "no known leader" if overview.controller is None else f"node {overview.controller} leads"
     counts = f"topics: {overview.topics:,}, partitions: {overview.partitions:,}, groups: {overview.groups:,}"
-    yield _plain(f"quorum: {leader}; {counts}; from {url}", "dim")
+    yield _plain(f"console: {url}", "dim")
+    yield _plain(f"quorum: {leader}; {counts}", "dim")
     for each in overview.problems[:PROBLEMS_SHOWN]:
         yield _plain(f"{each.level}: ", STYLES[each.level]) + _plain(f"{each.text} ") + _plain(each.advice, "dim")
     if more := len(overview.problems[PROBLEMS_SHOWN:]) + overview.problems_left_out:
-        yield _plain(f"and {more} more, at {url}", "dim")
+        yield _plain(f"and {more} more in the console", "dim")
 
 
 def _figures(now: Overview, history: OverviewHistory, width: int) -> Table:

@@ -31,8 +31,8 @@ class ApiAnswer(NamedTuple):
 class SecureConsole:
     """Node 1 is advertised as 127.0.0.1 and the others as localhost, so a browser does not share their cookies."""
 
-    def __init__(self, folder: Path) -> None:
-        settings = {"offsets.topic.num.partitions": "1"}
+    def __init__(self, folder: Path, more_settings: Mapping[str, str] | None = None) -> None:
+        settings = {"offsets.topic.num.partitions": "1", **(more_settings or {})}
         self.cluster = LocalCluster.init(
             folder, base_port=free_base_port(3, random.Random()), settings=settings, secure=True
         )
@@ -89,8 +89,8 @@ class SecureConsole:
         return {"Cookie": answer.headers["Set-Cookie"].partition(";")[0]}
 
 
-def running_secure_console(folder: Path) -> Iterator[SecureConsole]:
-    made = SecureConsole(folder)
+def running_secure_console(folder: Path, settings: Mapping[str, str] | None = None) -> Iterator[SecureConsole]:
+    made = SecureConsole(folder, settings)
     try:
         asyncio.run(made.cluster.up(made.cluster.start_stopped()))
         yield made

@@ -77,7 +77,7 @@ class KafkaProduce:
                 slot.answer((head, self._encode_response(client, results, throttle_s)))
                 self._service.slow_requests.note_answered("Produce", client.caller, results, received_ns, committed_ns)
 
-            call_when_replicated(results, request.timeout_ms / 1000, respond)
+            call_when_replicated(results, request.timeout_ms / 1000, respond, self._service.traffic)
 
         async def append_records_in_steps() -> None:
             results = await self._service.append_records_in_steps(client.caller, taken, request.acks)

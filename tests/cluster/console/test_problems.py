@@ -1,0 +1,124 @@
+"""The trend of a group's lag, and the problems and the health that the overview names."""
+
+import re
+import shlex
+from collections.abc import Iterable
+from uuid import uuid4
+
+import pytest
+from msgspec.structs import replace
+
+from ottla.cluster.console.history.messages import (
+    GroupState,
+    NodeState,
+    NodeStatus,
+    PositionState,
+    ReplicaState,
+    TopicState,
+)
+from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.group_lag import group_summary, lag_progress, position_lag
+from ottla.cluster.console.views.group_responses import GroupSummary
+from ottla.cluster.console.views.problems import (
+    DAY_MS,
+    MetadataFacts,
+    PartitionFaults,
+    Problem,
+    group_problems,
+    health_of,
+    metadata_problems,
+    most_serious_first,
+    node_problems,
+)
+from ottla.cluster.metrics.reports import CommittedPosition
+from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
+
+NOW_MS = 100_000
+
+
+def summary(ends: tuple[int, int], offsets: tuple[int, int], leader: int = 1) -> GroupSummary:
+    """ends, offsets: 30 seconds ago, and now."""
+    topic = TopicImage("t", uuid4(), {0: PartitionRegistration(replicas=(1, 2), isr=(1, 2), leader=leader)})
+    position = PositionState("t", 0, offsets[1], 0, offsets[0])
+    node = NodeState(NodeStatus(), 5, 70, {"t": TopicState({0: ReplicaState(0, 0, ends[1], ends[1], ends[0])})})
+    groups = {"g": (1, GroupState("g", "Stable", 1, [position]))}
+    written_ms = {CommittedPosition("t", 0, offsets[1]): NOW_MS - 45_000}
+    state = ClusterState(NOW_MS, MetadataImage(topics_by_name={"t": topic}), {1: node}, groups, written_ms)
+    return group_summary(state, "g", [position_lag(state, position)], 0)
+
+
+@pytest.mark.parametrize(
+    ("ends", "offsets", "stuck"),
+    [
+        pytest.param((50, 50), (10, 10), True, id="has not moved"),
+        pytest.param((50, 90), (10, 11), False, id="moves slowly"),
+        pytest.param((10, 90), (10, 10), False, id="the records are new"),
+        pytest.param((50, 50), (-1, 10), False, id="the group is new"),
+        pytest.param((-1, 50), (-1, -1), False, id="nothing is known"),
+    ],
+)
+def test_a_group_is_stuck_if_it_had_lag_and_has_not_moved(
+    ends: tuple[int, int], offsets: tuple[int, int], stuck: bool
+) -> None:
+    assert summary(ends, offsets).stuck is stuck
+
+
+def test_a_falling_lag_has_a_time_until_the_group_has_caught_up() -> None:
+    found = summary((10_000, 10_300), (1000, 4300))
+    assert (found.lag, found.lag_s, found.trend) == (6000, 45, "falling")
+    assert (found.lag_change_per_s, found.consumed_per_s, found.caught_up_in_s) == (-100, 110, 60)
+
+
+def test_a_leader_that_does_not_answer_gives_no_trend() -> None:
+    found = summary((50, 50), (10, 10), leader=2)
+    assert (found.trend, found.lag_s, found.stuck) == ("unknown", None, False)
+
+
+@pytest.mark.parametrize(("consumed", "trend"), [(2500, "steady"), (3500, "steady"), (1500, "rising"), (0, "rising")])
+def test_the_interval_between_commits_is_not_a_trend(consumed: int, trend: str) -> None:
+    assert lag_progress(5000, 3000, consumed, 30).trend == trend
+
+
+def texts(problems: Iterable[Problem]) -> list[tuple[str, str]]:
+    return [(each.level, each.text) for each in problems]
+
+
+def test_the_health_names_the_most_serious_problem() -> None:
+    facts = MetadataFacts(3, [2], partitions=PartitionFaults({"orders": 1}, {}, {"a": 2, "b": 3}))
+    problems = most_serious_first(list(metadata_problems(facts)))
+    assert [each.page for each in problems] == ["/topics/orders", "/brokers", "/topics"]
+    assert problems[2].text == "5 partitions of 2 topics lack a replica."
+    health = health_of(3, problems)
+    assert health.level == "critical"
+    assert health.sentence == "1 partition of orders has no leader, and there are 2 other problems."
+
+
+def test_a_group_without_members_does_not_change_the_health() -> None:
+    stuck = summary((50, 50), (10, 10))
+    assert texts(group_problems(stuck)) == [("warning", "Group g is stuck 40 records behind.")]
+    stopped = list(group_problems(replace(stuck, members=0)))
+    assert (len(stopped), health_of(3, stopped).level) == (1, "ok")
+
+
+def test_the_name_of_a_group_cannot_extend_a_recommended_command() -> None:
+    name = "a; rm -rf ~ `ottla x` $(id)/?"
+    (problem,) = group_problems(replace(summary((50, 50), (10, 10)), group=name))
+    (command,) = re.findall("`([^`]+)`", problem.advice)
+    assert shlex.split(command) == ["ottla", "groups", "describe", name.replace("`", "?")]
+    assert re.fullmatch(r"/groups/[\w%~-]+", problem.page)
+
+
+@pytest.mark.parametrize(
+    ("status", "expected"),
+    [
+        (NodeStatus(), []),
+        (NodeStatus(disk_free_bytes=11, disk_total_bytes=100, certificate_expiry_ms=NOW_MS + 31 * DAY_MS), []),
+        (NodeStatus(disk_free_bytes=9, disk_total_bytes=100), [("warning", "Node 1 has 9% of its disk left.")]),
+        (NodeStatus(certificate_expiry_ms=NOW_MS + DAY_MS), [("warning", "A certificate of node 1 expires in 1 day.")]),
+        (NodeStatus(certificate_expiry_ms=NOW_MS - 1), [("critical", "A certificate of node 1 has expired.")]),
+        (NodeStatus(open_files=900, open_files_max=-1), []),
+        (NodeStatus(lost_logs=2), [("critical", "Node 1 has lost 2 logs.")]),
+    ],
+)
+def test_problems_of_a_node(status: NodeStatus, expected: list[tuple[str, str]]) -> None:
+    assert texts(node_problems(1, status, NOW_MS)) == expected
