@@ -14,6 +14,8 @@ from ottla.errors import OttlaError
 
 WAIT_S = 0.3
 """How long a view waits for other nodes. A later answer is used by the next view."""
+FIRST_WAIT_S = 1.0
+"""The first view has no earlier answers, so it waits longer for nodes that hold a lease."""
 TIMEOUT_S = 3.0
 FRESH_S = 0.9
 REPLICAS_PER_S = 10_000
@@ -73,11 +75,15 @@ class StateSurvey:
         clock, own_id = self.node.clock, self.node.config.node_id
         step_s = STEPS_S[0] if self._state is None else self._state.step_s
         query = GetNodeState((clock.wall_ms() // 1000 - TREND_S) // step_s * step_s)
-        others = self.node.metadata.image.brokers.keys() - self._asking - {own_id}
-        tasks = [self._observer.start_request(self._ask_for_state(each, query)) for each in others]
+        brokers = self.node.metadata.image.brokers
+        others = brokers.keys() - self._asking - {own_id}
+        tasks = {it: task for it in others if (task := self._observer.start_request(self._ask_for_state(it, query)))}
         await self._ask_for_state(own_id, query)
-        if awaited := [task for task in tasks if task is not None]:
-            await asyncio.wait(awaited, timeout=WAIT_S)
+        if tasks:
+            await asyncio.wait(tasks.values(), timeout=WAIT_S)
+        is_first = self._state is None or clock.wall_ms() - self._state.at_ms > (TIMEOUT_S + self._fresh_s) * 1000
+        if is_first and (serving := [task for node_id, task in tasks.items() if not brokers[node_id].fenced]):
+            await asyncio.wait(serving, timeout=FIRST_WAIT_S - WAIT_S)
         image = self.node.metadata.image
         known = {own_id, *image.brokers}
         oldest_s = clock.now_s() - TIMEOUT_S - self._fresh_s

@@ -19,11 +19,11 @@ FOLDER = "ottla-report"
 
 class _BundledBroker(msgspec.Struct):
     node_id: int
+    condition: str
 
 
 class _BundledBrokers(msgspec.Struct):
     brokers: list[_BundledBroker]
-    missing_nodes: list[int]
 
 
 class SupportBundle:
@@ -46,8 +46,8 @@ class SupportBundle:
                 if body := self._get_part(name, f"/{view}"):
                     self._files[name] = msgspec.json.format(body)
                 advance(1)
-            for node_id in (each.node_id for each in cluster.brokers):
-                if node_id in cluster.missing_nodes:
+            for node_id, condition in map(msgspec.structs.astuple, cluster.brokers):
+                if condition == "unreachable":
                     self.missing[f"node {node_id}"] = "it does not answer; add its log file yourself"
                 elif body := self._get_part(f"node {node_id}", f"/support/{node_id}"):
                     self._add_node(node_id, msgspec.json.decode(body, type=NodeSupportFiles))

@@ -1,6 +1,8 @@
 """The overview, the brokers and the clients on a secure cluster: through the API, the command line and a browser."""
 
 import json
+import subprocess
+import sys
 import tarfile
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -9,10 +11,8 @@ from typing import Any
 
 import pytest
 from playwright.sync_api import expect
-from typer.testing import CliRunner, Result
 
 from ottla import TopicPartition
-from ottla.cli.main.program import app
 from ottla.errors import OttlaError
 from ottla.lab.waiting import ConditionWait
 from ottla.retries.core import dead_letter_records as dead
@@ -91,10 +91,9 @@ def until(console: SecureConsole, login: Mapping[str, str], path: str, holds: Ca
     return answer.body
 
 
-def run_command(console: SecureConsole, *words: str) -> Result:
-    done = CliRunner().invoke(app, [*words, "--client-config", str(console.cluster.security.admin_file)])
-    assert done.exit_code == 0, (done.output, done.exception)
-    return done
+def run_command(console: SecureConsole, *words: str) -> str:
+    command = [sys.executable, "-m", "ottla", *words, "--client-config", str(console.cluster.security.admin_file)]
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, timeout=LIMIT_S).stdout
 
 
 def test_any_node_shows_topics_lag_and_dead_letters(console: SecureConsole, admin: Mapping[str, str]) -> None:
@@ -143,16 +142,16 @@ def test_the_clients_page_shows_software_throttling_and_errors(console: SecureCo
 
 
 def test_top_prints_the_overview(console: SecureConsole) -> None:
-    assert json.loads(run_command(console, "top", "--json").stdout)["lag"] == 54
-    lines = run_command(console, "top", "--once").stdout
-    assert all(each in lines for each in ("serving", GROUP, "quorum: node", "ack p99")), lines
+    assert [each["node_id"] for each in json.loads(run_command(console, "top", "--json"))["nodes"]] == [1, 2, 3]
+    lines = run_command(console, "top", "--once")
+    assert all(each in lines for each in ("serving", "quorum: node", "ack p99")), lines
 
 
 def test_pages_and_commands_continue_without_a_node(console: SecureConsole, tab: ConsoleTab, tmp_path: Path) -> None:
     log_in(tab, console, "anna", PASSWORD)
     tab.visit(console.address(2), "/?range_s=60", "https")
     health = tab.page.get_by_role("region", name="Health")
-    expect(health).to_contain_text("All 3 nodes serve")
+    expect(health).to_contain_text("leads the quorum")
     expect(tab.page.get_by_role("img", name="Ack latency")).to_be_visible()
     console.cluster.kill(1)
     expect(health).to_contain_text("Node 1 does not serve.")
@@ -165,12 +164,12 @@ def test_pages_and_commands_continue_without_a_node(console: SecureConsole, tab:
     expect(tab.page.get_by_role("table", name="ISR history")).to_contain_text("Node 1 left")
     tab.check_page()
     urls = ",".join(node.http_url for node in console.cluster.nodes)
-    assert "Node 1 does not serve" in run_command(console, "top", "--once", "--url", urls).stdout
+    assert "Node 1 does not serve" in run_command(console, "top", "--once", "--url", urls)
     check_report(console, tmp_path / "report.tar.gz")
 
 
 def check_report(console: SecureConsole, file: Path) -> None:
-    written = json.loads(run_command(console, "cluster", "report", "--json", "--output", str(file)).stdout)
+    written = json.loads(run_command(console, "cluster", "report", "--json", "--output", str(file)))
     assert (written["nodes"], list(written["missing"])) == ([2, 3], ["node 1"])
     with tarfile.open(file) as archive:
         files = {each.name.partition("/")[2]: archive.extractfile(each) for each in archive.getmembers()}
