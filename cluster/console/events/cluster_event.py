@@ -25,7 +25,7 @@ EventKind = Literal[
 ]
 
 PARTITIONS_LISTED = 50
-"""An event counts all of its partitions, but lists at most this many."""
+"""An event counts all of its partitions, but lists at most this many. An old event may have lost its list."""
 
 
 class EventPartition(Struct, frozen=True):

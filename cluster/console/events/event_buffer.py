@@ -5,10 +5,13 @@ from collections import defaultdict
 from collections.abc import Collection
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind
 
-WEIGHT_MAX = 1000
-"""The limit for one kind of events. An event weighs 1, and each partition that it lists adds 1."""
+EVENTS_MAX = 500
+LISTED_MAX = 1000
+"""The limits for one kind: of events, and of the partitions that they list."""
 
 
 class _NumberedEvent(NamedTuple):
@@ -22,23 +25,39 @@ class _KindBuffer:
     def __init__(self) -> None:
         self.kept: list[_NumberedEvent] = []
         self._known: dict[object, _NumberedEvent] = {}
-        self._weight = 0
+        self._listed = 0
+        self.dropped_ms = 0
 
     def keep_event(self, new: _NumberedEvent) -> None:
         if same := self._known.get(new.event.identity):
             if same.event.time_ms <= new.event.time_ms:
                 return
             self._drop_event(same)
+        self._insert_event(new)
+        if len(self.kept) > EVENTS_MAX:
+            self._forget_event(self.kept[0])
+        while self._listed > LISTED_MAX:
+            oldest = next(each for each in self.kept if each.event.partitions)
+            if oldest.event.offset < 0:
+                self._forget_event(oldest)
+            else:
+                # The counts of a change of the metadata are useful without its list.
+                self._drop_event(oldest)
+                self._insert_event(oldest._replace(event=replace(oldest.event, partitions=())))
+
+    def _insert_event(self, new: _NumberedEvent) -> None:
         insort(self.kept, new, key=lambda each: each.event.time_ms)
         self._known[new.event.identity] = new
-        self._weight += 1 + len(new.event.partitions)
-        while self._weight > WEIGHT_MAX:
-            self._drop_event(self.kept[0])
+        self._listed += len(new.event.partitions)
+
+    def _forget_event(self, old: _NumberedEvent) -> None:
+        self._drop_event(old)
+        self.dropped_ms = max(self.dropped_ms, old.event.time_ms)
 
     def _drop_event(self, old: _NumberedEvent) -> None:
         self.kept.remove(old)
         del self._known[old.event.identity]
-        self._weight -= 1 + len(old.event.partitions)
+        self._listed -= len(old.event.partitions)
 
 
 class EventBuffer:
@@ -56,6 +75,10 @@ class EventBuffer:
         """Add an event, and drop the oldest ones of its kind if there are too many."""
         self.sequence += 1
         self._kinds[event.kind].keep_event(_NumberedEvent(self.sequence, event))
+
+    def complete_after_ms(self, kinds: Collection[EventKind]) -> int:
+        """Return the time of the newest event of these kinds that was dropped; 0 if there is none."""
+        return max((kind.dropped_ms for name, kind in self._kinds.items() if name in kinds), default=0)
 
     def events_after(self, sequence: int) -> list[ClusterEvent]:
         """Return the events that were added after `sequence` had this value."""

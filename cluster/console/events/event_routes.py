@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind
 from ottla.cluster.console.events.event_exchange import EventExchange
-from ottla.cluster.console.events.failover_story import FailoverAssembler, FailoverStory
+from ottla.cluster.console.events.failover_story import STEP_KINDS, FailoverAssembler, FailoverStory
 from ottla.cluster.console.routes import route
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.security.authorization.authorizer import Authorizer
@@ -67,7 +67,8 @@ class EventRoutes:
     async def list_failovers(self, caller: Caller, request: FailoversRequest) -> FailoverList:
         """List the latest failovers with the measured time of each step."""
         missing = await self._fetch_events(caller)
-        assembler = FailoverAssembler(self._exchange.buffer.events_by_time())
+        buffer = self._exchange.buffer
+        assembler = FailoverAssembler(buffer.events_by_time(), buffer.complete_after_ms(STEP_KINDS))
         latest = assembler.latest_failovers(request.limit)
         selected = assembler.failover_by_id(request.id) if request.id else next(iter(latest), None)
         if selected is not None:

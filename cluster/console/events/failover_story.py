@@ -19,6 +19,9 @@ BUSY_MS = 1000
 CLOCK_SLACK_MS = 50
 """Allows for the difference between the clocks of two nodes when events are matched."""
 
+STEP_KINDS: tuple[EventKind, ...] = ("leader_change", "takeover", "first_append", "first_ack")
+"""Without all events of these kinds, a failover would look smaller or shorter than it was."""
+
 FailoverTrigger = Literal["connection_lost", "silence", "shutdown", "unknown"]
 
 
@@ -103,8 +106,11 @@ class _Outage:
 class FailoverAssembler:
     """Finds the failovers in a list of events."""
 
-    def __init__(self, events: Sequence[ClusterEvent]) -> None:
-        """events: oldest first, without duplicates."""
+    def __init__(self, events: Sequence[ClusterEvent], complete_after_ms: int = 0) -> None:
+        """events: oldest first, without duplicates. complete_after_ms: earlier failovers are left out, because some of
+        their steps were dropped.
+        """
+        self._complete_after_ms = complete_after_ms
         self._events = events
         self._by_broker: defaultdict[tuple[EventKind, int], list[ClusterEvent]] = defaultdict(list)
         for each in events:
@@ -137,7 +143,7 @@ class FailoverAssembler:
                 ongoing.back_ms = event.time_ms
             elif ongoing:
                 ongoing.changes.append(event)
-        return found
+        return [each for each in found if each.first.time_ms > self._complete_after_ms]
 
     def _story(self, outage: _Outage) -> FailoverStory:
         broker = outage.first.broker

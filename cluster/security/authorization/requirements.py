@@ -136,9 +136,7 @@ REQUIRED: Mapping[str, Requirement] = {
     ),
     "/api/v1/groups": _READ_OFFSETS._replace(note="Also lag and history. Other groups and topics are left out."),
     "/api/v1/support": _ALTER_CLUSTER._replace(note="Log lines may name all topics, groups and users."),
-    "/api/v1/lab": _ALTER_CLUSTER._replace(
-        note="Faults and loads of the console's lab. They also need `lab.enable=true`."
-    ),
+    "/api/v1/lab": _ALTER_CLUSTER._replace(note="Faults and loads. They also need `lab.enable=true`."),
     "DescribeCluster": FREE,
     "ApiVersions": FREE,
     "SaslHandshake": FREE,

@@ -1,0 +1,100 @@
+"""Failovers are assembled from measured times only."""
+
+from typing import Any
+
+from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind, EventPartition
+from ottla.cluster.console.events.failover_story import FailoverAssembler, FailoverElection, FailoverStory
+
+T = 1_000_000
+BUSY = EventPartition("orders", 0, 2, 1, last_append_ms=T - 5)
+IDLE = EventPartition("archive", 0, 2, 1, last_append_ms=T - 60_000)
+
+
+def event(after_ms: int, kind: EventKind, broker: int = 1, node: int = 2, **more: Any) -> ClusterEvent:
+    return ClusterEvent(T + after_ms, kind, node, broker, **more)
+
+
+def fenced(after_ms: int, offset: int = 10, *partitions: EventPartition) -> list[ClusterEvent]:
+    return [
+        event(after_ms, "leader_change", offset=offset, term=3, count=len(partitions), partitions=partitions),
+        event(after_ms, "fenced", offset=offset, term=3),
+        event(after_ms, "takeover", partitions=partitions),
+    ]
+
+
+def written(append_ms: int, ack_ms: int, partition: EventPartition) -> list[ClusterEvent]:
+    return [
+        event(append_ms, "first_append", partitions=(partition,)),
+        event(ack_ms, "first_ack", partitions=(partition,)),
+    ]
+
+
+def failovers(*events: ClusterEvent) -> list[FailoverStory]:
+    return FailoverAssembler(sorted(events, key=lambda each: each.time_ms)).latest_failovers(10)
+
+
+def test_the_death_of_the_quorum_leader_has_all_steps() -> None:
+    (found,) = failovers(
+        event(-100, "lab_fault", cause="kill", until_ms=T + 5000),
+        event(0, "connection_lost", node=3),
+        event(2, "connection_lost"),
+        event(10, "quorum_role", -1, role="pre-candidate", term=2),
+        event(25, "quorum_role", 2, role="leader", term=3),
+        event(30, "fencing", cause="its process is gone"),
+        *fenced(40, 10, BUSY),
+        event(45, "produce_errors", -1, cause="NOT_LEADER_OR_FOLLOWER", count=4),
+        *written(60, 70, BUSY),
+        event(6000, "unfenced", offset=12),
+        event(9000, "produce_errors", -1, cause="NOT_LEADER_OR_FOLLOWER", count=9),
+        event(9000, "leader_change", offset=13, count=7),
+    )
+    assert (found.id, found.trigger, found.lab_fault, found.began_ms) == ("1-10", "connection_lost", "kill", T)
+    assert found.election == FailoverElection(T + 10, T + 25, 2, 3)
+    assert (found.fencing_ms, found.fenced_ms, found.elected_ms, found.back_ms) == (T + 30, T + 40, T + 40, T + 6000)
+    assert (found.duration_ms, found.gap_ms, found.moved) == (70, 75, 1)
+    assert found.errors == {"NOT_LEADER_OR_FOLLOWER": 4}
+
+
+def test_an_idle_partition_does_not_make_a_failover_long() -> None:
+    (found,) = failovers(
+        event(0, "connection_lost"), *fenced(40, 10, IDLE, BUSY), *written(60, 70, BUSY), *written(8000, 8010, IDLE)
+    )
+    assert (found.duration_ms, found.gap_ms) == (70, 75)
+    assert [(each.topic, each.gap_ms) for each in found.partitions] == [("orders", 75), ("archive", None)]
+
+
+def test_silence_begins_with_the_last_sign_of_life() -> None:
+    (found,) = failovers(event(-9000, "silence", node=3), event(-250, "silence"), *fenced(1300, 10, BUSY))
+    assert (found.trigger, found.began_ms, found.election) == ("silence", BUSY.last_append_ms, None)
+
+
+def test_steps_that_no_node_has_reported_are_missing() -> None:
+    (found,) = failovers(event(40, "fenced", offset=10))
+    assert (found.trigger, found.duration_ms) == ("unknown", 0)
+    assert {found.election, found.fencing_ms, found.elected_ms, found.gap_ms, found.back_ms} == {None}
+
+
+def test_a_controlled_shutdown_and_its_fencing_are_one_failover() -> None:
+    (found,) = failovers(
+        event(0, "shutdown", offset=10),
+        event(0, "leader_change", offset=10, count=500),
+        event(20, "leader_change", offset=11, count=100, leaderless=3),
+        event(90, "fenced", offset=12),
+        event(120, "connection_lost"),
+    )
+    assert (found.trigger, found.duration_ms, found.fenced_ms) == ("shutdown", 20, T + 90)
+    assert (found.moved, found.leaderless) == (597, 3)
+
+
+def test_two_failovers_of_one_broker_do_not_share_events() -> None:
+    again = EventPartition("orders", 0, 2, 3, last_append_ms=T + 4990)
+    second, first = failovers(
+        event(0, "connection_lost"),
+        *fenced(40, 10, BUSY),
+        event(2000, "unfenced", offset=12),
+        event(4900, "silence"),
+        *fenced(6300, 20, again),
+        *written(6400, 6410, again),
+    )
+    assert (first.trigger, first.duration_ms, len(first.partitions)) == ("connection_lost", 40, 1)
+    assert (second.trigger, second.duration_ms, len(second.partitions)) == ("silence", 1420, 1)
