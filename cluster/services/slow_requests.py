@@ -9,13 +9,12 @@ from collections.abc import Sequence
 from itertools import pairwise
 from math import inf
 from time import perf_counter_ns
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from ottla.cluster.security.caller import Caller
+from ottla.errors import OttlaError
 from ottla.node_log import get_logger
-
-if TYPE_CHECKING:
-    from ottla.cluster.services.produce import Produced
+from ottla.storage.group_commit import SyncRound
 
 log = get_logger("requests")
 
@@ -23,6 +22,17 @@ STAGES = ("queue_ms", "append_ms", "fsync_ms", "replication_ms", "send_ms")
 PAUSE_NS = 1_000_000_000
 """The shortest time between two lines."""
 TEXT_LENGTH_MAX = 250
+
+
+class TimedAppend(Protocol):
+    """The outcome for one partition of a request. appended_ns: 0 if nothing was appended."""
+
+    topic: str
+    partition: int
+    error: OttlaError | None
+    began_ns: int
+    appended_ns: int
+    sync: SyncRound | None
 
 
 class SlowRequestLog:
@@ -38,7 +48,7 @@ class SlowRequestLog:
         self._threshold_ns = threshold_ms * 1_000_000 or inf
 
     def note_answered(
-        self, request: str, caller: Caller, results: Sequence["Produced"], received_ns: int, committed_ns: int
+        self, request: str, caller: Caller, results: Sequence[TimedAppend], received_ns: int, committed_ns: int
     ) -> None:
         """Log a request whose response was just passed on, if it was slow. committed_ns: when its wait ended."""
         now_ns = perf_counter_ns()
@@ -64,7 +74,7 @@ class SlowRequestLog:
 
 
 def stage_durations(
-    results: Sequence["Produced"], received_ns: int, committed_ns: int, sent_ns: int
+    results: Sequence[TimedAppend], received_ns: int, committed_ns: int, sent_ns: int
 ) -> dict[str, float]:
     """Return the milliseconds of each stage. They add up to the whole time."""
     appended = [each for each in results if each.appended_ns]

@@ -26,7 +26,7 @@ DECODED_BYTES_MAX = 256 << 10
 
 
 class MetadataLogRequest(Struct, frozen=True):
-    """limit: the number of entries."""
+    """Selects the end of the metadata log. limit: the number of entries."""
 
     limit: Annotated[int, Meta(ge=1, le=100)] = 15
 

@@ -112,9 +112,8 @@ def find_elections(roles: Sequence[ClusterEvent]) -> list[ElectionView]:
             campaigns.setdefault(event.node, event)
         elif event.role == Role.LEADER.value:
             own = campaigns.get(event.node)
-            found.append(
-                ElectionView(event.term, event.node, event.time_ms, own and own.time_ms, own.cause if own else "")
-            )
+            began_ms, cause = (own.time_ms, own.cause) if own else (None, "")
+            found.append(ElectionView(event.term, event.node, event.time_ms, began_ms, cause))
             campaigns.clear()
         elif event.broker >= 0:
             campaigns.pop(event.node, None)

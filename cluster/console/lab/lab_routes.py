@@ -164,8 +164,11 @@ class LabRoutes:
         """
         self._admit(caller, "/api/v1/lab")
         await self._audit(caller, "load", f"{request.rate} records/s for at most {request.duration_s} s")
-        relayed = ApiRequest("POST", "/lab/load", "", msgspec.json.encode(request), caller)
-        samples = await self._parts.worker.relay(relayed)
+        # This method is no generator itself, so that a refusal decides the HTTP status.
+        return self._relay_load(ApiRequest("POST", "/lab/load", "", msgspec.json.encode(request), caller))
+
+    async def _relay_load(self, request: ApiRequest) -> AsyncGenerator[LoadSample, None]:
+        samples = await self._parts.worker.relay(request)
         assert isinstance(samples, AsyncGenerator)
         async with aclosing(samples):
             async for each in samples:
