@@ -56,11 +56,11 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
     load_modules()
     import uvloop
 
+    from ottla.cluster.node.killable_process import KillableProcess
     from ottla.cluster.node.node import Node
-    from ottla.cluster.node.own_process import OwnProcess
 
     async def main() -> None:
-        process = OwnProcess(config, assignments)
+        process = KillableProcess(config, assignments)
         try:
             node = Node(settings, platform, process)
         except OttlaError as error:

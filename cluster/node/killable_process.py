@@ -13,7 +13,7 @@ HELPER = (sys.executable, "-I", "-S", str(Path(__file__).with_name("lab_helper.p
 KILLED = 128 + signal.SIGKILL
 
 
-class OwnProcess:
+class KillableProcess:
     """The process of a node that was started with this file and these `--set` options; implements LabProcess."""
 
     def __init__(self, config: Path | None, assignments: Sequence[str]) -> None:
