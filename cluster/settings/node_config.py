@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Meta
 
 from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.security.tls.tls_settings import SECRET_TEXT
 from ottla.cluster.settings.listener_overrides import (
     LISTENER_KEYS,
     PREFIX,
@@ -213,8 +214,9 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     console_schema_registry_url: Annotated[
         Secret,
         Meta(
+            title=SECRET_TEXT,
             description="The schema registry with which the web console decodes Avro, Protobuf and JSON Schema, such "
-            "as `https://user:password@registry:8081`."
+            "as `https://user:password@registry:8081`.",
         ),
     ] = Secret()
     lab_enable: Annotated[
