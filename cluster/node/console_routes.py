@@ -10,7 +10,7 @@ from ottla.cluster.console.lab.lab_routes import LabParts, LabRoutes
 from ottla.cluster.console.routes import ApiRoutes
 from ottla.cluster.console.site.api import ConsoleApi
 from ottla.cluster.console.site.open_access import AnonymousAccess
-from ottla.cluster.console.site.operations import ApiDispatcher
+from ottla.cluster.console.site.operations import OperationRunner
 from ottla.cluster.console.site.rights import RightsRoutes
 from ottla.cluster.console.site.shared_sessions import SharedSessions
 from ottla.cluster.console.site.visitor import SiteParts
@@ -43,7 +43,7 @@ class ConsoleParts(NamedTuple):
         broker = self.broker
         anonymous = AnonymousAccess(listeners(broker.config), self.security)
         site = SiteParts(broker.config, broker.metadata, broker.clock, anonymous, self.sessions)
-        return ConsoleApi(site, self.security, ApiDispatcher([ApiRoutes(self._route_owners())], self.worker), calls)
+        return ConsoleApi(site, self.security, OperationRunner([ApiRoutes(self._route_owners())], self.worker), calls)
 
     def _route_owners(self) -> list[object]:
         """Return the objects whose `@route` methods the node answers itself."""

@@ -8,7 +8,7 @@ from ottla.cluster.console.site.browser_policy import DATA_HEADERS, refuse_other
 from ottla.cluster.console.site.compression import GZIP_HEADER, GzipBody, accepts_gzip
 from ottla.cluster.console.site.errors import ApiFailure, ConsoleDeniedError, NoSuchOperationError
 from ottla.cluster.console.site.live import LiveRoutes
-from ottla.cluster.console.site.operations import ApiDispatcher
+from ottla.cluster.console.site.operations import OperationRunner
 from ottla.cluster.console.site.request_slots import RequestSlots
 from ottla.cluster.console.site.session_routes import SESSION_PATH, SessionRoutes
 from ottla.cluster.console.site.streamed_responses import StreamedResponse
@@ -35,7 +35,7 @@ class ConsoleApi:
     """Serves the API on all HTTP listeners of a node."""
 
     def __init__(
-        self, parts: SiteParts, security: Mapping[str, ListenerSecurity], operations: ApiDispatcher, calls: OpenCalls
+        self, parts: SiteParts, security: Mapping[str, ListenerSecurity], operations: OperationRunner, calls: OpenCalls
     ) -> None:
         """security: by listener. calls: ends the requests when the node stops."""
         self._parts = parts

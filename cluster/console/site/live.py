@@ -12,7 +12,7 @@ import msgspec
 
 from ottla.cluster.console.routes import ApiRequest, Download, route
 from ottla.cluster.console.site.errors import ApiErrorBody, ApiFailure
-from ottla.cluster.console.site.operations import ApiDispatcher
+from ottla.cluster.console.site.operations import OperationRunner
 from ottla.cluster.listeners.http.errors import LateError
 from ottla.cluster.security.caller import Caller
 from ottla.errors import OttlaError
@@ -28,7 +28,7 @@ EVALUATION_MAX_S = 20.0
 
 
 class LiveRequest(msgspec.Struct, frozen=True):
-    """path: GET operations, each with its query and without `/api/v1`, such as `/topics`."""
+    """The results to follow. path: GET operations, each with its query and without `/api/v1`, such as `/topics`."""
 
     path: Annotated[list[Annotated[str, msgspec.Meta(pattern="^/")]], msgspec.Meta(max_length=PATHS_MAX)] = []
 
@@ -44,7 +44,7 @@ class LiveUpdate(msgspec.Struct, frozen=True):
 class LiveRoutes:
     """Evaluates each path in its own task, so that a slow operation does not delay the others."""
 
-    def __init__(self, operations: ApiDispatcher) -> None:
+    def __init__(self, operations: OperationRunner) -> None:
         self._operations = operations
 
     @route("GET", "/live")

@@ -13,7 +13,7 @@ NODE_BODY_BYTES_MAX = 64 << 10
 """The node decodes the bodies of its own operations on its event loop."""
 
 
-class ApiDispatcher:
+class OperationRunner:
     """Finds the operation for a request and encodes its result."""
 
     def __init__(self, tables: Sequence[ApiRoutes], worker: ApiRelay) -> None:
@@ -21,9 +21,9 @@ class ApiDispatcher:
         self._tables = tables
         self._worker = worker
 
-    def with_routes(self, owner: object) -> "ApiDispatcher":
+    def with_routes(self, owner: object) -> "OperationRunner":
         """Return a dispatcher that also has the operations of one more object."""
-        return ApiDispatcher([ApiRoutes([owner]), *self._tables], self._worker)
+        return OperationRunner([ApiRoutes([owner]), *self._tables], self._worker)
 
     async def run_operation(self, request: ApiRequest) -> EncodedResult:
         """Return the result. The caller must close a generator. Raises OttlaError."""

@@ -14,7 +14,7 @@ from ottla.cluster.console.routes import ApiRequest, ApiRoutes, Download, NoPara
 from ottla.cluster.console.site.api import ConsoleApi
 from ottla.cluster.console.site.errors import NoSuchOperationError
 from ottla.cluster.console.site.open_access import AnonymousAccess
-from ottla.cluster.console.site.operations import ApiDispatcher
+from ottla.cluster.console.site.operations import OperationRunner
 from ottla.cluster.console.site.paths import API
 from ottla.cluster.console.site.visitor import SiteParts
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
@@ -166,7 +166,7 @@ class SampleConsole:
         security = NodeSecurity(config).listeners
         anonymous = AnonymousAccess(listeners(config), security)
         parts = SiteParts(config, MetadataCache(), ClusterClock(HostPlatform().wall_clock), anonymous, None)
-        self._api = ConsoleApi(parts, security, ApiDispatcher([ApiRoutes([self.routes])], self.routes), self.calls)
+        self._api = ConsoleApi(parts, security, OperationRunner([ApiRoutes([self.routes])], self.routes), self.calls)
 
     def has_path(self, path: str, /) -> bool:
         return path.startswith(API)
