@@ -9,11 +9,12 @@ from typing import Any
 from ottla.cluster.settings.masking_rules import MaskingRule, compile_masking_pattern
 from ottla.console.messages.payloads import STRUCTURED, Payload, text_or_bytes
 from ottla.records.record import Header
-from ottla.retries.core.dead_letter_records import PREFIX, READ_FROM
+from ottla.retries.core.dead_letter_records import DECISION, PREFIX, READ_FROM
 from ottla.retries.topic_names import DEAD_LETTERS, RETRY_LOG
 
 MASKED = "***"
 DEPTH_MAX = 64
+ORIGINS_MAX = 8
 HIDDEN = Payload(
     "hidden", None, note="Hidden: a masking rule applies, and the console cannot mask parts of this value."
 )
@@ -74,14 +75,14 @@ class ValueMask:
             # This may be JSON inside of a string.
             is_nested = self._fields and part.lstrip()[:1] in ("{", "[")
             return MASKED if is_nested else self._mask_patterns(part)
-        if isinstance(part, int | float) and any(each.search(str(part)) for each in self._patterns):
+        if isinstance(part, int | float) and self._mask_patterns(str(part)) != str(part):
             return MASKED
         return part
 
     def _mask_patterns(self, text: str) -> str:
         """Find all matches first: a replacement by one pattern could keep another from matching."""
         spans = sorted(found.span() for each in self._patterns for found in each.finditer(text) if found.group())
-        parts, position = [], 0
+        parts, position = list[str](), 0
         for start, end in spans:
             if start >= position:
                 parts += (text[position:start], MASKED)
@@ -100,18 +101,23 @@ class TopicMasks:
         """Return the mask of a record; None if no rule applies."""
         if not self._rules:
             return None
-        if not topic.endswith(f".{DEAD_LETTERS}"):
+        # An edited dead letter does not name the topic that the group has read.
+        if not topic.endswith(f".{DEAD_LETTERS}") or any(name == DECISION for name, _ in headers):
             return self._mask_of_topics(topic, ())
         origins = [
             data.decode(errors="replace").partition(" ")[0][:256]
             for name, data in headers
             if data and name in (f"{PREFIX}original-topic", READ_FROM)
         ]
-        return self._mask_of_topics(topic, tuple(origins))
+        return self._mask_of_topics(topic, tuple(origins) if len(origins) <= ORIGINS_MAX else ())
 
     def _create_mask(self, topic: str, origins: Sequence[str]) -> ValueMask | None:
         if origins:
-            rules = [it for it in self._rules if fnmatchcase(topic, it.topics) or any(_covers(it, o) for o in origins)]
+            rules = [
+                rule
+                for rule in self._rules
+                if fnmatchcase(topic, rule.topics) or any(_covers(rule, each) for each in origins)
+            ]
         else:
             rules = [it for it in self._rules if _covers(it, topic)]
         return ValueMask(rules) if rules else None
@@ -127,7 +133,8 @@ def _covers(rule: MaskingRule, topic: str) -> bool:
         # The name is group.topic, and both can contain dots.
         parts = topic.split(".")[1:-1]
         sources = [".".join(parts[first:]) for first in range(len(parts))]
-        return any(source.endswith(f".{RETRY_LOG}") or _covers(rule, source) for source in sources)
+        # The retry log of a retry log has too many readings.
+        return topic.count(f".{RETRY_LOG}") > 1 or any(_covers(rule, source) for source in sources)
     found = _RETRY_TOPIC.fullmatch(topic)
     return found is not None and _covers(rule, found[1])
 

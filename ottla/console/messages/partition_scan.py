@@ -17,7 +17,7 @@ from ottla.records.stream import UnreadableBatchError, decode_batches, end_offse
 
 UNPACKED_BYTES_MAX = 32 << 20
 FETCH_BYTES_MIN, FETCH_BYTES_MAX = 32 << 10, 1 << 20
-WINDOW_RECORDS = 8000
+WINDOW_RECORDS = 20_000
 """Backwards, a partition is read in windows that grow to about this many records."""
 RECORD_OVERHEAD_BYTES, HEADER_OVERHEAD_BYTES = 300, 200
 

@@ -18,7 +18,7 @@ STRUCTURED = ("json", "avro", "protobuf", "msgpack")
 
 _CONTROL = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f]")
 _MSGPACK_CONTAINERS = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
-_UNREADABLE = (ValueError, TypeError, OverflowError, RecursionError, msgspec.MsgspecError, PayloadError)
+_UNREADABLE = (ValueError, TypeError, OverflowError, RecursionError, MemoryError, msgspec.MsgspecError, PayloadError)
 _decode_json = msgspec.json.Decoder().decode
 _decode_msgpack = msgspec.msgpack.Decoder(ext_hook=lambda _code, data: bytes(data)).decode
 
@@ -65,7 +65,7 @@ def decode_payload(data: bytes | None, chosen: ChosenFormat, schemas: Mapping[in
         return Payload("text", data.decode(errors="replace"))
     if len(data) > DECODED_BYTES_MAX:
         return text_or_bytes(data, f"Not decoded: it is larger than {DECODED_BYTES_MAX >> 20} MiB.")
-    guess = _guess_format(data) if chosen == "auto" else chosen
+    guess = guess_format(data) if chosen == "auto" else chosen
     try:
         if guess == "json":
             return Payload("json", _decode_json(data), data)
@@ -97,7 +97,8 @@ def json_like(content: Any) -> Any:
     return converted
 
 
-def _guess_format(data: bytes) -> ChosenFormat:
+def guess_format(data: bytes) -> ChosenFormat:
+    """Return the only structured format that a payload can have, by its first bytes."""
     if registered_id(data):
         return "registry"
     return "msgpack" if data and data[0] in _MSGPACK_CONTAINERS else "json"

@@ -31,7 +31,8 @@ class RecordMatcher:
         if not self._text and self._filter is None:
             return True
         await self._viewer.load_schemas(record)
-        value = self._viewer.decode_value(record, self._format)
+        needs_only_text = self._filter is None and self._format == "auto" and _is_shown_as_written(record.value)
+        value = self._viewer.decode_value(record, "text" if needs_only_text else self._format)
         if self._text and not self._has_text(record, value):
             return False
         return self._filter is None or self._passes(self._filter, record, value)
@@ -72,6 +73,11 @@ class RecordMatcher:
             self.problems.filter_failures += 1
             self.problems.filter_reason = self.problems.filter_reason or str(error)
             return False
+
+
+def _is_shown_as_written(value: bytes | None) -> bool:
+    """Whether a search for text can save the time for parsing JSON."""
+    return value is not None and value.startswith(b"{") and b"\\u" not in value
 
 
 def _searchable(payload: Payload) -> str:

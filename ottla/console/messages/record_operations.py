@@ -73,7 +73,7 @@ class MessageOperations:
             await view.close_channels()
         for record in decode_batches(batches, max_bytes=UNPACKED_BYTES_MAX):
             if record.offset == address.offset:
-                return ConsumerRecord(*where, *record)
+                return ConsumerRecord(where.topic, where.partition, *record)
         raise ResourceNotFoundError(f"{missing}: compaction has removed it; search for its key")
 
 

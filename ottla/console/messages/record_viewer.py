@@ -13,6 +13,7 @@ from ottla.console.messages.payloads import (
     Payload,
     PayloadFormat,
     decode_payload,
+    guess_format,
     registered_id,
     text_or_bytes,
 )
@@ -108,8 +109,9 @@ class RecordViewer:
 
     def decode_key(self, record: ConsumerRecord) -> Payload:
         """Return the key, which is never masked. A key like 17 is text, not JSON."""
-        found = decode_payload(record.key, "auto", self._formats.known)
-        return Payload("text", record.key.decode()) if record.key and found.source is record.key else found
+        if record.key and guess_format(record.key) == "json":
+            return text_or_bytes(record.key)
+        return decode_payload(record.key, "auto", self._formats.known)
 
     def decode_value(self, record: ConsumerRecord, chosen: ChosenFormat) -> Payload:
         """Return the masked value. The chosen format does not count for a masked one: it could hide the fields."""

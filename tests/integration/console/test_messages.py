@@ -107,7 +107,7 @@ def test_an_explosive_filter_ends_only_the_worker_for_filters(node: LocalCluster
     search(node, "long")
     (general, *_) = sorted(worker_ids(node.nodes[0]))
     grown = "[value]" + f".map(a, {'+'.join('a' * 20)})" * 5 + "[0].matches('y')"
-    slow = f"{list(range(90))}.all(a, {list(range(90))}.all(b, !(value + value).matches('x{{99}}y')))"
+    slow = f"{list(range(90))}.all(a, {list(range(90))}.all(b, !value.matches('x{{99}}y')))"
     for expression, status, reason in ((grown, 400, b"more memory"), (slow, 503, b"memory or CPU time")):
         with pytest.raises(HTTPError) as refusal:
             search(node, "long", filter=expression)
@@ -120,7 +120,8 @@ def test_an_explosive_filter_ends_only_the_worker_for_filters(node: LocalCluster
 def test_a_million_records_are_searched_with_progress_and_cancel(node: LocalCluster, tab: ConsoleTab) -> None:
     create_topic(node, "million")
     usual = batch_of((b'{"id":%d,"status":"paid"}' % each for each in range(10_000)), START_MS, Compression.LZ4)
-    append_batches(node.bootstrap, "million", 0, [batch_of([b'{"status":"Lost"}'], START_MS), *[usual] * 100])
+    oldest = batch_of([*[b"{}"] * 10_000, b'{"status":"Lost"}'], START_MS, Compression.LZ4)
+    append_batches(node.bootstrap, "million", 0, [oldest, *[usual] * 99])
     tab.visit(node.nodes[0].http, "/topics/million/messages")
     expect(tab.page.get_by_text("100 of 1,000,001 records")).to_be_visible()
 
@@ -132,12 +133,12 @@ def test_a_million_records_are_searched_with_progress_and_cancel(node: LocalClus
     expect(tab.page.get_by_text(re.compile(r"Cancelled: 0 matches in [\d,]+ of 1,000,001"))).to_be_visible()
 
     tab.page.get_by_label("Filter expression").fill("")
-    tab.page.get_by_label("Text", exact=True).fill("lost")
+    tab.page.get_by_label("Key", exact=True).fill("key-10000")
     tab.page.keyboard.press("Enter")
     expect(tab.page.get_by_text("1 match in 1,000,001 records")).to_be_visible()
     expect(rows(tab)).to_contain_text(['{"status":"Lost"}'])
     button(tab, "Clear").click()
-    expect(tab.page.get_by_label("Text", exact=True)).to_have_value("")
+    expect(tab.page.get_by_label("Key", exact=True)).to_have_value("")
 
 
 @contextmanager

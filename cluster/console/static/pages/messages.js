@@ -87,10 +87,10 @@ function RecordTable({ topic, list, state, query, empty }) {
   const linkTo = ({ partition, offset }) => withQuery(path`/topics/${topic}/messages`, { ...query, partition, offset });
   const isOpen = (row) => `${row.partition}` === query.partition && `${row.offset}` === query.offset;
   const columns = [
-    { key: "timestamp_ms", label: "Time", width: "190px", optional: true, format: (ms) => dateTime(ms, { millis: true }) },
+    { key: "timestamp_ms", label: "Time", width: "210px", optional: true, format: (ms) => dateTime(ms, { millis: true }) },
     { key: "partition", label: "Partition", width: "76px", numeric: true, optional: true },
-    { key: "offset", label: "Offset", width: "104px", numeric: true, cell: (row) => html`<a href=${linkTo(row)}>${row.offset}</a>` },
-    { key: "key", label: "Key", width: "18%", cell: (row) => html`<${PayloadPreview} payload=${row.key} />` },
+    { key: "offset", label: "Offset", width: "112px", numeric: true, cell: (row) => html`<a href=${linkTo(row)}>${row.offset}</a>` },
+    { key: "key", label: "Key", width: "150px", cell: (row) => html`<${PayloadPreview} payload=${row.key} />` },
     { key: "value", label: "Value", cell: (row) => html`<${PayloadPreview} payload=${row.value} />` },
   ];
   function openRow(event) {

@@ -51,10 +51,10 @@ export function SearchForm({ partitionCount = 0, onRepeat }) {
       <input name="text" type="search" data-search aria-label="Text" placeholder="Search keys, values and headers" maxlength="1000" defaultValue=${query.text ?? ""} />
       <input name="key" aria-label="Key" placeholder="Exact key" autocomplete="off" maxlength="1000" defaultValue=${query.key ?? ""} />
       <select name="partitions" aria-label="Partition" onChange=${(event) => event.target.form.requestSubmit()}>
-        <option value="">All partitions</option>
+        <option value="">Any partition</option>
         ${partitions.map((each) => html`<option value=${each} defaultSelected=${each === query.partitions}>Partition ${each}</option>`)}
       </select>
-      <button type="button" aria-expanded=${isExpanded || hasFurther} disabled=${hasFurther} onClick=${() => setExpanded(!isExpanded)}>More conditions</button>
+      ${!hasFurther && html`<button type="button" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>More conditions</button>`}
       <button>Search</button>
       ${CONDITIONS.some((name) => query[name]) && html`<button type="button" class="quiet" onClick=${() => apply({})}>Clear</button>`}
     </div>

@@ -9,7 +9,7 @@ const FORMATS = { json: "JSON", avro: "Avro", protobuf: "Protobuf", msgpack: "Me
 const STRUCTURED = ["json", "avro", "protobuf", "msgpack"];
 const COLOURED_CHARACTERS_MAX = 50_000;
 const INDENTS_MAX = 20;
-const HEX_LINE_BYTES = 16;
+const HEX_LINE_BYTES = 8;
 const TOKENS = /"(?:[^"\\]+|\\.?)*"?|[{}[\],:]|[^\s{}[\],:"]+/gs;
 // Control characters, and invisible ones that change the direction of text or hide a difference.
 const INVISIBLE = /[\0-\x08\x0b-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
