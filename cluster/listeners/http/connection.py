@@ -52,8 +52,9 @@ class HttpConnection:
     @property
     def asked(self) -> bool:
         """Whether a complete request is being answered, and the node does not wait for the client to read."""
-        is_unread = self._writer.transport.get_write_buffer_size() > 0
-        return self._sender is not None and not self._sender.sending and not is_unread
+        if self._sender is None or self._sender.sending:
+            return False
+        return self._writer.transport.get_write_buffer_size() == 0
 
     async def serve_requests(self) -> None:
         """Serve until either end closes the connection. Raises OSError (including TimeoutError) for errors of the
