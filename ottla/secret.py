@@ -1,6 +1,7 @@
 """Settings that must not appear in logs, errors or descriptions."""
 
 HIDDEN = "[hidden]"
+"""The text that replaces a secret in dumps and messages."""
 
 
 class Secret:

@@ -16,7 +16,8 @@ from msgspec import Struct
 
 from ottla.kraft.metadata.acls import Acl
 from ottla.kraft.metadata.errors import UnreadableMetadataError
-from ottla.kraft.metadata.scram import HIDDEN, ScramCredential, ScramMechanism
+from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
+from ottla.secret import HIDDEN
 
 MIN_METADATA_LEVEL = 1
 SECURITY_LEVEL = 2

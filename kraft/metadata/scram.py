@@ -10,9 +10,9 @@ from enum import IntEnum
 
 from msgspec import Struct
 
+from ottla.secret import HIDDEN
+
 ITERATIONS_MIN, ITERATIONS_MAX = 4096, 16384
-HIDDEN = "[hidden]"
-"""The text that replaces a secret in dumps and messages."""
 
 
 class ScramMechanism(IntEnum):

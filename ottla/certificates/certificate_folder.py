@@ -13,7 +13,6 @@ import ipaddress
 import os
 import re
 import secrets
-import tempfile
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -32,6 +31,7 @@ from ottla.certificates.key_material import (
 )
 from ottla.certificates.peer_names import CLUSTER_NAME, PeerName
 from ottla.certificates.pem_sources import PemText
+from ottla.certificates.secret_files import OWNER_ONLY, PUBLIC, replace_file
 from ottla.secret import Secret
 
 DAYS = 365
@@ -40,7 +40,6 @@ DEFAULT_CLUSTER = "ottla"
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 MAPPING_RULES = "RULE:^CN=([^,]*)$/$1/,DEFAULT"
 """Makes the client `anna` the principal `User:anna`."""
-OWNER_ONLY, PUBLIC = 0o600, 0o644
 _CLIENT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}")
 _HOST_NAME = re.compile(r"(\*\.)?[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9])?")
 _ISSUED = re.compile(r"(node)\d+\.pem|(peer)\d+\.pem|(client)-.+\.pem")
@@ -164,21 +163,13 @@ class CertificateFolder:
 
     def _write(self, path: Path, data: bytes, mode: int) -> None:
         """Replace a file in one step. It keeps its owner and permissions, so that the node can still read it."""
-        descriptor, temporary = tempfile.mkstemp(dir=self.folder, prefix=".new-")
-        try:
-            with os.fdopen(descriptor, "wb") as file:
-                file.write(data)
-                file.flush()
-                os.fsync(descriptor)
-            if path.exists():
-                before = path.stat()
-                mode = before.st_mode & 0o777
-                if os.name == "posix" and os.geteuid() == 0:
-                    os.chown(temporary, before.st_uid, before.st_gid)
-            Path(temporary).chmod(mode)
-            Path(temporary).replace(path)
-        finally:
-            Path(temporary).unlink(missing_ok=True)
+        owner = None
+        if path.exists():
+            before = path.stat()
+            mode = before.st_mode & 0o777
+            if os.name == "posix" and os.geteuid() == 0:
+                owner = before.st_uid, before.st_gid
+        replace_file(path, data, mode, owner)
         self.written.append(path)
 
 

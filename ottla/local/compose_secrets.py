@@ -16,10 +16,11 @@ import pwd
 from pathlib import Path
 
 from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.certificates.secret_files import write_private
 from ottla.client.admin import Admin
 from ottla.client.security.acl_roles import CLUSTER_NAME, allowing_acls
 from ottla.client.security.client_config import ClientConfig
-from ottla.client.security.user_login import toml_text, write_private
+from ottla.client.security.user_login import toml_text
 from ottla.errors import OttlaError
 from ottla.local.security_files import ADMIN, SecurityFiles, connection_hints, random_password
 from ottla.v1.admin_pb2 import ACL_RESOURCE_TYPE_CLUSTER

@@ -10,7 +10,8 @@ import shlex
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from ottla.client.security.user_login import UserLogin, write_private
+from ottla.certificates.secret_files import write_private
+from ottla.client.security.user_login import UserLogin
 from ottla.secret import Secret
 
 ADMIN = "admin"

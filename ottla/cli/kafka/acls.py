@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from ottla.cli.kafka.options import Parser, one_of, parser, perform
-from ottla.client.security.acl_roles import CLUSTER_NAME, acl_operation
+from ottla.client.security.acl_roles import CLUSTER_NAME, CONSUMING, PRODUCING, acl_operation
 from ottla.v1 import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -27,11 +27,11 @@ PATTERNS = {
     "any": pb.ACL_PATTERN_TYPE_UNSPECIFIED,
 }
 PRODUCER = {
-    pb.ACL_RESOURCE_TYPE_TOPIC: ("write", "describe", "create"),
+    pb.ACL_RESOURCE_TYPE_TOPIC: PRODUCING,
     pb.ACL_RESOURCE_TYPE_TRANSACTIONAL_ID: ("write", "describe"),
     pb.ACL_RESOURCE_TYPE_CLUSTER: ("idempotent-write",),
 }
-CONSUMER = {pb.ACL_RESOURCE_TYPE_TOPIC: ("read", "describe"), pb.ACL_RESOURCE_TYPE_GROUP: ("read",)}
+CONSUMER = {pb.ACL_RESOURCE_TYPE_TOPIC: CONSUMING, pb.ACL_RESOURCE_TYPE_GROUP: ("read",)}
 
 
 def kafka_acls(context: typer.Context) -> None:

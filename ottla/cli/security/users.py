@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 
+from ottla.certificates.secret_files import write_private
 from ottla.cli import common
 from ottla.cli.security.acls import ask_admin
 from ottla.client.errors import BrokerError
 from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
-from ottla.client.security.user_login import toml_text, write_private
+from ottla.client.security.user_login import toml_text
 from ottla.errors import ErrorCode
 from ottla.secret import Secret
 

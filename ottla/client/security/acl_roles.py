@@ -7,6 +7,8 @@ from ottla.v1 import admin_pb2 as pb
 
 CLUSTER_NAME = "kafka-cluster"
 TOPIC, GROUP = pb.ACL_RESOURCE_TYPE_TOPIC, pb.ACL_RESOURCE_TYPE_GROUP
+PRODUCING, CONSUMING = ("write", "describe", "create"), ("read", "describe")
+"""The operations on topics of Kafka's roles `--producer` and `--consumer`."""
 OWN_LOG = ("read", "write", "create", "delete", "alter")
 """Handlers create their retry logs and schedules, add partitions to them, and delete their finished records."""
 
@@ -45,13 +47,13 @@ def acl_operation(name: str) -> "pb.AclOperation.ValueType":
 
 def producer_acls(principal: str, topic: str, *, prefixed: bool = False) -> list[pb.Acl]:
     """Return the ACLs of Kafka's `--producer`. They include the right to create the topic."""
-    return allowing_acls(principal, ("write", "describe", "create"), TOPIC, topic, prefixed=prefixed)
+    return allowing_acls(principal, PRODUCING, TOPIC, topic, prefixed=prefixed)
 
 
 def consumer_acls(principal: str, topic: str, group: str, *, prefixed: bool = False) -> list[pb.Acl]:
     """Return the ACLs of Kafka's `--consumer`. prefixed: the topic and the group are prefixes."""
     return [
-        *allowing_acls(principal, ("read", "describe"), TOPIC, topic, prefixed=prefixed),
+        *allowing_acls(principal, CONSUMING, TOPIC, topic, prefixed=prefixed),
         *allowing_acls(principal, ("read",), GROUP, group, prefixed=prefixed),
     ]
 
@@ -67,7 +69,7 @@ def handler_acls(
     acls += allowing_acls(principal, ("read", "write", "create"), TOPIC, topic_names.dead_letters(group))
     acls += allowing_acls(principal, ("read", "create"), TOPIC, topic_names.replies(group))
     for topic in topics:
-        acls += allowing_acls(principal, ("read", "describe"), TOPIC, topic, prefixed=prefixed)
+        acls += allowing_acls(principal, CONSUMING, TOPIC, topic, prefixed=prefixed)
         retry_log, is_pattern = topic_names.retry_log(group, topic), prefixed or topic == "*"
         if is_pattern:
             retry_log = retry_log[: len(f"{group}.{topic if prefixed else ''}")]

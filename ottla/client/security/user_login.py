@@ -1,13 +1,12 @@
 """The settings with which one user connects, for the SDK, for Kafka's Java client and for librdkafka."""
 
 import json
-import os
 import re
-import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from ottla.certificates.secret_files import write_private
 from ottla.secret import Secret
 
 MECHANISM = "SCRAM-SHA-512"
@@ -67,20 +66,6 @@ class UserLogin(NamedTuple):
 def toml_text(settings: Mapping[str, str]) -> str:
     """Return flat settings as TOML."""
     return "".join(f'"{key}" = {json.dumps(value, ensure_ascii=False)}\n' for key, value in settings.items())
-
-
-def write_private(path: Path, text: str) -> Path:
-    """Replace a file, in one step, by one that only its owner can read. Returns the path. Raises OSError."""
-    descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=".new-")
-    try:
-        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-            file.write(text)
-            file.flush()
-            os.fsync(descriptor)
-        Path(temporary).replace(path)
-    finally:
-        Path(temporary).unlink(missing_ok=True)
-    return path
 
 
 def _property(value: str) -> str:

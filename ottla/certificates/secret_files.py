@@ -1,0 +1,29 @@
+"""Writes files with keys and passwords, so that nobody can read them early or see them half written."""
+
+import os
+import tempfile
+from pathlib import Path
+
+OWNER_ONLY, PUBLIC = 0o600, 0o644
+
+
+def replace_file(path: Path, data: bytes, mode: int, owner: tuple[int, int] | None = None) -> None:
+    """Replace a file in one step. owner: its user and group id. Raises OSError."""
+    descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=".new-")
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fsync(descriptor)
+        if owner is not None:
+            os.chown(temporary, *owner)
+        Path(temporary).chmod(mode)
+        Path(temporary).replace(path)
+    finally:
+        Path(temporary).unlink(missing_ok=True)
+
+
+def write_private(path: Path, text: str) -> Path:
+    """Replace a file by one that only its owner can read. Returns the path. Raises OSError."""
+    replace_file(path, text.encode(), OWNER_ONLY)
+    return path
