@@ -1,7 +1,7 @@
 """Incremental fetch sessions (KIP-227): requests and responses contain only what has changed.
 
-Pure: callers pass the time. A session belongs to one client and one broker. An idle session is evicted when a new one
-needs its place.
+Pure: callers pass the time. A session belongs to one client and one broker. When a new one needs its place, an idle
+session is evicted, or one of a principal that holds much more than the new session's principal.
 """
 
 import random
@@ -11,6 +11,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 from ottla.clock import Clock
+from ottla.cluster.security.fair_shares import FairShares
 from ottla.errors import ErrorCode, OttlaError
 
 NO_SESSION = 0
@@ -24,6 +25,8 @@ at once and evict another.
 """
 PARTITIONS_MAX = 100_000
 """Maximum number of partitions over all sessions, and in one request."""
+SESSION_SIZE = PARTITIONS_MAX // SESSIONS_MAX
+"""A session itself counts as this many partitions in the share of its principal."""
 
 
 class FetchSessionIdNotFoundError(OttlaError):
@@ -103,22 +106,32 @@ class FetchSessions:
         self._now_ms = clock.now_ms
         self._sessions: OrderedDict[int, FetchSession] = OrderedDict()
         self._partitions = 0
+        self._shares = FairShares[FetchSession]()
 
     def create_session(
         self, partitions: Sequence[tuple[PartitionKey, WantedPartition]], principal: str = ""
     ) -> FetchSession | None:
         """Begin a session with at most PARTITIONS_MAX partitions. Returns None if there is no place for it."""
         while len(self._sessions) >= SESSIONS_MAX or self._partitions + len(partitions) > PARTITIONS_MAX:
-            oldest = next(iter(self._sessions.values()), None)
-            if oldest is None or self._now_ms() - oldest.used_ms < IDLE_MS:
+            evicted = self._evictable(principal, SESSION_SIZE + len(partitions))
+            if evicted is None:
                 return None
-            self.end(oldest.session_id)
+            self.end(evicted.session_id)
         session_id = self._rng.randrange(1, 2**31)
         while session_id in self._sessions:
             session_id = self._rng.randrange(1, 2**31)
         session = self._sessions[session_id] = FetchSession(session_id, principal)
         self._update(session, partitions, ())
         return session
+
+    def _evictable(self, principal: str, size: int) -> FetchSession | None:
+        oldest = next(iter(self._sessions.values()), None)
+        if oldest is None or self._now_ms() - oldest.used_ms >= IDLE_MS:
+            return oldest
+        session = self._shares.oldest_of_largest_share()
+        # The evicted client must not be able to evict the new session in turn.
+        is_unfair = self._shares.share_of(session.principal) > 2 * (self._shares.share_of(principal) + size)
+        return session if is_unfair else None
 
     def own_id(self, session_id: int, principal: str) -> int:
         """Return the id, or NO_SESSION if the session is another principal's, whose topics must stay hidden."""
@@ -157,18 +170,20 @@ class FetchSessions:
         wanted: Iterable[tuple[PartitionKey, WantedPartition]],
         forgotten: Iterable[PartitionKey],
     ) -> None:
-        """Change a session, and evict the least recently used ones if there are too many partitions. A session that is
-        too large by itself still gets this response and is then removed.
+        """Change a session, and evict those of the principal with the most if there are too many partitions. A session
+        that is too large by itself still gets this response and is then removed.
         """
         session.used_ms = self._now_ms()
         before = len(session.wanted)
         session.update(wanted, forgotten)
         self._partitions += len(session.wanted) - before
+        self._shares.add_item(session.principal, session, SESSION_SIZE + len(session.wanted))
         while self._partitions > PARTITIONS_MAX:
-            self.end(next(iter(self._sessions)))
+            self.end(self._shares.oldest_of_largest_share().session_id)
 
     def end(self, session_id: int) -> None:
         """Remove a session if it exists."""
         session = self._sessions.pop(session_id, None)
         if session is not None:
             self._partitions -= len(session.wanted)
+            self._shares.discard_item(session.principal, session)

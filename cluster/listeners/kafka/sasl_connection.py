@@ -15,6 +15,7 @@ from ottla.cluster.security.authentication.errors import (
 )
 from ottla.cluster.security.authentication.login import SaslExchange, SaslStep
 from ottla.cluster.security.authentication.sasl_state import SaslPhase, SaslState
+from ottla.cluster.security.fair_shares import FairShares
 from ottla.node_log import get_logger
 from ottla.records.buffer import Buffer
 from ottla.wire.api_keys import ApiKey
@@ -39,25 +40,17 @@ class PendingLogins:
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
-        self._count = 0
-        self._by_host: dict[str, dict[SaslConnection, None]] = {}
+        self._connections = FairShares[SaslConnection]()
 
     def add_pending(self, connection: "SaslConnection") -> None:
         """Count a new connection."""
-        if self._count >= self._limit:
-            most = max(self._by_host.values(), key=len)
-            next(iter(most)).abort_login("too many connections are logging in")
-        self._by_host.setdefault(connection.host, {})[connection] = None
-        self._count += 1
+        if self._connections.total >= self._limit:
+            self._connections.oldest_of_largest_share().abort_login("too many connections are logging in")
+        self._connections.add_item(connection.host, connection)
 
     def discard_pending(self, connection: "SaslConnection") -> None:
         """Stop counting a connection, if it is counted."""
-        of_host = self._by_host.get(connection.host, {})
-        if connection in of_host:
-            del of_host[connection]
-            self._count -= 1
-            if not of_host:
-                del self._by_host[connection.host]
+        self._connections.discard_item(connection.host, connection)
 
 
 class SaslConnection(KafkaConnection):

@@ -14,6 +14,7 @@ from ottla.certificates.errors import CertificateError
 from ottla.cluster.counters import TlsCounters
 from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.cluster.security.caller import ANONYMOUS
+from ottla.cluster.security.fair_shares import FairShares
 from ottla.cluster.security.tls.tls_transport import CHUNK_BYTES, TlsSession, TlsTransport
 from ottla.node_log import get_logger
 
@@ -57,8 +58,7 @@ class TlsAcceptor:
         self.identity = identity
         self.scratch = memoryview(bytearray(CHUNK_BYTES))
         """The receive buffer of all connections."""
-        self._pending: dict[str, dict[TlsConnection, None]] = {}
-        self._pending_count = 0
+        self._pending = FairShares[TlsConnection]()
         self._waiting: OrderedDict[TlsConnection, None] = OrderedDict()
         self._spent_s = 0.0
         self._pause: asyncio.TimerHandle | None = None
@@ -66,21 +66,14 @@ class TlsAcceptor:
 
     def handshake_began(self, connection: "TlsConnection") -> None:
         """Count a new connection, and close another if there are too many."""
-        self._pending.setdefault(connection.host, {})[connection] = None
-        self._pending_count += 1
-        if self._pending_count > PENDING_MAX:
-            of_busiest_host = max(self._pending.values(), key=len)
-            next(iter(of_busiest_host)).give_up(f"more than {PENDING_MAX} handshakes at once")
+        self._pending.add_item(connection.host, connection)
+        if self._pending.total > PENDING_MAX:
+            self._pending.oldest_of_largest_share().give_up(f"more than {PENDING_MAX} handshakes at once")
 
     def handshake_ended(self, connection: "TlsConnection") -> None:
         """Forget a connection that is established or closed."""
         self._waiting.pop(connection, None)
-        of_host = self._pending.get(connection.host, {})
-        if connection in of_host:
-            del of_host[connection]
-            self._pending_count -= 1
-            if not of_host:
-                del self._pending[connection.host]
+        self._pending.discard_item(connection.host, connection)
 
     def handshake_failed(self, host: str, reason: str) -> None:
         """Count and log a failure."""
@@ -108,7 +101,7 @@ class TlsAcceptor:
 
     def abort_handshakes(self) -> None:
         """Close all connections that are not established: the listener stops."""
-        for connection in [each for of_host in self._pending.values() for each in of_host]:
+        for connection in self._pending.all_items():
             connection.give_up("")
 
 

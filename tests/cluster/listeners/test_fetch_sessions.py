@@ -123,3 +123,18 @@ def test_a_session_that_grows_too_large_is_answered_once_more(monkeypatch: pytes
     with pytest.raises(FetchSessionIdNotFoundError):
         found.continue_session(session.session_id, 2, (), ())
     begun(found, 0, 1)
+
+
+def test_one_principal_cannot_keep_the_others_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fetch_sessions, "SESSIONS_MAX", 6)
+    monkeypatch.setattr(fetch_sessions, "PARTITIONS_MAX", 60)
+    found, one = sessions(), [(key(0), HERE)]
+    greedy = [begun(found, 0) for _ in range(6)]
+    anna = found.create_session(one, "User:anna")
+    assert anna is not None
+    assert [found.has(each) for each in greedy] == [False] + 5 * [True]
+    assert found.create_session(one) is None
+    for each in greedy[1:]:
+        found.continue_session(each.session_id, 1, (), ())
+    found.continue_session(greedy[-1].session_id, 2, [(key(number), HERE) for number in range(56)], ())
+    assert (found.has(anna), found.has(greedy[1])) == (True, False)

@@ -433,7 +433,7 @@ def test_a_refused_handshake_keeps_little_of_its_data(certs: CertificateFolder) 
         async with kafka(security) as listener, connection(listener.port, None) as (_, writer):
             writer.write(b"\x16" * 200_000)
             await until(lambda: acceptor.identity.counters.failed_handshakes)
-            (refused,) = acceptor._pending[HOST]
+            (refused,) = acceptor._pending.all_items()
             assert refused._incoming.pending <= 8192
 
     asyncio.run(run())
