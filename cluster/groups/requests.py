@@ -8,6 +8,7 @@ from msgspec import Struct
 from ottla.cluster.clocks.recorded_times import ClockLag
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.groups.consumer.regexes import TopicViewer
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
@@ -75,12 +76,13 @@ class ConsumerHeartbeat(_KafkaRequest[ConsumerGroupHeartbeatRequest], frozen=Tru
     """Send the subscription and partitions of a KIP-848 member. Answered when the changes are committed."""
 
     caller: MemberClient
+    viewer: TopicViewer
 
     def decide(
         self, coordinator: Coordinator, pending_reply: PendingReply[ConsumerGroupHeartbeatResponse], now: Timestamps
     ) -> GroupStep:
         """Pass the request to the group."""
-        return coordinator.groups.consumer_heartbeat(self.request, self.caller, pending_reply, now)
+        return coordinator.groups.consumer_heartbeat(self.request, self.caller, self.viewer, pending_reply, now)
 
 
 class Leave(_KafkaRequest[LeaveGroupRequest], frozen=True):

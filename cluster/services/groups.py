@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 from ottla.clock import Clock
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError
@@ -40,7 +40,7 @@ from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.groups.views import CONSUMER, ConsumerGroupView, GroupView, consumer_described, described, listed
 from ottla.cluster.security.authorization.authorizer import Authorizer
-from ottla.cluster.security.authorization.requirements import GROUP
+from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
@@ -64,6 +64,17 @@ COMMIT_TIMEOUT_S = 5.0
 A_PART = 500
 """Number of offsets that are stored or deleted at once, and of members that leave at once: a few milliseconds."""
 NO_OFFSET = CommittedOffset(-1, -1, "", -1)
+
+
+class _MemberRights(NamedTuple):
+    """Implements `TopicViewer`."""
+
+    authorizer: Authorizer
+    caller: Caller
+    acls: object
+
+    def sees_topic(self, name: str) -> bool:
+        return self.authorizer.allows(self.caller, "ConsumerGroupHeartbeat", TOPIC, name)
 
 
 class GroupService:
@@ -124,7 +135,8 @@ class GroupService:
     ) -> ConsumerGroupHeartbeatResponse:
         """Process a KIP-848 heartbeat. This returns when the changes that it caused are committed."""
         self._authorize(caller, "ConsumerGroupHeartbeat", request.group_id)
-        answer = await self._coordinators.shard(request.group_id).ask(ConsumerHeartbeat(request, client))
+        viewer = _MemberRights(self._authorizer, caller, self._authorizer.revision)
+        answer = await self._coordinators.shard(request.group_id).ask(ConsumerHeartbeat(request, client, viewer))
         self._coordinators.heard(request.group_id, request.member_id)
         return answer
 

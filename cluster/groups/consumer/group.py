@@ -26,6 +26,7 @@ from ottla.cluster.groups.consumer.reconciliation import (
     reconcile,
 )
 from ottla.cluster.groups.consumer.records import ConsumerKey, ConsumerValue
+from ottla.cluster.groups.consumer.regexes import RegexViewers, TopicViewer
 from ottla.cluster.groups.consumer.sessions import Sessions
 from ottla.cluster.groups.consumer.state import ConsumerGroupState
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
@@ -61,6 +62,7 @@ class ConsumerGroup:
         self._pending: list[GroupStep] = []
         self._emitted: list[GroupRecord] = []
         self._checked_topics: object = None
+        self._viewers = RegexViewers()
 
     def load(self, key: ConsumerKey, value: ConsumerValue | None) -> None:
         """Load one record written by an earlier coordinator."""
@@ -184,6 +186,11 @@ class ConsumerGroup:
         )
         return new
 
+    def note_rights(self, member: ConsumerMember, viewer: TopicViewer) -> None:
+        """Resolve a member's regular expression again at the next check, if its client's rights apply from now on."""
+        if self._viewers.offer_viewer(member, viewer):
+            self._checked_topics = None
+
     def subscribe(self, before: ConsumerMember, after: ConsumerMember, now: Timestamps) -> None:
         """Update a member's subscription, and start a new group epoch if necessary."""
         is_new = before.member_id not in self.current.members
@@ -204,9 +211,10 @@ class ConsumerGroup:
             return
         self._checked_topics = topics
         used = state.used_regexes()
+        self._viewers.forget_unused(state.members)
         for regex in sorted(used):
-            found = topics.matching(regex)
-            if state.regexes.get(regex) != found:
+            found = self._viewers.visible_matches(regex, topics)
+            if found is not None and state.regexes.get(regex) != found:
                 bump_epoch = True
                 self.emit(changes.regex(self.group_id, regex, found, topics.offset, now.wall_ms))
         for regex in sorted(state.regexes.keys() - used):

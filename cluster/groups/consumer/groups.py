@@ -11,6 +11,7 @@ from ottla.cluster.groups.consumer.group import ConsumerGroup, Successor
 from ottla.cluster.groups.consumer.members import ConsumerMembers
 from ottla.cluster.groups.consumer.reconciliation import JOINING
 from ottla.cluster.groups.consumer.records import ConsumerKey, ConsumerValue
+from ottla.cluster.groups.consumer.regexes import TopicViewer
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import NonEmptyGroupError, UnknownMemberIdError
 from ottla.cluster.groups.records import GroupRecord
@@ -54,6 +55,7 @@ class ConsumerGroups:
         self,
         request: ConsumerGroupHeartbeatRequest,
         caller: MemberClient,
+        viewer: TopicViewer,
         pending_reply: PendingReply[ConsumerGroupHeartbeatResponse],
         now: Timestamps,
         *,
@@ -67,14 +69,14 @@ class ConsumerGroups:
         check_request(request, caller, self._conditions.settings)
         group = self.groups.get(request.group_id)
         if group is not None:
-            return self._members.heartbeat(group, request, caller, pending_reply, now)
+            return self._members.heartbeat(group, request, caller, viewer, pending_reply, now)
         if request.member_epoch != JOINING:
             raise UnknownMemberIdError(f"there is no group {request.group_id}")
         group = self._new(request.group_id)
         group.emit(*before)
         for member in group.current.members.values():
             group.heard(member, now)
-        step = self._members.heartbeat(group, request, caller, pending_reply, now)
+        step = self._members.heartbeat(group, request, caller, viewer, pending_reply, now)
         self.groups[request.group_id] = group
         step.when_lost(lambda _: self._never_was(group, not_kept))
         return step

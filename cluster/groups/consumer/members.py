@@ -23,6 +23,7 @@ from ottla.cluster.groups.consumer.reconciliation import (
     ConsumerMember,
     MemberState,
 )
+from ottla.cluster.groups.consumer.regexes import TopicViewer
 from ottla.cluster.groups.consumer.state import by_topic
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.settings import MemberClient
@@ -47,6 +48,7 @@ class ConsumerMembers:
         group: ConsumerGroup,
         request: ConsumerGroupHeartbeatRequest,
         caller: MemberClient,
+        viewer: TopicViewer,
         pending_reply: PendingReply[ConsumerGroupHeartbeatResponse],
         now: Timestamps,
     ) -> GroupStep:
@@ -57,7 +59,9 @@ class ConsumerMembers:
             compiled(request.subscribed_topic_regex)
         member_id = request.member_id or str(UUID(int=self._rng.getrandbits(128), version=4))
         before = self._admit(group, member_id, request, caller)
-        group.subscribe(before, _wanted(before, request, caller), now)
+        wanted = _wanted(before, request, caller)
+        group.note_rights(wanted, viewer)
+        group.subscribe(before, wanted, now)
         after = self._move(group, member_id, request, now)
         group.heard(after, now)
         return group.finish(GroupStep().answer(pending_reply, self._answer(group, request, before, after)))

@@ -13,6 +13,7 @@ from ottla.cluster.groups.consumer.group import ConsumerGroup
 from ottla.cluster.groups.consumer.groups import ConsumerGroups
 from ottla.cluster.groups.consumer.reconciliation import JOINING
 from ottla.cluster.groups.consumer.records import ConsumerKey
+from ottla.cluster.groups.consumer.regexes import TopicViewer
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import (
     GroupIdNotFoundError,
@@ -94,6 +95,7 @@ class GroupTable:
         self,
         request: ConsumerGroupHeartbeatRequest,
         caller: MemberClient,
+        viewer: TopicViewer,
         pending_reply: PendingReply[ConsumerGroupHeartbeatResponse],
         now: Timestamps,
     ) -> GroupStep:
@@ -102,7 +104,7 @@ class GroupTable:
         check_name(group_id)
         classic = self.classic.get(group_id)
         if classic is None:
-            step = self.consumer.heartbeat(request, caller, pending_reply, now)
+            step = self.consumer.heartbeat(request, caller, viewer, pending_reply, now)
             return self._apply_downgrade(group_id, step)
         before = [GroupRecord(GroupMetadataKey(group=group_id), None)]
         if classic.members and request.member_epoch == JOINING:
@@ -112,7 +114,7 @@ class GroupTable:
         def not_kept() -> None:
             self.classic.setdefault(group_id, classic)
 
-        step = self.consumer.heartbeat(request, caller, pending_reply, now, before=before, not_kept=not_kept)
+        step = self.consumer.heartbeat(request, caller, viewer, pending_reply, now, before=before, not_kept=not_kept)
         step.extend(refuse_waiting(classic))
         del self.classic[group_id]
         return step

@@ -21,7 +21,7 @@ from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestPro
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tests.clocks import LoopSetClock
-from tests.cluster.groups.consumer.harness import CALLER, G, Harness, first_heartbeat, heartbeat
+from tests.cluster.groups.consumer.harness import CALLER, G, Harness, SeesAllTopics, first_heartbeat, heartbeat
 from tests.cluster.replication.replicas import flush, lead, replica
 from tests.storage.batches import NOW_MS
 
@@ -51,7 +51,7 @@ class Node:
         asyncio.get_running_loop().call_later(0.001, flush, partition)
 
     async def beat(self, request: ConsumerGroupHeartbeatRequest) -> Any:
-        return await self.shard.ask(ConsumerHeartbeat(request, CALLER))
+        return await self.shard.ask(ConsumerHeartbeat(request, CALLER, SeesAllTopics()))
 
     async def join(self, session_ms: int = SESSION_MS) -> JoinGroupResponse:
         request = JoinGroupRequest(

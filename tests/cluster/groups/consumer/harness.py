@@ -24,6 +24,15 @@ from ottla.wire.messages.consumer_group_heartbeat import (
 
 G = "g"
 CALLER = MemberClient("client", "/127.0.0.1", makes_member_id=True)
+
+
+class SeesAllTopics:
+    acls = None
+
+    def sees_topic(self, name: str) -> bool:
+        return True
+
+
 PARTITION = PartitionRegistration(replicas=(1,), isr=(1,), leader=1)
 
 
@@ -148,7 +157,9 @@ class Harness:
     def send(self, request: ConsumerGroupHeartbeatRequest, caller: MemberClient = CALLER) -> PendingReply[Any]:
         """A heartbeat; its answer is in `answers` when it is committed. Raises CoordinatorError."""
         pending_reply = self.pending_reply()
-        self.perform(self.coordinator.groups.consumer_heartbeat(request, caller, pending_reply, self.clock))
+        self.perform(
+            self.coordinator.groups.consumer_heartbeat(request, caller, SeesAllTopics(), pending_reply, self.clock)
+        )
         return pending_reply
 
     def beat(

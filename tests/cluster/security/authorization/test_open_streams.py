@@ -168,6 +168,8 @@ def test_a_forged_heartbeat_does_not_make_pull_read_a_hidden_topic() -> None:
             for topic in ("secret", "orders"):
                 await node.call("Publish", publication(topic))
             await grant_role(node, handler_acls(ANONYMOUS, "billing", ["orders"]))
+            # The coordinator assigns what the forger may describe.
+            await node.add_acls(allow(Operation.DESCRIBE, TOPIC, "secret"))
             pull = pb.PullRequest(group="billing", topics=["orders"], max_wait_ms=5000)
             assert len((await node.call("Pull", pull)).records) == 1
             described = await node.call("DescribeGroups", groups_pb2.DescribeGroupsRequest(group_ids=["billing"]))
