@@ -299,7 +299,7 @@ class Broker:
             self.follower,
             self.advertised_metadata,
             self.quotas,
-            has_authorizer=self.authorizer.enabled,
+            authorizer=self.authorizer,
         )
         self.acls = AclService(self.admin, self.authorizer)
         self.users = ScramUserService(self.admin, self.authorizer)

@@ -10,6 +10,9 @@ from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.controller_client import ControllerClient, ControllerUnavailableError
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.peers.incarnation import Incarnation
+from ottla.cluster.security.authorization.authorizer import AllowAll, Authorizer
+from ottla.cluster.security.authorization.request_access import THE_CLUSTER
+from ottla.cluster.security.authorization.requirements import INTERNAL_CREATION
 from ottla.cluster.security.authorization.standard_authorizer import is_broker
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
@@ -41,6 +44,7 @@ from ottla.kraft.metadata.requests import (
     DeleteTopics,
     ReadIndex,
 )
+from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.kraft.metadata_cache import Metadata
 from ottla.retries.topic_names import takes_copies
 from ottla.storage.log_config import MAX_BATCH_BYTES
@@ -67,9 +71,9 @@ class AdminService:
         advertised_metadata: AdvertisedMetadata,
         quotas: ClientQuotas | None = None,
         *,
-        has_authorizer: bool = False,
+        authorizer: Authorizer | None = None,
     ) -> None:
-        self._has_authorizer = has_authorizer
+        self._authorizer = authorizer or AllowAll()
         self._node_id = node_id
         self._controller = controller
         self._static = static
@@ -118,7 +122,7 @@ class AdminService:
 
         Raises ControllerUnavailableError.
         """
-        if not (self._has_authorizer and self.advertised_metadata.stale):
+        if not (self._authorizer.enabled and self.advertised_metadata.stale):
             return
         acls = self.image.acls
         await self._controller.ask(ReadIndex(), timeout_s)
@@ -130,13 +134,16 @@ class AdminService:
     async def change(self, caller: Caller, request: ControllerRequest, time_left_s: float | None) -> Reply:
         """Return when the change is committed and visible on this node. The listeners have authorized it.
 
-        Raises ThrottlingQuotaExceededError and the errors of the controller.
+        Raises AuthorizationError for an internal topic, ThrottlingQuotaExceededError, and the errors of the controller.
         """
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + _max_wait_s(time_left_s)
         done = []
         yield_budget = YieldBudget()
         if not is_broker(caller):
+            if isinstance(request, CreateTopics) and any(each.name in RESERVED_TOPICS for each in request.topics):
+                # The creator chooses the retention and the replicas of the audit log, or of all groups' offsets.
+                self._authorizer.authorize(caller, INTERNAL_CREATION, *THE_CLUSTER)
             await self.confirm_acls(_max_wait_s(time_left_s))
             if self._quotas is not None and not self._quotas.none:
                 self._quotas.take_mutations(caller, self._mutations(request))

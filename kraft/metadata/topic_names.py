@@ -16,6 +16,8 @@ DELAYS_TOPIC = "__delayed_records"
 """The topic that stores delayed records until they are due."""
 AUDIT_TOPIC = "__audit_log"
 """The topic that stores the audit log if `audit.log.destination` is `topic`."""
+RESERVED_TOPICS = frozenset({OFFSETS_TOPIC, DELAYS_TOPIC, AUDIT_TOPIC, "__transaction_state", "__share_group_state"})
+"""The topics that nodes create when they first need them."""
 _LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 
 
@@ -30,6 +32,8 @@ def check_topic_name(name: str) -> None:
 def check_new_name(name: str) -> None:
     """Check the name of a new topic. Raises InvalidTopicNameError, and InvalidRequestError for METADATA_TOPIC."""
     check_topic_name(name)
+    # The controller would refuse the internal topic later.
+    check_collision(name, {each: each for each in RESERVED_TOPICS})
     if name == METADATA_TOPIC:
         raise InvalidRequestError(f"topic name {name!r} is reserved for the cluster's metadata log: choose another")
 

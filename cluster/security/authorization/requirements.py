@@ -23,6 +23,8 @@ class Requirement(NamedTuple):
     note: str = ""
 
 
+INTERNAL_CREATION = "CreateTopics (internal)"
+"""The row for a CreateTopics request that names an internal topic."""
 FREE = Requirement({})
 _WRITE = Requirement({TOPIC: Operation.WRITE})
 _READ = Requirement({TOPIC: Operation.READ})
@@ -68,6 +70,10 @@ REQUIRED: Mapping[str, Requirement] = {
     "DescribeTopicPartitions": _LIST_TOPICS,
     "CreateTopics": Requirement(
         {TOPIC: Operation.CREATE, CLUSTER: Operation.CREATE}, "The right for the topic or for the cluster suffices."
+    ),
+    INTERNAL_CREATION: _ALTER_CLUSTER._replace(
+        note="In addition to CREATE, for topics such as `__consumer_offsets` and `__audit_log`. Without it the whole "
+        "request fails."
     ),
     "DeleteTopics": _DELETE,
     "DeleteRecords": _DELETE,

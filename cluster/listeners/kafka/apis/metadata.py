@@ -22,7 +22,7 @@ from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.errors import InvalidTopicNameError
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.kraft.metadata.topic_names import check_topic_name
+from ottla.kraft.metadata.topic_names import RESERVED_TOPICS, check_topic_name
 from ottla.node_log import get_logger
 from ottla.wire.messages.metadata import (
     MetadataRequest,
@@ -125,13 +125,14 @@ class KafkaMetadata:
     async def _create_missing(
         self, access: RequestAccess, image: MetadataImage, wanted: Iterable[MetadataRequestTopic]
     ) -> Collection[str]:
-        """Create missing topics with the cluster's defaults if `auto.create.topics.enable` is set.
+        """Create missing topics with the cluster's defaults if `auto.create.topics.enable` is set. Internal topics
+        need other settings, and the nodes create them.
 
         Returns the names of those that the client may not create.
         """
         known = image.topics_by_name
         unknown = await collect_in_pieces(each.name for each in wanted if each.name and each.name not in known)
-        missing = list(islice(filter(_is_valid, await sort_in_pieces(set(unknown))), AUTO_CREATE_MAX))
+        missing = list(islice(filter(_is_valid, await sort_in_pieces(set(unknown) - RESERVED_TOPICS)), AUTO_CREATE_MAX))
         if not missing or not broker_value(self._admin.own_settings_layers(), "auto.create.topics.enable"):
             return ()
         may_create_all = access.has_right(*THE_CLUSTER)

@@ -135,6 +135,44 @@ def test_a_group_does_not_reveal_hidden_topics() -> None:
     simulate(run())
 
 
+def test_a_regular_expression_is_resolved_with_the_rights_of_its_member() -> None:
+    """A new member epoch would show that a hidden topic matches."""
+
+    async def run() -> None:
+        async with secured_node() as node:
+            await node.set_acls(CONSUMER)
+            beat = groups_pb2.ConsumerGroupHeartbeatRequest(
+                group_id="billing", member_id="m", rebalance_timeout_ms=9000, topic_regex="orders|s.*t"
+            )
+            beat.member_epoch = (await node.call("ConsumerGroupHeartbeat", beat)).member_epoch
+            await node.create("secret")
+            assert (await node.call("ConsumerGroupHeartbeat", beat)).member_epoch == beat.member_epoch
+            await node.add_acls(allow(Operation.READ, TOPIC, "secret"))
+            answer = await node.call("ConsumerGroupHeartbeat", beat)
+            assert answer.member_epoch > beat.member_epoch
+            assert {each.topic for each in answer.assignment} == {"orders", "secret"}
+
+    simulate(run())
+
+
+def test_the_right_to_create_topics_does_not_cover_internal_ones() -> None:
+    async def run() -> None:
+        async with secured_node() as node:
+            await node.set_acls([allow(Operation.ALL, TOPIC, "*"), allow(Operation.CREATE, CLUSTER)])
+
+            async def error_of(name: str) -> int:
+                wanted = CreatableTopic(name=name, num_partitions=1, replication_factor=1)
+                return int((await node.ask(CreateTopicsRequest(topics=(wanted,)))).topics[0].error_code)
+
+            assert await error_of("__audit_log") == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+            assert await error_of("__audit.log") == ErrorCode.INVALID_TOPIC_EXCEPTION
+            await node.add_acls(allow(Operation.ALTER, CLUSTER))
+            await node.ask(MetadataRequest(topics=(MetadataRequestTopic(name="__audit_log"),)))
+            assert await error_of("__audit_log") == ErrorCode.NONE
+
+    simulate(run())
+
+
 def test_a_fetch_session_belongs_to_its_principal() -> None:
     async def fetch(handler: KafkaFetch, principal: str, request: FetchRequest) -> FetchResponse:
         pieces = await handler.answer(Client(ANYBODY._replace(principal=principal), 11), request, lambda _: None)
