@@ -37,6 +37,7 @@ from ottla.cluster.node.node_events import NodeEvents
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.platform import HostPlatform, Platform
 from ottla.cluster.peers.node_network import NodeNetwork
+from ottla.cluster.peers.standby_channels import keep_standby_channels
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, listeners, open_to_network
@@ -154,7 +155,7 @@ class Node:
                 memory = self._request_memory
                 for_consoles = grpc_services(broker, PEER, watch.counters.requests, services.log_dir, memory)
                 serve_forwarded_calls(network.grpc, memory, *for_consoles)
-            await self._live(broker, node_listeners, services, watch)
+            await self._live(broker, node_listeners, services, watch, network)
         finally:
             await run_uncancelled(self._end_calls(node_listeners, watch))
 
@@ -175,7 +176,12 @@ class Node:
         asyncio.get_running_loop().call_later(max_wait_s, log_pending_tasks)
 
     async def _live(
-        self, broker: Broker, node_listeners: NodeListeners, services: KafkaServices, watch: HttpEndpoints
+        self,
+        broker: Broker,
+        node_listeners: NodeListeners,
+        services: KafkaServices,
+        watch: HttpEndpoints,
+        network: NodeNetwork,
     ) -> None:
         life, counters, streams = Lifecycle(broker), watch.counters, watch.console.client_streams
         async with asyncio.TaskGroup() as tasks:
@@ -195,6 +201,9 @@ class Node:
                 beside.append(tasks.create_task(self._access.run_access()))
             if watch.console.observer is not None:
                 beside.append(tasks.create_task(watch.console.observer.run_observer()))
+            if self.security.peers is not None and not self.security.peers.migrates:
+                standby = keep_standby_channels(broker.node_id, network.grpc, broker.metadata, broker.addresses)
+                beside.append(tasks.create_task(standby))
             await living
             for task in beside:
                 task.cancel()

@@ -9,7 +9,7 @@ import logging
 import re
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 import grpc
@@ -46,6 +46,7 @@ log = get_logger("peers")
 SERVICE = "ottla.peer.v1.PeerService"
 CONNECT_S = 1.0
 CALLS = ""
+SETTLED = frozenset(grpc.ChannelConnectivity) - {grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING}
 TLS_FAILURE = re.compile(r"SSL routines|CERTIFICATE_VERIFY_FAILED|Hostname Verification|not in peer certificate")
 """Finds the errors of gRPC that an operator must fix, unlike those of a peer that is down."""
 
@@ -177,6 +178,18 @@ class GrpcPeerNetwork:
             raise
         finally:
             call.cancel()
+
+    async def connect_ahead(self, peer: Peer, method: str) -> None:
+        """Connect the channel for a method's streams, unless it is connected. Raises PeerGoneError."""
+        way = _PeerChannel(peer, method)
+        channel = await self._channel(way)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CONNECT_S):
+                while (state := channel.get_state(try_to_connect=True)) not in SETTLED:
+                    await channel.wait_for_state_change(state)
+        if state is not grpc.ChannelConnectivity.READY:
+            await self._discard(way, channel, "")
+            raise PeerGoneError(f"{peer} did not accept the connection")
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
         """Check with a TCP connect whether a process listens. A name that no longer resolves means a dead host.

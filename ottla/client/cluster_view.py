@@ -49,11 +49,14 @@ class Leader(msgspec.Struct, frozen=True):
 
 
 class TopicView(msgspec.Struct):
-    """The last known state of a topic. max_message_bytes: the maximum batch size, 0 if unknown."""
+    """The last known state of a topic. max_message_bytes: the maximum batch size, 0 if unknown. replicas: the nodes
+    that have any of its partitions, if the client has a configuration.
+    """
 
     topic_id: str
     max_message_bytes: int = 0
     leaders: list[Leader] = msgspec.field(default_factory=list)
+    replicas: frozenset[int] = frozenset()
 
     @property
     def available(self) -> list[int]:
@@ -318,6 +321,8 @@ class ClusterView:
         if view is None or view.topic_id != topic.topic_id:
             view = self.topics[topic.name] = TopicView(topic.topic_id)
         view.max_message_bytes = topic.max_message_bytes
+        if self.config is not None:
+            view.replicas = frozenset(each for partition in topic.partitions for each in partition.replicas)
         for partition in sorted(topic.partitions, key=lambda each: each.partition):
             leader = Leader(partition.leader_id, partition.leader_epoch)
             if partition.partition >= len(view.leaders):

@@ -24,6 +24,7 @@ from ottla.client.errors import (
     NoBrokerError,
     is_refusal,
 )
+from ottla.client.liveness.standby_logins import keep_standby_logins
 from ottla.client.unreported_failures import UnreportedFailures
 from ottla.errors import ErrorCode
 from ottla.records.compression import Compression
@@ -143,6 +144,8 @@ class Sender:
         self._background.spawn(self._send())
         self._background.spawn(self._refresh())
         self._background.spawn(self._tick())
+        if self._view.config is not None:
+            self._background.spawn(keep_standby_logins(self._view))
 
     async def _send(self) -> None:
         loop = asyncio.get_running_loop()

@@ -1,0 +1,24 @@
+"""Connects to all other brokers before this node follows them, so that a failover needs no TLS handshake."""
+
+import asyncio
+from contextlib import suppress
+
+from ottla.cluster.peers.address_book import AddressBook
+from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
+from ottla.cluster.peers.network import PeerGoneError
+from ottla.kraft.metadata_cache import Metadata
+
+CHECK_S = 0.5
+
+
+async def keep_standby_channels(
+    node_id: int, network: GrpcPeerNetwork, metadata: Metadata, addresses: AddressBook
+) -> None:
+    """Keep the channels for replication to all unfenced brokers connected, until cancelled."""
+    while True:
+        await asyncio.sleep(CHECK_S)
+        for other, broker in metadata.image.brokers.items():
+            if other != node_id and not broker.fenced and (peer := addresses.find(other)) is not None:
+                # The replica fetcher reports a broker that it needs and cannot reach.
+                with suppress(PeerGoneError):
+                    await network.connect_ahead(peer, "Replicate")
