@@ -59,9 +59,13 @@ class Cluster:
         name: str,
         numbers: Iterator[int | str] | None = None,
         users: ClusterUsers | None = None,
+        librdkafka: Mapping[str, Any] | None = None,
     ) -> None:
-        """name: prefix of generated names. numbers: their suffixes. users: None unless the cluster is secure."""
+        """name: prefix of generated names. numbers: their suffixes. users: None unless the cluster is secure.
+        librdkafka: the settings for an external cluster.
+        """
         self._users = users
+        self._librdkafka = librdkafka
         self.grpc = grpc
         self.kafka = kafka
         self._thread = thread
@@ -79,7 +83,15 @@ class Cluster:
     def named(self, name: str) -> "Cluster":
         """Return the same cluster with another prefix for generated topic and group names."""
         return Cluster(
-            self._thread, self._nodes, self._clients, self.grpc, self.kafka, name, self._numbers, self._users
+            self._thread,
+            self._nodes,
+            self._clients,
+            self.grpc,
+            self.kafka,
+            name,
+            self._numbers,
+            self._users,
+            self._librdkafka,
         )
 
     def __reduce__(self) -> NoReturn:
@@ -95,8 +107,15 @@ class Cluster:
 
     @property
     def is_secure(self) -> bool:
-        """Whether clients need TLS and a login."""
+        """Whether the cluster was created with TLS and users; never true for an external one."""
         return self._users is not None
+
+    @property
+    def librdkafka(self) -> dict[str, Any]:
+        """The settings for confluent-kafka: the addresses, and the login of the admin or of OTTLA_CLIENT_CONFIG."""
+        if self._users is not None:
+            return self._users.admin.librdkafka
+        return dict(self._librdkafka or {"bootstrap.servers": self.kafka})
 
     def user(self, name: str | None = None) -> ClusterUser:
         """Return a user of a secure cluster, and create it on first use; by default a new one with a generated name.

@@ -26,7 +26,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--ottla-bootstrap",
         metavar="HOST:PORT",
-        help="use this running Ottla or Kafka cluster; tests that inject faults or need their own cluster are skipped",
+        help="use this running Ottla or Kafka cluster, with the login of OTTLA_CLIENT_CONFIG; tests that inject faults "
+        "or need their own cluster are skipped",
     )
     parser.addini("ottla_nodes", "like --ottla-nodes", default="3")
     parser.addini("ottla_secure", "give the shared cluster TLS, users and rights", type="bool", default=False)

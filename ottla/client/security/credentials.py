@@ -6,7 +6,7 @@ import re
 import ssl
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ottla.certificates.pem_sources import PemSources, PemTexts
 from ottla.client.security import client_settings as keys
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from ottla.certificates.key_material import KeyMaterial
 
 SECRET_BYTES_MAX = 64 << 10
+TOKEN_LIFETIME_S = 3600
+"""librdkafka needs to be told a lifetime. The broker checks the real one."""
 _TOKEN = re.compile(r"[A-Za-z0-9._~+/-]+=*")
 """RFC 6750, 2.1."""
 
@@ -67,6 +69,20 @@ class ClientCredentials:
             pair = base64.b64encode(f"{self.user}:{self.password.reveal()}".encode())
             return (("authorization", f"Basic {pair.decode()}"),)
         return ()
+
+    def librdkafka_settings(self) -> dict[str, Any]:
+        """Return the same certificates and login as settings of confluent-kafka."""
+        found: dict[str, Any] = {"security.protocol": "SASL_" * self.logs_in + ("SSL" if self.tls else "PLAINTEXT")}
+        if self.tls is not None:
+            pems = {"ca": self.tls.trusted_pem, "key": self.tls.key_pem, "certificate": self.tls.chain_pem}
+            found |= {f"ssl.{name}.pem": pem.decode() for name, pem in pems.items() if pem}
+        if self.logs_in:
+            found[keys.MECHANISM] = self.mechanism
+        if self.token:
+            found["oauth_cb"] = lambda _: (self.token.reveal(), real_time.time() + TOKEN_LIFETIME_S)
+        elif self.user:
+            found |= {keys.USER: self.user, keys.PASSWORD: self.password.reveal()}
+        return found
 
     def check_address(self, address: str) -> None:
         """Raise ClientConfigError if a login would cross a network without TLS."""

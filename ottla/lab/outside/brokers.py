@@ -7,9 +7,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar, cast
 
 from ottla.client.errors import BrokerError, ClientError, NoBrokerError
-from ottla.client.kafka.connection import connected
 from ottla.client.kafka.listeners import address_of
+from ottla.client.kafka.login import logged_in
 from ottla.client.records import TopicPartition
+from ottla.client.security.client_config import default_config
 from ottla.errors import ErrorCode
 from ottla.lab.nodes import PartitionInfo
 from ottla.v1 import common_pb2
@@ -55,6 +56,11 @@ class Brokers:
         """Return the addresses of all brokers that are known, for Kafka clients."""
         return ",".join(self._addresses.values() or self._bootstrap)
 
+    def librdkafka_settings(self) -> dict[str, Any]:
+        """Return the addresses for confluent-kafka, with the TLS and the login of OTTLA_CLIENT_CONFIG if it is set."""
+        config = default_config(self._bootstrap)
+        return {"bootstrap.servers": self.bootstrap, **(config.credentials().librdkafka_settings() if config else {})}
+
     async def metadata(self, topics: Sequence[str] | None = None) -> MetadataResponse:
         """Return the brokers and the named topics, or all topics for None. Raises NoBrokerError if none answers."""
         silent = []
@@ -82,7 +88,7 @@ class Brokers:
 
 async def _ask(address: str, request: Request, response: type[R], version: int) -> R:
     try:
-        async with asyncio.timeout(TIMEOUT_S), connected(address) as listener:
+        async with asyncio.timeout(TIMEOUT_S), logged_in(address) as listener:
             return await listener.ask(request, response, version)
     except (OSError, EOFError, ValueError, WireError) as error:
         raise NoBrokerError(f"{address}: {str(error) or type(error).__name__}") from error

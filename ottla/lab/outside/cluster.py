@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError, NoBrokerError
-from ottla.client.kafka.connection import connected
 from ottla.client.kafka.listeners import address_of, grpc_address
+from ottla.client.kafka.login import logged_in
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.cluster import Cluster
 from ottla.lab.loop_thread import LoopThread
@@ -36,8 +36,7 @@ class ExternalCluster:
         with Outside("127.0.0.1:9092") as cluster:
             topic = cluster.topic()
 
-    The listener must accept clients without TLS and without a password. Topics that are created here are deleted at the
-    end.
+    For TLS and a login, set OTTLA_CLIENT_CONFIG. Topics that are created here are deleted at the end.
     """
 
     def __init__(self, bootstrap: str, *, name: str = "outside") -> None:
@@ -76,26 +75,30 @@ class ExternalCluster:
             raise MissingKafkaClientError(
                 f"an external cluster needs confluent-kafka: pip install 'ottla[testing]' ({error})"
             ) from None
-        brokers = await _brokers(self._bootstrap)
+        brokers, grpc = await _brokers(self._bootstrap)
         found = sorted((await brokers.metadata([])).brokers, key=lambda each: each.node_id)
         nodes = OutsideNodes(brokers, [each.node_id for each in found])
         topics = self._topics = OutsideTopics(brokers)
-        grpc, kafka = await _grpc_listeners(found), ",".join(address_of(each) for each in found)
+        grpc, kafka = grpc or await _grpc_listeners(found), ",".join(address_of(each) for each in found)
         # The random part avoids names that earlier runs or other programs have used.
         numbers = map(f"{secrets.token_hex(NAME_BYTES)}-{{}}".format, itertools.count(1))
-        return Cluster(thread, nodes, topics, grpc, kafka, self._name, numbers)
+        return Cluster(
+            thread, nodes, topics, grpc, kafka, self._name, numbers, librdkafka=brokers.librdkafka_settings()
+        )
 
     async def _end(self) -> None:
         if self._topics is not None:
             await self._topics.close()
 
 
-async def _brokers(bootstrap: str) -> Brokers:
-    """Connect to the Kafka listeners. A gRPC listener in `bootstrap` reports their addresses. Raises NoBrokerError."""
+async def _brokers(bootstrap: str) -> tuple[Brokers, str]:
+    """Connect to the Kafka listeners. A gRPC listener in `bootstrap` reports their addresses; the second value is
+    then `bootstrap`, and otherwise "". Raises NoBrokerError.
+    """
     found = Brokers(bootstrap)
     try:
         await found.metadata([])
-        return found
+        return found, ""
     except NoBrokerError as error:
         refusal = error
     try:
@@ -106,13 +109,13 @@ async def _brokers(bootstrap: str) -> Brokers:
     addresses = [each.kafka_address for each in nodes if each.kafka_address]
     if not addresses:
         raise NoBrokerError(f"the nodes at {bootstrap} have no Kafka listener, which is required")
-    return Brokers(",".join(addresses))
+    return Brokers(",".join(addresses)), bootstrap
 
 
 async def _grpc_listeners(brokers: Sequence[MetadataResponseBroker]) -> str:
     """Return bootstrap addresses for Ottla's own clients, or "" when the brokers are not Ottla's."""
     found = []
     for each in brokers:
-        async with connected(address_of(each)) as listener:
+        async with logged_in(address_of(each)) as listener:
             found.append(await grpc_address(listener, brokers))
     return ",".join(filter(None, found))

@@ -33,7 +33,7 @@ class OutsideTopics:
         """brokers: with known addresses."""
         # Calls raise their errors, so librdkafka does not print them, too.
         settings: dict[str, str | int | float | bool] = {
-            "bootstrap.servers": brokers.bootstrap,
+            **brokers.librdkafka_settings(),
             "socket.timeout.ms": int(TIMEOUT_S * 1000),
             "log_level": 0,
         }

@@ -36,7 +36,7 @@ def test_billing(ottla_cluster, tmp_path, protocol):
     assert [each.value for each in ottla_cluster.read(topic, 3)] == values[:3]
 
     settings = {"group.id": group, "auto.offset.reset": "earliest", "group.protocol": protocol}
-    consumer = confluent_kafka.Consumer({"bootstrap.servers": ottla_cluster.kafka, **settings})
+    consumer = confluent_kafka.Consumer({**ottla_cluster.librdkafka, **settings})
     consumer.subscribe([topic])
     assert [each.value() for each in consumer.consume(10, 60)] == values
     consumer.commit(asynchronous=False)
@@ -113,6 +113,20 @@ def test_a_cluster_of_ottla_is_used_and_left_as_it_was(
     )
     assert result.stderr.str() == ""
     assert _topics(running) == []
+
+
+def test_a_secure_cluster_is_used_with_a_client_configuration(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pytester.makeini("[pytest]\naddopts = -p no:asyncio")
+    pytester.makepyfile(PROGRAM + OTTLAS_OWN)
+    with ottla.Embedded(nodes=1, secure=True, processes=True) as cluster:
+        anna = cluster.user("anna")
+        anna.allow("all", topic="test_*", group="test_*")
+        anna.allow("describe", group="ottla-outside")
+        monkeypatch.setenv("OTTLA_CLIENT_CONFIG", anna.config_file)
+        result = pytester.runpytest_subprocess("--ottla-bootstrap", cluster.grpc, "-k", "not classic")
+        result.assert_outcomes(passed=2, skipped=5)
 
 
 @pytest.mark.slow
