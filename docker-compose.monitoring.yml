@@ -9,6 +9,8 @@ services:
   prometheus:
     image: prom/prometheus:v3.5.0
     restart: unless-stopped
+    # In a secure cluster, the CA's file exists once a node starts. Prometheus finds no nodes if it starts earlier.
+    depends_on: [node1]
     ports: ["127.0.0.1:19490:9090"]
     secrets:
       - {source: prometheus-config, target: /etc/prometheus/prometheus.yml}

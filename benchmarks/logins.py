@@ -8,6 +8,7 @@ control phase, the logins go to an unrelated node on the same machine, so they o
 import argparse
 import asyncio
 import multiprocessing
+import os
 import random
 import statistics
 import tempfile
@@ -87,7 +88,8 @@ def measure(cluster: LocalCluster, unrelated: LocalCluster, asked: argparse.Name
         "an unrelated node": (control_login.kafka, control_login.sdk_settings() | mechanism),
     }
     ratios: dict[str, list[float]] = {name: [] for name in phases}
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as other:
+    # Real clients run on other machines. At the lowest priority, these take few cores away from the nodes.
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), os.nice, (19,)) as other:
         other.submit(log_in_repeatedly, leader, settings, asked.per_minute, 1).result()
         acknowledgement_ms(producer, 1)
         for _ in range(asked.repeats):
@@ -121,8 +123,8 @@ def _secure_cluster(nodes: int) -> Iterator[LocalCluster]:
 def main() -> None:
     """Measure on a new cluster."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--repeats", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=15, help="of each phase")
+    parser.add_argument("--repeats", type=int, default=12)
+    parser.add_argument("--seconds", type=float, default=3, help="of each phase")
     parser.add_argument("--per-minute", type=int, default=1000)
     parser.add_argument("--mechanism", default="SCRAM-SHA-512", choices=("SCRAM-SHA-512", "PLAIN"))
     asked = parser.parse_args()

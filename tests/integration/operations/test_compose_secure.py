@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shutil
 import ssl
 import stat
 import urllib.error
@@ -15,6 +16,7 @@ import pytest
 
 import ottla
 import ottla.sync
+from tests.integration.groups_lab import until
 from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
 from tests.timeouts import LIMIT_S
 
@@ -22,6 +24,18 @@ pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(
 
 HOST = "127.0.0.29"
 SECURE = ROOT / "docker-compose.secure.yml"
+PROMETHEUS = shutil.which("prometheus")
+# Tests cannot pull images. This machine's Prometheus runs with the user, the secret and the volumes of the real one.
+LOCAL_PROMETHEUS = f"""
+version: "3.4"
+services:
+  prometheus:
+    image: ottla
+    user: nobody
+    healthcheck: {{disable: true}}
+    entrypoint: [/prometheus-program, --config.file=/etc/prometheus/prometheus.yml, --storage.tsdb.path=/tmp/data]
+    volumes: ["{PROMETHEUS or "/dev/null"}:/prometheus-program:ro"]
+"""
 
 
 def status_of(path: str, ca: Path, login: str = "") -> int:
@@ -38,8 +52,10 @@ def status_of(path: str, ca: Path, login: str = "") -> int:
 def test_one_command_gives_a_secure_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clients = tmp_path / "clients"
     monkeypatch.setenv("OTTLA_CLIENTS", str(clients))
-    with removed_afterwards(Compose("ottla-secure", HOST, overrides=[SECURE])) as compose:
-        compose("up", "-d")
+    (tmp_path / "prometheus.yml").write_text(LOCAL_PROMETHEUS, encoding="utf-8")
+    files = [ROOT / "docker-compose.monitoring.yml", SECURE, tmp_path / "prometheus.yml"]
+    with removed_afterwards(Compose("ottla-secure", HOST, overrides=files)) as compose:
+        compose("up", "-d", "users", *(["prometheus"] if PROMETHEUS else []))
         asyncio.run(compose.until("healthy", (1, 2, 3)))
         users = compose("ps", "-a", "-q", "users").decode().strip()
         assert docker("wait", users) == "0", compose("logs", "users")
@@ -63,9 +79,14 @@ def test_one_command_gives_a_secure_cluster(tmp_path: Path, monkeypatch: pytest.
         compose("run", "--rm", "-T", "certs", "renew")
         asyncio.run(_until_changed(before))
         assert "orders" in compose.ottla(2, "topics list")
+        if PROMETHEUS:
+            asyncio.run(until(_all_nodes_are_scraped, "Prometheus has scraped both pages of three nodes"))
 
-    files = [ROOT / "docker-compose.monitoring.yml", SECURE]
-    assert b"prometheus.secure.yml" in Compose("ottla-secure", HOST, overrides=files)("config")
+
+def _all_nodes_are_scraped() -> bool:
+    with urllib.request.urlopen("http://127.0.0.1:19490/api/v1/targets", timeout=LIMIT_S) as page:
+        targets = json.load(page)["data"]["activeTargets"]
+    return len({each["scrapeUrl"] for each in targets if each["health"] == "up"}) == 6
 
 
 def _clients_on_both_sides(compose: Compose, clients: Path) -> None:

@@ -26,12 +26,12 @@ CANARY = "c4nary"
 ADMIN_PASSWORD = f"{CANARY}-of-admin"
 PROTOCOLS = (
     "GRPC:SASL_PLAINTEXT,HTTP:SASL_PLAINTEXT,KAFKA:SASL_PLAINTEXT,GRPC_TLS:SASL_SSL,HTTP_TLS:SASL_SSL,"
-    "KAFKA_TLS:SASL_SSL"
+    "KAFKA_TLS:SASL_SSL,HTTP_MTLS:SSL"
 )
 
 
 class LoginNode:
-    """One node with the first user `admin`. GRPC_TLS requires a certificate, and HTTP_TLS asks for one."""
+    """One node with the first user `admin`. GRPC_TLS and HTTP_MTLS require a certificate; HTTP_TLS asks for one."""
 
     def __init__(self, folder: Path, settings: Mapping[str, str] | None = None) -> None:
         self.folder = folder
@@ -39,6 +39,7 @@ class LoginNode:
         self.local, self.node = self.tls.local, self.tls.local.node(1)
         self.data = Path(self.node.settings()["log.dir"])
         self.https = f"127.0.0.1:{int(self.tls.grpc[1].rpartition(':')[2]) + HTTP_OFFSET}"
+        self.https_with_certificate = self.https.replace("127.0.0.1", "127.0.0.2")
         self.password_file = folder / "password"
         self.password_file.write_text(f"{ADMIN_PASSWORD}\n")
         self.tokens: list[str] = []
@@ -47,6 +48,7 @@ class LoginNode:
                 "listener.security.protocol.map": PROTOCOLS,
                 "listener.name.grpc_tls.ssl.client.auth": "required",
                 "listener.name.http_tls.ssl.client.auth": "requested",
+                "listener.name.http_mtls.ssl.client.auth": "required",
                 "sasl.oauthbearer.jwks.endpoint.url": write_key_set(folder / "jwks.json", "ec"),
                 "sasl.oauthbearer.expected.issuer": ISSUER,
                 "sasl.oauthbearer.expected.audience": AUDIENCE,
@@ -60,7 +62,8 @@ class LoginNode:
             }
         )
         written = self.node.settings()
-        write_toml(self.node.config, {**written, "listeners": f"{written['listeners']},HTTP_TLS://{self.https}"})
+        listeners = f"{written['listeners']},HTTP_TLS://{self.https},HTTP_MTLS://{self.https_with_certificate}"
+        write_toml(self.node.config, {**written, "listeners": listeners})
 
     def new_token(self, lifetime_s: float = 3600, subject: str = "tina") -> str:
         self.tokens.append(token(wall_ms() // 1000 + lifetime_s, sub=subject))

@@ -3,7 +3,10 @@
 import asyncio
 import base64
 import json
+import ssl
 from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPSConnection
 from typing import Any
 
 import aiokafka
@@ -23,10 +26,12 @@ from ottla.client.kafka.login import logged_in
 from ottla.client.security.acl_roles import producer_acls
 from ottla.client.security.client_config import COMMAND_CONFIG
 from ottla.cluster.listeners.grpc.server import SERVICES
+from ottla.lab.outside.cluster import ExternalCluster
 from ottla.v1 import log_pb2, messaging_pb2
 from tests.cluster.security.authentication.logins_lab import basic
 from tests.integration.node_logs import assert_quiet
 from tests.integration.security.login_node import ADMIN_PASSWORD, CANARY, LoginNode
+from tests.integration.security.tls_cluster import write_toml
 from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
@@ -247,6 +252,32 @@ def test_http_needs_a_login_except_for_the_state(node: LoginNode) -> None:
     assert node.http(PUBLISH, "", HELLO, node.tls_context())[0] == 401
     assert node.http("/metrics", "", None, node.tls_context("anna"))[0] == 403
     assert node.http("/metrics", ADMIN, None, node.tls_context("anna"))[0] == 200
+
+
+def test_the_kubelet_can_probe_unless_the_listener_requires_a_certificate(node: LoginNode) -> None:
+    def probe(address: str, path: str) -> int:
+        """The kubelet has no certificate, verifies none, and knows only the pod's address."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.set_alpn_protocols(["h2", "http/1.1"])
+        headers = {"Host": "10.244.1.7:8080", "User-Agent": "kube-probe/1.34", "Accept": "*/*", "Connection": "close"}
+        with closing(HTTPSConnection(address, timeout=LIMIT_S, context=context)) as connection:
+            connection.request("GET", path, headers=headers)
+            with connection.getresponse() as response:
+                return response.status
+
+    assert [probe(node.https, each) for each in ("/livez", "/readyz", "/metrics")] == [200, 200, 401]
+    with pytest.raises(ssl.SSLError, match="CERTIFICATE_REQUIRED"):
+        probe(node.https_with_certificate, "/readyz")
+
+
+def test_an_external_cluster_accepts_a_token(node: LoginNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    settings = node.client_settings({"sasl.oauthbearer.token": node.new_token()})
+    monkeypatch.setenv("OTTLA_CLIENT_CONFIG", str(write_toml(node.folder / "token.toml", settings)))
+    with ExternalCluster(node.node.kafka) as cluster:
+        topic = cluster.topic()
+        cluster.send(topic, ["apple"])
+        assert [each.value for each in cluster.read(topic)] == [b"apple"]
 
 
 def test_no_secret_is_in_logs_metrics_descriptions_or_dumps(node: LoginNode) -> None:

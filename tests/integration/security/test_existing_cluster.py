@@ -1,0 +1,64 @@
+"""A cluster of an older release gets logins and ACLs, as docs/authentication.md describes it."""
+
+import asyncio
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+from ottla.cli.main.program import app
+from tests.integration.groups_lab import until
+from tests.integration.security.login_node import LoginNode
+from tests.integration.security.tls_cluster import write_toml
+from tests.timeouts import LIMIT_S
+
+pytestmark = [pytest.mark.integration, pytest.mark.extended]
+
+OLDER_RELEASE = """
+from ottla.kraft.metadata import cluster_state
+cluster_state.LATEST_METADATA_LEVEL = 1
+import runpy
+runpy.run_module("ottla", run_name="__main__")
+"""
+
+
+def test_logins_are_enabled_on_a_cluster_at_metadata_level_1(tmp_path: Path) -> None:
+    node = LoginNode(tmp_path)
+    secured = node.node.settings()
+    plain = {key: secured[key] for key in ("node.id", "controller.quorum.voters", "listeners", "log.dir")}
+    write_toml(node.node.config, plain)
+    with subprocess.Popen([sys.executable, "-c", OLDER_RELEASE, "server", "--config", node.node.config]) as older:
+        try:
+            command(node, "cluster", "check", "--wait", f"{LIMIT_S}s")
+            command(node, "topics", "create", "orders")
+        finally:
+            older.terminate()
+    protocols = secured["listener.security.protocol.map"]
+    both = {
+        "listener.security.protocol.map": protocols.replace("SASL_PLAINTEXT", "PLAINTEXT"),
+        "super.users": "User:admin;User:ANONYMOUS",
+    }
+    write_toml(node.node.config, secured | both)
+    try:
+        # The operator has forgotten the first step.
+        node.local.start(1)
+        asyncio.run(until(lambda: "raise-level 2" in node.node.log.read_text(), "the node names the missing step"))
+        command(node, "cluster", "raise-level", "2")
+        asyncio.run(node.local.up())
+        command(node, "users", "create", "anna", "--password-file", str(node.password_file))
+        command(node, "acls", "add", "--allow", "User:anna", "--producer", "--topic", "orders")
+        node.local.down()
+        write_toml(node.node.config, secured)
+        asyncio.run(node.local.up())
+        for user in ("admin", "anna"):
+            code, output = node.command("topics", "list", user=user)
+            assert (code, "orders" in output) == (0, True), output
+    finally:
+        node.local.down()
+
+
+def command(node: LoginNode, *words: str) -> None:
+    result = CliRunner().invoke(app, [*words, "--bootstrap", node.node.grpc])
+    assert result.exit_code == 0, result.output
