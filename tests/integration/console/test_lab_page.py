@@ -3,7 +3,7 @@
 import asyncio
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
@@ -110,15 +110,16 @@ def test_without_a_majority_the_quorum_page_says_what_to_do_and_down_leaves_noth
         ask_api(lab.nodes[0], "/lab/faults", {"node_id": node_id, "fault": fault, "duration_s": 60})
     expect(tab.page.get_by_text(re.compile("an election needs 2. Start node 2 or 3"))).to_be_visible()
     tab.page.goto("about:blank")
+    run_in_thread(until(lambda: processes.pid(lab.node(2)) not in (None, killed)))
+    run_in_thread(until(lambda: processes.state(lab.node(3)) is processes.ProcessState.PAUSED))
     successor, paused = processes.pid(lab.node(2)), processes.pid(lab.node(3))
-    assert successor not in (None, killed)
-    assert processes.state(lab.node(3)) is processes.ProcessState.PAUSED
     (helper,) = Path(f"/proc/{paused}/task/{paused}/children").read_text().split()
     assert lab.down() == [1, 2, 3]
-    run_in_thread(ended(int(helper), successor or 0))
+    run_in_thread(until(lambda: all(process_stat(each)[:1] in ([], ["Z"]) for each in (int(helper), successor or 0))))
 
 
-async def ended(*numbers: int) -> None:
+async def until(condition: Callable[[], bool]) -> None:
+    """Wait for less than the 60 s after which the faults end by themselves."""
     async with asyncio.timeout(LIMIT_S / 5):
-        while any(process_stat(each)[:1] not in ([], ["Z"]) for each in numbers):  # noqa: ASYNC110
+        while not condition():  # noqa: ASYNC110
             await asyncio.sleep(0.02)

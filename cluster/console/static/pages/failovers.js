@@ -8,6 +8,7 @@ import { useSession } from "../ui/session.js";
 import { Table } from "../ui/table.js";
 import { FailoverPicture, failoverTitle } from "./events/failover_picture.js";
 
+const IDLE_ROWS = 6;
 const COLUMNS = [
   { key: "id", label: "Failover", cell: (row) => html`<a href=${withQuery("/failovers", { id: row.id })}>${failoverTitle(row)}</a>` },
   { key: "began_ms", label: "When", cell: (row) => html`<${Ago} ms=${row.began_ms} />` },
@@ -29,7 +30,7 @@ function Selected({ failover }) {
       ${leaderless > 0 && html`<${Stat} label="Left without a leader" value=${number(leaderless)} tone="critical" />`}
     <//>
     <${Card} title=${failoverTitle(failover)} note=${dateTime(began_ms, { millis: true })}>
-      <${FailoverPicture} failover=${failover} rows=${failover.moved > 24 ? 16 : 24} />
+      <${FailoverPicture} failover=${failover} rows=${failover.partitions.filter((each) => each.is_busy).length + IDLE_ROWS} />
     <//>`;
 }
 

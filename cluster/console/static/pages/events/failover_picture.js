@@ -36,7 +36,7 @@ function stepsOf(failover) {
     election && { name: "Quorum election", note: `node ${election.leader} wins term ${election.term}`, end: election.elected_ms, kind: "vote" },
     election && { name: "Controller takes over", note: `it decides to fence node ${broker}`, end: failover.fencing_ms, kind: "vote" },
     {
-      name: !moved ? (fenced ? "Fenced" : "Shutdown") : fenced ? "Fenced, leaders elected" : "Leaders elected",
+      name: !moved ? (fenced ? "Fenced" : "Shutdown") : fenced ? "Fenced, leaders elected" : "Shutdown, leaders elected",
       note: moved ? `${plural(moved, "partition")} moved` : `node ${broker} leaves ${plural(isr_shrinks, "ISR")}`,
       end: failover.elected_ms ?? (fenced ? failover.fenced_ms : failover.began_ms),
       kind: "elect",
@@ -96,7 +96,7 @@ function Consequences({ failover }) {
 }
 
 /** failover: with its partitions. rows: how many partitions to draw. */
-export function FailoverPicture({ failover, rows = Infinity }) {
+export function FailoverPicture({ failover, rows }) {
   const totalMs = Math.max(failover.duration_ms, 1);
   const axis = { beganMs: failover.began_ms, totalMs, ticks: ticksOf(totalMs) };
   const shown = failover.partitions.slice(0, rows);
