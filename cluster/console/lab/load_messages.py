@@ -10,7 +10,7 @@ LOAD_TOPIC = "ottla-lab"
 
 
 class LoadRequest(Struct, frozen=True):
-    """rate: records per second."""
+    """Starts a load. rate: records per second."""
 
     rate: LoadRate = 200
     duration_s: Annotated[int, Meta(ge=1, le=900)] = 600
