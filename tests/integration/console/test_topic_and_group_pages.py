@@ -215,7 +215,7 @@ def test_a_stuck_group_stands_out_and_leads_to_its_record(cluster: LocalCluster,
         re.compile("This group is stuck.*(nothing was committed|is stuck at)")
     )
     expect(rows(page, "Members")).to_contain_text("parcels 0")
-    link = page.get_by_role("link", name="Show the record it waits at")
+    link = page.get_by_role("link", name="Show that record")
     expect(link).to_have_attribute("href", "/topics/parcels/messages?partition=0&offset=1")
     tab.check_page()
 

@@ -59,8 +59,8 @@ function Paging({ list: { rows, matching, next_start }, start }) {
 }
 
 /** A discard must not include dead letters that arrive while the user reads the question. */
-function DecideAll({ group, verdict, list, filter, onClose }) {
-  const [{ matching, last_number }] = useState(list);
+function DecideAll({ group, verdict, onClose, ...shown }) {
+  const [{ list: { matching, last_number }, filter }] = useState(shown);
   const selection = verdict === "discard" ? { ...filter, up_to: last_number } : filter;
   const subject = plural(matching, "dead letter") + parts.describeFilter(filter);
   return html`<${Decision} group=${group} verdict=${verdict} selection=${selection} subject=${subject} onClose=${onClose} />`;
@@ -73,7 +73,7 @@ function OfGroup({ group }) {
   const [verdict, setVerdict] = useState();
   const list = result.data;
   const mayWrite = useRights({ topic: list?.log_topic })("Produce");
-  const which = list && `${parts.describeFilter(filter) ? "" : "all "}${number(list.matching)}${parts.describeFilter(filter) && " matching"}`;
+  const which = list && parts.describeCount(list.matching, filter);
   const actions = mayWrite && status === "waiting" && list?.matching > 0 && html`
     <button type="button" class="danger" disabled=${!result.isCurrent} onClick=${() => setVerdict("discard")}>Discard ${which}</button>
     <button type="button" class="primary" disabled=${!result.isCurrent} onClick=${() => setVerdict("redrive")}>Redrive ${which}</button>`;

@@ -73,9 +73,14 @@ const MEMBER_COLUMNS = [
 
 function Reasons({ diagnosis: { reasons, is_measuring }, summary, rows }) {
   const { label, tone } = summary ? statusOf(summary) : {};
-  const stuck = rows.find((each) => each.stuck && each.member && each.lag);
-  const actions = stuck && html`<a class="button" href=${nextRecord(stuck)}>Show the record it waits at</a>`;
+  const [stuck, ...others] = rows.filter((each) => each.stuck && each.member && each.lag);
+  const actions = stuck && html`<a class="button" href=${nextRecord(stuck)}>Show that record</a>`;
   return html`<${Notice} tone=${HEADLINES[label] ? tone : "neutral"} title=${HEADLINES[label]} actions=${actions}>
+    ${stuck &&
+    html`<p>
+      Member ${nameOf(stuck.member)} at ${stuck.member.host} does not get past offset ${stuck.committed_offset} of ${keyOf(stuck)}.
+      ${others.length > 0 && ` ${plural(others.length, "other partition does", "other partitions do")} not move either.`}
+    </p>`}
     ${reasons.map((each) => html`<p><${Prose} text=${each} /></p>`)}
     ${is_measuring && html`<p>Measuring its progress for a few seconds…</p>`}
   <//>`;
@@ -113,7 +118,7 @@ function History({ group }) {
 }
 
 function Actions({ group, diagnosis }) {
-  const may = useRights({ group, topic: diagnosis.positions[0]?.topic });
+  const may = useRights({ group });
   const hasOffsets = diagnosis.positions.some((each) => each.committed_offset !== null);
   const button = (label, View, style) => html`<${DialogButton} label=${label} class=${style}>
     ${(close) => html`<${View} group=${group} diagnosis=${diagnosis} onClose=${close} />`}

@@ -110,7 +110,7 @@ function OfGroup({ group }) {
   const actionsOf = mayWrite && ((row, size) => html`
     <${ActionButton} class=${size ?? "primary"} action=${() => retryNow(group, positionOf(row)).then(closeDetails)}>Retry now<//>
     <button type="button" class=${size} onClick=${() => askToGiveUp(positionOf(row), `offset ${row.offset} of ${row.topic}-${row.partition}`)}>Give up</button>`);
-  const which = list && (words ? `${number(list.matching)} matching` : `all ${number(list.matching)}`);
+  const which = list && parts.describeCount(list.matching, filter);
   const actions = mayWrite && list?.matching > 0 && html`
     <button type="button" class="danger" disabled=${!result.isCurrent}
       onClick=${() => askToGiveUp(filter, plural(list.matching, "record") + words)}>Give up ${which}</button>

@@ -4,9 +4,11 @@ import { Badge, Card, Check, Empty, Field, Loaded, Prose, Search, TopicPage } fr
 import { FormDialog, toast } from "../ui/dialog.js";
 import { bytes, duration } from "../ui/format.js";
 import { path, useQuery } from "../ui/location.js";
-import { html, useState } from "../ui/preact.js";
+import { html, loadStyles, useState } from "../ui/preact.js";
 import { useRights } from "../ui/session.js";
 import { Table } from "../ui/table.js";
+
+await loadStyles(import.meta.url);
 
 const RELOAD_EVERY_MS = 5000;
 const SOURCES = { topic: "This topic", broker: "Broker", cluster: "Cluster", static: "Node's file", default: "Default" };
@@ -45,11 +47,12 @@ function columnsOf(open) {
     onClick=${() => open({ View, setting })}>${label}</button>`;
   return [
     { key: "name", label: "Setting", wrap: true, cell: (row) => html`<b>${row.name}</b><p class="hint optional"><${Prose} text=${row.description} /></p>` },
-    { key: "value", label: "Value", width: "200px", cell: (row) => html`<${Value} ...${row} />` },
+    { key: "value", label: "Value", width: "200px", wrap: true, cell: (row) => html`<${Value} ...${row} />` },
     {
       key: "source",
       label: "Source",
       width: "110px",
+      optional: true,
       cell: ({ source }) => source === "default"
         ? html`<span class="muted">Default</span>`
         : html`<${Badge} tone=${source === "topic" ? "accent" : "neutral"}>${SOURCES[source] ?? source}<//>`,

@@ -78,7 +78,7 @@ function Content({ detail: { row, record, traceback, earlier_of_key }, children 
     <//>`}
     ${children}
     <${RecordDetails} record=${record} />
-    ${traceback && html`<div><h3>Traceback</h3><pre>${traceback}</pre></div>`}
+    ${traceback && html`<section class="payload"><h3>Traceback</h3><pre tabindex="0">${traceback}</pre></section>`}
   </div>`;
 }
 

@@ -38,6 +38,11 @@ export function describeFilter({ topic, key, exception }) {
   return [topic && ` from ${topic}`, key && ` with the key ${key}`, exception && ` whose exception contains "${exception}"`].filter(Boolean).join("");
 }
 
+/** Returns "all 15" or "3 matching", for a button. */
+export function describeCount(count, filter) {
+  return describeFilter(filter) ? `${number(count)} matching` : `all ${number(count)}`;
+}
+
 /** The frame of the page for one group. */
 export function GroupFailuresPage({ group, kind, other, actions, children }) {
   const links = html`<a href=${path`/groups/${group}`}>The group</a> · <a href=${withQuery(other.href, { group })}>${other.label}</a>`;
@@ -94,7 +99,7 @@ export function Position({ topic, partition, offset }) {
 /** The column of keys. A key links to the details of its record. */
 export function keyColumn(detailsOf) {
   const text = ({ key }) => (key.format === "null" ? html`<i>no key</i>` : visible(key.text) || html`<i>empty</i>`);
-  return { key: "key", label: "Key", width: "18%", cell: (row) => html`<a href=${changedUrl(detailsOf(row))} title=${row.key.text}>${text(row)}</a>` };
+  return { key: "key", label: "Key", width: "140px", cell: (row) => html`<a href=${changedUrl(detailsOf(row))} title=${row.key.text}>${text(row)}</a>` };
 }
 
 /** The column of an overview that has the most frequent exceptions of a group. */

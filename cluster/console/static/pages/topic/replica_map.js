@@ -50,7 +50,7 @@ export function ReplicaMap({ partitions, brokers, onChoose }) {
   const choose = (event) => partitions[indexAt(event)] && onChoose(indexAt(event));
   const shown = partitions[pointed];
   const roles = Object.keys(ROLES).filter((role, index) => index < 3 || rows.some((each) => each.counts[role]));
-  return html`<div class="replica-map" style=${{ "--map-width": `${columns * CELL_PX}px` }}>
+  return html`<div class="replica-map"><div class="map-grid" style=${{ "--map-width": `${columns * CELL_PX}px` }}>
     ${partitions.length <= NUMBERED_MAX &&
     html`<span class="hint">Partition</span>
       <div class="map-numbers hint">${partitions.map((each) => html`<span>${each.partition}</span>`)}</div>
@@ -64,6 +64,7 @@ export function ReplicaMap({ partitions, brokers, onChoose }) {
         </svg>
         <span class="hint nowrap optional">${describe(counts)}</span>`,
     )}
+    </div>
     <div class="legend">
       ${roles.map((role) => html`<span><b class="swatch ${role}" />${ROLES[role]}</span>`)}
       ${shown && html`<b>Partition ${shown.partition}: ${shown.leader < 0 ? "no leader" : `broker ${shown.leader} leads`}, ISR ${shown.isr.join(", ")}</b>`}
