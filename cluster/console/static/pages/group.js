@@ -18,6 +18,7 @@ const HEADLINES = {
   Stuck: "This group is stuck.",
   "Handlers fail": "The handlers of this group fail.",
   "No members": "Nobody reads for this group.",
+  Behind: "This group is more than a minute behind.",
   "Falling behind": "This group is falling behind.",
 };
 const keyOf = (row) => `${row.topic}-${row.partition}`;

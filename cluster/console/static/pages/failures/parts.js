@@ -99,7 +99,7 @@ export function Position({ topic, partition, offset }) {
 /** The column of keys. A key links to the details of its record. */
 export function keyColumn(detailsOf) {
   const text = ({ key }) => (key.format === "null" ? html`<i>no key</i>` : visible(key.text) || html`<i>empty</i>`);
-  return { key: "key", label: "Key", width: "140px", cell: (row) => html`<a href=${changedUrl(detailsOf(row))} title=${row.key.text}>${text(row)}</a>` };
+  return { key: "key", label: "Key", width: "20%", cell: (row) => html`<a href=${changedUrl(detailsOf(row))} title=${row.key.text}>${text(row)}</a>` };
 }
 
 /** The column of an overview that has the most frequent exceptions of a group. */

@@ -2,6 +2,7 @@
 import { Badge } from "../../ui/components.js";
 import { html } from "../../ui/preact.js";
 
+const BEHIND_MS = 60_000;
 /** The first that applies counts, so the most serious is first. */
 const STATUSES = [
   ["Stuck", "critical", (group) => group.stuck && group.members > 0],
@@ -10,6 +11,7 @@ const STATUSES = [
   ["Falling behind", "warning", (group) => group.trend === "rising" && group.lag > 0],
   ["Rebalancing", "accent", (group) => group.members > 0 && group.state !== "Stable"],
   ["Catching up", "accent", (group) => group.trend === "falling" && group.lag > 0],
+  ["Behind", "warning", (group) => behindMs(group) > BEHIND_MS],
   ["Reading", "ok", (group) => group.members > 0],
   ["Idle", "neutral", () => true],
 ];

@@ -24,7 +24,7 @@ function Replica({ partition, replica }) {
   const title = lag ? `${plural(lag, "record")} behind the leader` : undefined;
   if (partition.adding.includes(node_id)) return html`<${Badge} tone="accent" title=${title}>${node_id} joins<//>`;
   if (partition.removing.includes(node_id)) return html`<${Badge}>${node_id} leaves<//>`;
-  return replica.in_sync ? html`<${Badge}>${node_id}<//>` : html`<${Badge} tone="warning" title=${title}>${node_id} out of sync<//>`;
+  return replica.in_sync ? html`<${Badge}>${node_id}<//>` : html`<${Badge} tone="warning" title=${title}>${node_id} is out of sync<//>`;
 }
 
 function columnsOf(topic, onMove) {
