@@ -3,6 +3,7 @@
 import asyncio
 import json
 import random
+import re
 import ssl
 import time
 from base64 import b64encode
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
+from playwright.sync_api import expect
 
 from ottla.client.security.acl_roles import allowing_acls
 from ottla.lab.waiting import ConditionWait
@@ -21,6 +23,7 @@ from ottla.local.ports import free_base_port
 from ottla.sync import Admin, Producer
 from ottla.v1 import admin_pb2
 from tests.integration.console.failing_app import running_app
+from tests.integration.console.tab import NEXT_FRAME, ConsoleTab
 from tests.integration.node_logs import assert_quiet
 from tests.timeouts import LIMIT_S
 
@@ -46,11 +49,11 @@ class OperationsClient:
 
     def __init__(self, cluster: LocalCluster, user: str, password: str) -> None:
         self.cluster = cluster
-        self._login = "Basic " + b64encode(f"{user}:{password}".encode()).decode()
+        self.login = "Basic " + b64encode(f"{user}:{password}".encode()).decode()
         self._tls = ssl.create_default_context(cafile=cluster.security.ca)
 
     def ask(self, method: str, path: str, **body: Any) -> OperationAnswer:
-        headers = {"Authorization": self._login, "Content-Type": "application/json"}
+        headers = {"Authorization": self.login, "Content-Type": "application/json"}
         with closing(HTTPSConnection(self.cluster.nodes[0].http, timeout=LIMIT_S, context=self._tls)) as client:
             client.request(method, f"/api/v1{path}", None if method == "GET" else json.dumps(body), headers)
             response = client.getresponse()
@@ -185,13 +188,19 @@ def test_masked_values_are_not_shown_searched_or_edited(api: OperationsClient, f
     assert api.ask("POST", "/groups/bank/dead-letters/0/value", value='{"card": "***"}').status == 400
 
 
-def test_a_user_gets_nothing_that_was_read_for_another(api: OperationsClient, failed_cards: list[str]) -> None:
+@pytest.fixture(scope="module")
+def watcher(api: OperationsClient, failed_cards: list[str]) -> OperationsClient:
+    """A user who may describe everything."""
     with Admin(api.cluster.admin_access()) as admin:
         admin.set_password("watcher", "only describes")
         for kind in (admin_pb2.ACL_RESOURCE_TYPE_TOPIC, admin_pb2.ACL_RESOURCE_TYPE_GROUP):
-            admin.create_acls(allowing_acls("User:watcher", ["describe"], kind, "*"))
-    watcher = OperationsClient(api.cluster, "watcher", "only describes")
-    watcher.get_when("/groups/bank", bool)
+            admin.create_acls(allowing_acls("User:watcher", ["describe", "describe-configs"], kind, "*"))
+    client = OperationsClient(api.cluster, "watcher", "only describes")
+    client.get_when("/groups/bank", bool)
+    return client
+
+
+def test_a_user_gets_nothing_that_was_read_for_another(watcher: OperationsClient, failed_cards: list[str]) -> None:
     for path in failed_cards:
         text = json.dumps(watcher.ask("GET", path).body)
         assert "ValueError" not in text, path
@@ -204,3 +213,21 @@ def test_a_user_gets_nothing_that_was_read_for_another(api: OperationsClient, fa
         ("POST", "/groups/bank/retries/give-up"),
     ]:
         assert watcher.ask(method, path).status == 403, path
+
+
+def test_pages_offer_no_action_without_its_right(
+    api: OperationsClient, watcher: OperationsClient, tab: ConsoleTab
+) -> None:
+    with Admin(api.cluster.admin_access()) as admin:
+        kind = admin_pb2.ACL_RESOURCE_TYPE_TOPIC
+        admin.create_acls(allowing_acls("User:watcher", ["read"], kind, "bank.", prefixed=True))
+    watcher.get_when("/dead-letters", lambda found: found["groups"])
+    tab.context.set_extra_http_headers({"Authorization": watcher.login})
+    actions = re.compile("Create|Truncate|Delete|Reassign|Add|Move|Change r|Reset|Redrive|Discard|Retry|Give up")
+    pages = ("topics", "topics/cards", "topics/cards/settings", "groups/bank", "retries", "dead-letters")
+    for page in pages:
+        with tab.page.expect_response("**/rights*"):
+            tab.visit(api.cluster.nodes[0].http, f"/{page}?group=bank", "https")
+        tab.page.evaluate(NEXT_FRAME)
+        expect(tab.page.locator("tbody tr").first).to_be_visible()
+        assert tab.page.get_by_role("button", name=actions).all_inner_texts() == [], page

@@ -18,6 +18,12 @@ from tests.integration.console.tab import ConsoleTab
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
+MADE_UP_STREAM = """(event) => {
+    const [original, data] = [fetch, new TextEncoder().encode(`data: ${JSON.stringify(event)}\\n\\n`)];
+    const pull = async (stream) => new Promise((done) => setTimeout(done, 500, stream.enqueue(data)));
+    fetch = async (url, options) =>
+        url.includes("/live?") ? new Response(new ReadableStream({ pull })) : original(url, options);
+}"""
 HOSTILE = "../<img src=x onerror=alert(1)>/ü?#%"
 
 
@@ -224,8 +230,8 @@ def test_only_the_visible_rows_of_2000_topics_are_rendered(cluster: LocalCluster
     """The list is made up, because real topics would take longer than all other tests here."""
     page = tab.page
     topics = [{"name": f"topic-{each}", "partitions": each + 1, "replication_factor": 1} for each in range(2000)]
-    event = json.dumps({"path": "/topics", "status": 200, "body": {"topics": topics, "missing_nodes": []}})
-    page.route("**/api/v1/live?*", lambda it: it.fulfill(content_type="text/event-stream", body=f"data: {event}\n\n"))
+    event = {"path": "/topics", "status": 200, "body": {"topics": topics, "missing_nodes": []}}
+    page.add_init_script(f"({MADE_UP_STREAM})({json.dumps(event)})")
     tab.visit(cluster.node(1).http, "/topics")
     expect(page.get_by_text("2,000 of 2,000 topics")).to_be_visible()
     page.get_by_role("group", name="Topics").evaluate("(table) => table.scrollTo(0, table.scrollHeight)")

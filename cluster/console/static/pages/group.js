@@ -156,7 +156,7 @@ export default function Group({ group }) {
     badges=${summary && html`<${GroupStatus} summary=${summary} />`} actions=${diagnosis && html`<${Actions} group=${group} diagnosis=${diagnosis} />`}>
     <${Loaded} result=${result}>${() => html`<${Reasons} diagnosis=${diagnosis} summary=${summary} rows=${rows} />`}<//>
     ${lag &&
-    html`<${MissingNodes} nodes=${lag.missing_nodes} />
+    html`<${MissingNodes} nodes=${lag.missing_nodes}>The lag and its history may be incomplete.<//>
       <${Figures} group=${group} summary=${summary} />
       <${History} group=${group} />`}
     ${diagnosis && html`<${Tables} diagnosis=${diagnosis} rows=${rows} />`}

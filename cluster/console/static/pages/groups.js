@@ -65,7 +65,7 @@ function GroupTable({ groups }) {
 export default function Groups() {
   return html`<${Page} title="Groups">
     <${Loaded} result=${useLive("/groups")}>
-      ${({ groups, missing_nodes }) => html`<${MissingNodes} nodes=${missing_nodes} />
+      ${({ groups, missing_nodes }) => html`<${MissingNodes} nodes=${missing_nodes}>Some groups may be missing.<//>
         <${StuckGroups} groups=${groups} />
         <${GroupTable} groups=${groups} />`}
     <//>

@@ -77,7 +77,7 @@ export default function Topic({ topic }) {
   const badges = detail && topicTone(detail.summary) && html`<${TopicHealth} summary=${detail.summary} />`;
   return html`<${TopicPage} topic=${topic} badges=${badges} actions=${actions}>
     <${Loaded} result=${result}>
-      ${() => html`<${MissingNodes} nodes=${detail.missing_nodes} />
+      ${() => html`<${MissingNodes} nodes=${detail.missing_nodes}>Some sizes, offsets and rates are missing.<//>
         <${Figures} ...${detail} />
         <${ReassignmentProgress} topic=${topic} partitions=${detail.partitions} may=${may} />
         <div class="columns"><${History} topic=${topic} /><${Readers} topic=${topic} groups=${detail.groups} /></div>

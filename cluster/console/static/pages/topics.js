@@ -97,7 +97,7 @@ export default function Topics() {
     html`<${DialogButton} class="primary" label="Create topic">${(close) => html`<${CreateTopic} onClose=${close} />`}<//>`;
   return html`<${Page} title="Topics" actions=${create}>
     <${Loaded} result=${list}>
-      ${({ topics, missing_nodes }) => html`<${MissingNodes} nodes=${missing_nodes} />
+      ${({ topics, missing_nodes }) => html`<${MissingNodes} nodes=${missing_nodes}>Sizes and rates may be too low.<//>
         <${TopicTable} topics=${topics} />`}
     <//>
   <//>`;

@@ -29,7 +29,7 @@ function Replica({ partition, replica }) {
 
 function columnsOf(topic, onMove) {
   const offsets = { numeric: true, optional: true, format: number, width: "130px" };
-  const records = (row) => withQuery(path`/topics/${topic}/messages`, { partition: row.partition });
+  const records = (row) => withQuery(path`/topics/${topic}/messages`, { partitions: row.partition });
   return [
     { key: "partition", label: "Partition", width: "92px", cell: (row) => html`<a href=${records(row)}>${row.partition}</a>` },
     { key: "leader", label: "Leader", width: "160px", cell: (row) => html`<${Leader} ...${row} />` },
