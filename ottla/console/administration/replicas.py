@@ -75,7 +75,7 @@ class ReplicaOperations:
         async with Admin(self._bootstrap) as admin:
             (topic,) = await admin.topics([request.topic])
             elections = await admin.elect_leaders([(topic.name, each.partition) for each in topic.partitions])
-        return _result([each for each in elections if each.error.code != ErrorCode.ELECTION_NOT_NEEDED])
+        return _result([each for each in elections if int(each.error.code) != ErrorCode.ELECTION_NOT_NEEDED])
 
 
 def _result(answers: list[admin_pb2.AlteredReassignment] | list[admin_pb2.ElectedLeader]) -> ChangeResult:

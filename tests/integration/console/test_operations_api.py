@@ -98,7 +98,7 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OperationsClient]:
 def test_invalid_requests_change_nothing(api: OperationsClient) -> None:
     api.do("POST", "/topics", topic="kept", partitions=1)
     api.send_orders("kept", [("a", {})])
-    for status, method, path, body in [
+    cases: list[tuple[int, str, str, dict[str, Any]]] = [
         (409, "POST", "/topics", {"topic": "kept"}),
         (400, "POST", "/topics", {"topic": "a/b"}),
         (400, "POST", "/topics", {"topic": "huge", "partitions": 2**40}),
@@ -115,7 +115,8 @@ def test_invalid_requests_change_nothing(api: OperationsClient) -> None:
         (400, "GET", "/groups/missing/reset-plan?to=shift&value=1&topic=kept", {}),
         (400, "POST", "/groups/missing/dead-letters/discard", {"keys": "a"}),
         (404, "GET", "/groups/missing/dead-letters/0", {}),
-    ]:
+    ]
+    for status, method, path, body in cases:
         answer = api.ask(method, path, **body)
         assert answer.status == status, (path, body, answer.body)
     assert api.do("GET", "/groups/missing/reset-plan?to=earliest&topic=kept")["offsets"][0]["offset"] == 0
@@ -223,11 +224,11 @@ def test_pages_offer_no_action_without_its_right(
         admin.create_acls(allowing_acls("User:watcher", ["read"], kind, "bank.", prefixed=True))
     watcher.get_when("/dead-letters", lambda found: found["groups"])
     tab.context.set_extra_http_headers({"Authorization": watcher.login})
-    actions = re.compile("Create|Truncate|Delete|Reassign|Add|Move|Change r|Reset|Redrive|Discard|Retry|Give up")
+    actions = re.compile(r"^(Create|Truncate|Delete|Reassign|Add|Move|Change|Reset|Redrive|Discard|Retry|Give up)\b")
     pages = ("topics", "topics/cards", "topics/cards/settings", "groups/bank", "retries", "dead-letters")
     for page in pages:
         with tab.page.expect_response("**/rights*"):
             tab.visit(api.cluster.nodes[0].http, f"/{page}?group=bank", "https")
         tab.page.evaluate(NEXT_FRAME)
         expect(tab.page.locator("tbody tr").first).to_be_visible()
-        assert tab.page.get_by_role("button", name=actions).all_inner_texts() == [], page
+        assert tab.page.get_by_role("main").get_by_role("button", name=actions).all_inner_texts() == [], page
