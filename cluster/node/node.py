@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from ottla.cluster.console.forwarded_calls import serve_forwarded_calls
 from ottla.cluster.console.lab.lab_network import LabNetwork
 from ottla.cluster.console.lab.own_faults import LabProcess
 from ottla.cluster.counters import RequestDurations
@@ -15,7 +16,6 @@ from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
 from ottla.cluster.listeners.grpc.admin import GrpcAdmin
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.fetch import GrpcFetch
-from ottla.cluster.listeners.grpc.forwarded import serve_forwarded_calls
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
 from ottla.cluster.listeners.grpc.guards.call_guard import guarded
 from ottla.cluster.listeners.grpc.log import GrpcLog
