@@ -59,7 +59,7 @@ class TopicSetting(Struct, frozen=True):
     inherited: str | None
 
 
-class TopicSettings(Struct, frozen=True):
+class TopicSettingList(Struct, frozen=True):
     """All settings of a topic, by name."""
 
     settings: list[TopicSetting]
@@ -115,11 +115,11 @@ class TopicOperations:
         return ChangeResult(len(starts))
 
     @route("GET", "/topics/{topic}/settings")
-    async def list_topic_settings(self, _caller: Caller, request: NamedTopic) -> TopicSettings:
+    async def list_topic_settings(self, _caller: Caller, request: NamedTopic) -> TopicSettingList:
         """Return all settings of a topic with their values, sources and descriptions."""
         async with Admin(self._bootstrap) as admin:
             entries = await admin.topic_configs(request.topic)
-        return TopicSettings([_setting(each) for each in sorted(entries, key=lambda each: each.name)])
+        return TopicSettingList([_setting(each) for each in sorted(entries, key=lambda each: each.name)])
 
     @route("POST", "/topics/{topic}/settings")
     async def change_topic_settings(self, _caller: Caller, request: TopicSettingChanges) -> ChangeResult:
