@@ -73,7 +73,8 @@ class ClusterHistories:
 
     async def lag_history(self, state: ClusterState, groups: Sequence[GroupSummary], range_s: int) -> GroupHistory:
         """Return the total lag of groups in their `topics`. If these are too many, the first ones are used."""
-        keys, values = [], 0
+        keys: list[SeriesKey] = []
+        values = 0
         for group, name in ((each.group, name) for each in groups for name in each.topics):
             topic = state.image.topic(name)
             if len(keys) == KEYS_MAX // 2 or values * POINTS_MIN > VALUES_MAX:

@@ -85,11 +85,10 @@ class OverviewViews:
             {topic: count async for topic, count in in_slices(each.items()) if rights.sees_topic(topic)}
             for each in totals.faults
         ]
-        reason = node.readiness.reason if sees_cluster else ""
         return MetadataFacts(
             len(brokers),
             sorted(node_id for node_id, each in brokers.items() if each.fenced),
-            "" if node.lease.holds else f"it does not serve{': ' if reason else ''}{reason}",
+            not node.lease.holds,
             PartitionFaults(*faults),
             sorted(node.lease.full_brokers) if sees_cluster else (),
             sorted(node_id for node_id, off_ms in node.clock.off_ms.items() if off_ms) if sees_cluster else (),

@@ -49,25 +49,26 @@ class PartitionFaults(NamedTuple):
 
 
 class MetadataFacts(NamedTuple):
-    """The facts that a node knows without asking others. no_lease: why this node has no lease, or ""."""
+    """The facts that a node knows without asking others. no_lease: this node has none."""
 
     nodes: int
     fenced: Sequence[int] = ()
-    no_lease: str = ""
+    no_lease: bool = False
     partitions: PartitionFaults = PartitionFaults()
     full_disks: Sequence[int] = ()
     wrong_clocks: Sequence[int] = ()
 
 
 def health_of(nodes: int, problems: Sequence[Problem]) -> Health:
-    """Return the health of a cluster. problems: the most serious first."""
+    """Return the health of a cluster, which names at most two problems. problems: the most serious first."""
     serious = [each for each in problems if each.level != "notice"]
     if not serious:
         serving = "The node serves" if nodes == 1 else f"All {nodes} nodes serve"
         return Health("ok", f"{serving}, and all partitions are in sync.")
-    others = len(serious) - 1
-    rest = f", and there {'is' if others == 1 else 'are'} {_count(others, 'other problem')}" if others else ""
-    return Health("critical" if serious[0].level == "critical" else "warning", f"{serious[0].text[:-1]}{rest}.")
+    sentence = serious[0].text
+    if len(serious) > 1:
+        sentence = f"{sentence[:-1]}, and {serious[1].text[0].lower()}{serious[1].text[1:]}"
+    return Health("critical" if serious[0].level == "critical" else "warning", sentence)
 
 
 def most_serious_first(problems: Sequence[Problem]) -> list[Problem]:
@@ -78,8 +79,10 @@ def most_serious_first(problems: Sequence[Problem]) -> list[Problem]:
 def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
     """Yield the problems of the quorum, the brokers and the partitions."""
     if facts.no_lease:
-        advice = f"{facts.no_lease}. Start the stopped voters; `ottla quorum describe` shows which ones answer."
-        yield Problem("critical", "This node cannot reach a controller.", advice[0].upper() + advice[1:], "/quorum")
+        advice = (
+            "It does not serve, and its view may be old. Start the stopped voters; `ottla quorum describe` names them."
+        )
+        yield Problem("critical", "This node cannot reach a controller.", advice, "/quorum")
     for node_id in facts.fenced:
         advice = (
             "Start it, or read in its log why it is fenced; `ottla cluster check --wait 30s` waits for it. If it is "
@@ -163,7 +166,10 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
         yield Problem("warning", f"Group {name} is stuck {behind} behind.", why, page)
     elif group.stuck:
         yield Problem(
-            "notice", f"Group {name} has no members and is {behind} behind.", f"Start a consumer. {why}", page
+            "notice",
+            f"Group {name} has no members and is {behind} behind.",
+            f"Start a consumer. `ottla groups describe {argument}` shows its offsets.",
+            page,
         )
     elif group.members and (group.lag_s or 0) > LAG_MAX_S:
         yield Problem("warning", f"Group {name} is {(group.lag_s or 0) / 60:,.0f} minutes behind.", why, page)

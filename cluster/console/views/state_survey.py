@@ -13,12 +13,12 @@ from ottla.cluster.metrics.reports import CommittedPosition
 from ottla.errors import OttlaError
 
 WAIT_S = 0.3
-"""How long a view waits for other nodes. A later answer is used by the next view."""
+"""How long a view waits for nodes that hold a lease. A later answer is used by the next view."""
 FIRST_WAIT_S = 1.0
-"""The first view has no earlier answers, so it waits longer for nodes that hold a lease."""
+"""The first view has no earlier answers, so it waits longer, and WAIT_S for fenced nodes."""
 TIMEOUT_S = 3.0
 FRESH_S = 0.9
-REPLICAS_PER_S = 10_000
+REPLICAS_PER_S = 3000
 """A larger cluster is asked less often, so that open pages take only a small share of the processor."""
 TREND_S = 30
 
@@ -79,11 +79,12 @@ class StateSurvey:
         others = brokers.keys() - self._asking - {own_id}
         tasks = {it: task for it in others if (task := self._observer.start_request(self._ask_for_state(it, query)))}
         await self._ask_for_state(own_id, query)
-        if tasks:
-            await asyncio.wait(tasks.values(), timeout=WAIT_S)
         is_first = self._state is None or clock.wall_ms() - self._state.at_ms > (TIMEOUT_S + self._fresh_s) * 1000
-        if is_first and (serving := [task for node_id, task in tasks.items() if not brokers[node_id].fenced]):
-            await asyncio.wait(serving, timeout=FIRST_WAIT_S - WAIT_S)
+        serving = [task for node_id, task in tasks.items() if not brokers[node_id].fenced]
+        if is_first and tasks:
+            await asyncio.wait(tasks.values(), timeout=WAIT_S)
+        if serving:
+            await asyncio.wait(serving, timeout=FIRST_WAIT_S - WAIT_S if is_first else WAIT_S)
         image = self.node.metadata.image
         known = {own_id, *image.brokers}
         oldest_s = clock.now_s() - TIMEOUT_S - self._fresh_s

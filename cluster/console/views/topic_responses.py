@@ -5,6 +5,9 @@ A value is None if the node that knows it has not answered. Rates are averages o
 
 from msgspec import Struct
 
+NO_RATE = 0.0
+"""msgspec leaves a float out only if it is this very object."""
+
 
 class TopicSummary(Struct, frozen=True, omit_defaults=True):
     """The figures of one topic. A field with its default value is left out.
@@ -20,10 +23,10 @@ class TopicSummary(Struct, frozen=True, omit_defaults=True):
     internal: bool = False
     size_bytes: int = 0
     records: int = 0
-    records_in_per_s: float = 0.0
-    records_out_per_s: float = 0.0
-    bytes_in_per_s: float = 0.0
-    bytes_out_per_s: float = 0.0
+    records_in_per_s: float = NO_RATE
+    records_out_per_s: float = NO_RATE
+    bytes_in_per_s: float = NO_RATE
+    bytes_out_per_s: float = NO_RATE
     under_replicated: int = 0
     offline: int = 0
     reassigning: int = 0

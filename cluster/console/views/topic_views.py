@@ -13,6 +13,7 @@ from ottla.cluster.console.views.histories import RangeSeconds
 from ottla.cluster.console.views.shared_results import SharedResults
 from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.console.views.topic_responses import (
+    NO_RATE,
     PartitionDetail,
     ReplicaProgress,
     TopicDetail,
@@ -133,10 +134,10 @@ async def topic_summary(state: ClusterState, topic: TopicImage, readers: Sequenc
         topic.name.startswith("__") or topic.name.endswith(SUFFIXES),
         size_bytes,
         records,
-        round(sum(each.records_in for each in rates), 1),
-        round(sum(each.records_out for each in rates), 1),
-        round(sum(each.bytes_in for each in rates), 0),
-        round(sum(each.bytes_out for each in rates), 0),
+        round(sum(each.records_in for each in rates), 1) or NO_RATE,
+        round(sum(each.records_out for each in rates), 1) or NO_RATE,
+        round(sum(each.bytes_in for each in rates), 0) or NO_RATE,
+        round(sum(each.bytes_out for each in rates), 0) or NO_RATE,
         under_replicated,
         offline,
         reassigning,

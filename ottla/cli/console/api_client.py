@@ -104,5 +104,8 @@ async def _http_addresses(bootstrap: str) -> list[str]:
         brokers = (await admin.describe_cluster()).brokers
     found = [each.http_address for each in sorted(brokers, key=lambda each: each.fenced) if each.http_address]
     if not found:
-        raise ConsoleUnreachableError("no node has an HTTP listener: add HTTP://HOST:PORT to the setting `listeners`")
+        raise ConsoleUnreachableError(
+            f"the metadata lists {len(brokers)} nodes and no HTTP listener: name a console with --url, or add "
+            "HTTP://HOST:PORT to the setting `listeners`"
+        )
     return found

@@ -90,7 +90,7 @@ def test_the_health_names_the_most_serious_problem() -> None:
     assert problems[2].text == "5 partitions of 2 topics lack a replica."
     health = health_of(3, problems)
     assert health.level == "critical"
-    assert health.sentence == "1 partition of orders has no leader, and there are 2 other problems."
+    assert health.sentence == "1 partition of orders has no leader, and node 2 does not serve."
 
 
 def test_a_group_without_members_does_not_change_the_health() -> None:

@@ -1,19 +1,27 @@
 // The nodes, the replication between them, and the history of the ISRs.
-import { Ago, Badge, Card, Empty, Loaded, Notice, Page } from "../ui/components.js";
-import { bytes, compact, duration, number, plural, sentence, UNKNOWN } from "../ui/format.js";
+import { Ago, Badge, Card, Empty, Loaded, Meter, Notice, Page } from "../ui/components.js";
+import { bytes, compact, duration, number, percent, plural, sentence, UNKNOWN } from "../ui/format.js";
 import { now, useLive } from "../ui/live.js";
 import { path, withQuery } from "../ui/location.js";
-import { Condition, Share } from "../ui/node_figures.js";
+import { Condition } from "../ui/node_condition.js";
 import { html, loadStyles } from "../ui/preact.js";
 import { Table } from "../ui/table.js";
 
 await loadStyles(import.meta.url);
 
 const ISR_EVENTS = withQuery("/events", { kind: ["isr_shrink", "isr_expand"], limit: 30 });
-const TOPICS_NAMED = 3;
+const NEARLY_FULL = 0.9;
+const TOPICS_NAMED = 2;
 
 const ofStatus = (show) => (row) => (row.status ? show(row.status, row) : UNKNOWN);
 const diskUsed = (status) => (status?.disk_total_bytes ? 1 - status.disk_free_bytes / status.disk_total_bytes : null);
+
+function Share({ value, label, title }) {
+  if (value === null) return UNKNOWN;
+  return html`<span class="share" title=${title}>
+    <${Meter} value=${value} label=${label} tone=${value > NEARLY_FULL ? "warning" : "accent"} /><span>${percent(value)}</span>
+  </span>`;
+}
 
 function Lease({ status }) {
   if (!status.lease_left_ms) return html`<span class="toned critical">expired</span>`;

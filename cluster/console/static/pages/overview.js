@@ -5,7 +5,7 @@ import { byteRate, compact, duration, number, percent, plural, rate, UNKNOWN } f
 import { useLive } from "../ui/live.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
 import { MissingNodes } from "../ui/missing_nodes.js";
-import { Condition, Share } from "../ui/node_figures.js";
+import { Condition } from "../ui/node_condition.js";
 import { html, loadStyles } from "../ui/preact.js";
 import { Table } from "../ui/table.js";
 
@@ -58,7 +58,7 @@ function Figures({ overview: now }) {
     <${Stat} label="Ack latency, p99" value=${duration(now.ack_p99_ms)}
       note=${now.ack_p50_ms === null ? "no writes" : `median ${duration(now.ack_p50_ms)}`} />
     <${Stat} label="Consumer lag" value=${now.groups ? compact(now.lag) : UNKNOWN} href="/groups"
-      note=${!now.groups ? "no groups" : oldest >= 0 ? `records, up to ${duration(oldest * 1000)} old` : "records"} />
+      note=${!now.groups ? "no groups" : oldest >= 0 ? `up to ${duration(oldest * 1000)} behind` : "records"} />
     <${Stat} label="Connections" value=${number(now.connections)} href="/clients" note="Kafka and gRPC" />
     <${Stat} label="Disk used" value=${percent(now.disk_used)} href="/brokers" note="on the fullest node" />
   <//>`;
@@ -87,7 +87,7 @@ function Lists({ overview }) {
     { key: "node_id", label: "Node", cell: (row) => html`<a href="/brokers">Node ${row.node_id}</a>` },
     { key: "condition", label: "State", cell: (row) => html`<${Condition} condition=${row.condition} />` },
     { key: "leads", label: "Leads", numeric: true, format: number, hint: "Partitions that this node leads" },
-    { key: "cpu", label: "CPU", cell: (row) => html`<${Share} value=${row.cpu} label="CPU of node ${row.node_id}" />` },
+    { key: "cpu", label: "CPU", numeric: true, format: percent, hint: "Of one core" },
   ];
   const topics = [
     { key: "name", label: "Topic", cell: (row) => html`<a href=${path`/topics/${row.name}`}>${row.name}</a>` },
