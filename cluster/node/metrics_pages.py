@@ -3,8 +3,8 @@
 import asyncio
 from typing import Protocol
 
-from ottla.cluster.listeners.http.addresses import http_address
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, json, refusal
+from ottla.cluster.listeners.http_addresses import http_address
 from ottla.cluster.metrics import exporter_names, kafka_names, redpanda_names
 from ottla.cluster.metrics.cluster_facts import ClusterSurvey
 from ottla.cluster.metrics.exposition import OPENMETRICS, PLAIN, Family, render

@@ -7,8 +7,8 @@ import asyncio
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from ottla.cluster.console.history.client_streams import ClientStreams
 from ottla.cluster.console.site.paths import API, is_console_path
-from ottla.cluster.listeners.client_streams import ClientStreams
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.node.broker import Broker

@@ -74,7 +74,7 @@ class FollowerLag(Struct):
     lag_ms: int = 0
 
 
-class NodeStatus(Struct, frozen=True, kw_only=True):
+class NodeVitals(Struct, frozen=True, kw_only=True):
     """The condition of one node.
 
     not_serving: the reason, or "". cpu: the share of one core. certificate_expiry_ms: of the first of its certificates
@@ -102,7 +102,7 @@ class NodeStatus(Struct, frozen=True, kw_only=True):
 class NodeState(Struct, frozen=True):
     """One node's part of the cluster. step_s: of its history of topics and groups. groups_left_out: for their size."""
 
-    status: NodeStatus
+    status: NodeVitals
     step_s: int = 5
     before_s: int = 0
     topics: dict[str, TopicState] = {}

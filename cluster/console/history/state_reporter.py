@@ -8,7 +8,7 @@ from ottla.cluster.console.history.messages import (
     FollowerLag,
     GroupState,
     NodeState,
-    NodeStatus,
+    NodeVitals,
     PositionState,
     ReplicaState,
     TopicState,
@@ -136,14 +136,14 @@ class StateReporter:
         members = members_count(coordinator, group)
         return GroupState(group, state, members, positions, retries.waiting, retries.is_outage)
 
-    async def _status(self, logs_bytes: int, lost_logs: int) -> NodeStatus:
+    async def _status(self, logs_bytes: int, lost_logs: int) -> NodeVitals:
         node = self._node
         if self._process is None or node.clock.now_ms() - self._process_ms > PROCESS_FRESH_MS:
             self._version = self._version or await asyncio.to_thread(version, "ottla")
             self._process, self._process_ms = await asyncio.to_thread(process_facts), node.clock.now_ms()
         expiry_s = min((at_s for each in node.counters.tls.values() for at_s in each.expiry_s.values()), default=None)
         free_bytes, total_bytes = self._disk_bytes()
-        return NodeStatus(
+        return NodeVitals(
             version=self._version,
             started_ms=self._sampler.started_ms,
             not_serving=node.readiness.reason,

@@ -2,9 +2,9 @@
 
 from msgspec import Struct
 
-from ottla.cluster.console.history.messages import FollowerLag, GetSupportFiles, NodeStatus, NodeSupportFiles
+from ottla.cluster.console.history.messages import FollowerLag, GetSupportFiles, NodeSupportFiles, NodeVitals
 from ottla.cluster.console.routes import NoParameters, route
-from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.overview_responses import NodeCondition
 from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.peers.network import PeerGoneError
@@ -28,7 +28,7 @@ class BrokerDetail(Struct, frozen=True):
     replicas: int
     out_of_sync: int
     clock_off_ms: int
-    status: NodeStatus | None
+    status: NodeVitals | None
 
 
 class BrokerList(Struct, frozen=True):
@@ -91,7 +91,7 @@ class BrokerViews:
         return reply.support
 
 
-def node_condition(state: ClusterState, node_id: int) -> NodeCondition:
+def node_condition(state: SurveyedCluster, node_id: int) -> NodeCondition:
     """Return the condition of a registered node. A node that only does not answer the console is still serving."""
     broker = state.image.brokers[node_id]
     if broker.fenced:

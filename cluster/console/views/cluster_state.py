@@ -8,7 +8,7 @@ from ottla.cluster.metrics.reports import CommittedPosition
 from ottla.kraft.metadata.image import MetadataImage
 
 
-class ClusterState(NamedTuple):
+class SurveyedCluster(NamedTuple):
     """The cluster at one moment.
 
     nodes: those that have answered. groups: with their coordinators. written_ms: the timestamps of the records that

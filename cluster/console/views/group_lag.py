@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ottla.cluster.console.history.messages import PositionState
-from ottla.cluster.console.views.cluster_state import ClusterState
-from ottla.cluster.console.views.group_responses import GroupSummary, LagTrend, PartitionLag
+from ottla.cluster.console.views.cluster_state import SurveyedCluster
+from ottla.cluster.console.views.group_responses import GroupPartitionLag, GroupSummary, LagTrend
 from ottla.cluster.metrics.reports import CommittedPosition
 
 STEADY_S = 7
@@ -16,7 +16,7 @@ STEADY_RECORDS = 10
 class PositionLag(NamedTuple):
     """A group's lag in one partition. produced, consumed: records since the time that trends compare with."""
 
-    lag: PartitionLag
+    lag: GroupPartitionLag
     produced: int | None = None
     consumed: int | None = None
 
@@ -30,17 +30,17 @@ class LagProgress(NamedTuple):
     caught_up_in_s: float | None = None
 
 
-def position_lag(state: ClusterState, position: PositionState) -> PositionLag:
+def position_lag(state: SurveyedCluster, position: PositionState) -> PositionLag:
     """Return the lag in one partition."""
     where = position.topic, position.partition, position.offset
     leader = state.leader_replica(position.topic, position.partition)
     if leader is None:
-        return PositionLag(PartitionLag(*where, position.committed_ms, None, None, None, stuck=False))
+        return PositionLag(GroupPartitionLag(*where, position.committed_ms, None, None, None, stuck=False))
     lag = max(leader.high_watermark - position.offset, 0)
     written_ms = state.written_ms.get(CommittedPosition(*where), -1) if lag else state.at_ms
     lag_s = None if written_ms < 0 else round(max(state.at_ms - written_ms, 0) / 1000, 1)
     stuck = lag > 0 and position.offset == position.offset_before < leader.high_watermark_before
-    found = PartitionLag(*where, position.committed_ms, leader.high_watermark, lag, lag_s, stuck)
+    found = GroupPartitionLag(*where, position.committed_ms, leader.high_watermark, lag, lag_s, stuck)
     if min(position.offset_before, leader.high_watermark_before) < 0:
         return PositionLag(found)
     produced = leader.high_watermark - leader.high_watermark_before
@@ -59,7 +59,7 @@ def lag_progress(lag: int, produced: int, consumed: int, passed_s: float) -> Lag
 
 
 def group_summary(
-    state: ClusterState, name: str, positions: Sequence[PositionLag], dead_letters: int | None
+    state: SurveyedCluster, name: str, positions: Sequence[PositionLag], dead_letters: int | None
 ) -> GroupSummary:
     """Return the figures of a group in some of its partitions."""
     coordinator, group = state.groups[name]

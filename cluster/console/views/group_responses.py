@@ -43,7 +43,7 @@ class GroupList(Struct, frozen=True):
     missing_nodes: list[int]
 
 
-class PartitionLag(Struct, frozen=True):
+class GroupPartitionLag(Struct, frozen=True):
     """A group's position in one partition. committed_ms: the time of the last commit."""
 
     topic: str
@@ -60,7 +60,7 @@ class GroupLagDetail(Struct, frozen=True):
     """One group with the partitions in which it has committed offsets."""
 
     summary: GroupSummary
-    partitions: list[PartitionLag]
+    partitions: list[GroupPartitionLag]
     missing_nodes: list[int]
 
 

@@ -3,7 +3,7 @@
 from msgspec import Struct
 
 from ottla.cluster.console.routes import NoParameters, route
-from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupHistory, GroupLagDetail, GroupList
 from ottla.cluster.console.views.histories import RangeSeconds
 from ottla.cluster.console.views.state_sources import StateSources
@@ -48,7 +48,7 @@ class GroupViews:
         state, group = await self._find_group(caller, request.group)
         return await self._sources.histories.lag_history(state, [group.summary], request.range_s)
 
-    async def _find_group(self, caller: Caller, name: str) -> tuple[ClusterState, GroupLagDetail]:
+    async def _find_group(self, caller: Caller, name: str) -> tuple[SurveyedCluster, GroupLagDetail]:
         rights = self._sources.rights_of(caller)
         rights.require_group(name)
         state = await self._sources.survey.current_state()

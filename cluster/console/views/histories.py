@@ -10,7 +10,7 @@ from msgspec import Meta
 from ottla.cluster.console.history.messages import KEYS_MAX, POINTS_MAX, GetSamples, SampleGrid
 from ottla.cluster.console.history.sampler import NODE, TOPIC_HIGH_WATERMARKS
 from ottla.cluster.console.history.series import HOUR_S, SeriesKey
-from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupHistory, GroupSummary
 from ottla.cluster.console.views.sample_joins import (
     LagJoin,
@@ -55,23 +55,23 @@ class ClusterHistories:
         self._topics: SharedResults[TopicHistory] = SharedResults()
         self._lags: SharedResults[GroupHistory] = SharedResults()
 
-    async def present_totals(self, state: ClusterState) -> NodePoint:
+    async def present_totals(self, state: SurveyedCluster) -> NodePoint:
         """Return the totals of the last few seconds."""
         grid = SampleGrid(choose_grid(state.at_ms, 0, 1).last_s, 1, NOW_S + 1)
         return await self._now.get_result(None, grid, partial(self._present_totals, grid))
 
-    async def node_totals(self, state: ClusterState, range_s: int) -> NodeTotals:
+    async def node_totals(self, state: SurveyedCluster, range_s: int) -> NodeTotals:
         """Return the totals of all nodes."""
         grid = choose_grid(state.at_ms, _range_s(state, range_s), 1)
         return await self._totals.get_result(range_s, (grid.last_s, grid.step_s), partial(self._node_totals, grid))
 
-    async def topic_history(self, state: ClusterState, topic: TopicImage, range_s: int) -> TopicHistory:
+    async def topic_history(self, state: SurveyedCluster, topic: TopicImage, range_s: int) -> TopicHistory:
         """Return the rates and the size of a topic."""
         grid = _grid_for(state, range_s, len(topic.partitions))
         compute = partial(self._topic_history, topic.name, grid)
         return await self._topics.get_result((topic.name, range_s), grid.last_s, compute)
 
-    async def lag_history(self, state: ClusterState, groups: Sequence[GroupSummary], range_s: int) -> GroupHistory:
+    async def lag_history(self, state: SurveyedCluster, groups: Sequence[GroupSummary], range_s: int) -> GroupHistory:
         """Return the total lag of groups in their `topics`. If these are too many, the first ones are used."""
         keys: list[SeriesKey] = []
         values = 0
@@ -125,11 +125,11 @@ class ClusterHistories:
         )
 
 
-def _range_s(state: ClusterState, range_s: int) -> int:
+def _range_s(state: SurveyedCluster, range_s: int) -> int:
     started_ms = min((each.status.started_ms for each in state.nodes.values()), default=state.at_ms)
     return range_s or (state.at_ms - started_ms) // 1000
 
 
-def _grid_for(state: ClusterState, range_s: int, values: int) -> SampleGrid:
+def _grid_for(state: SurveyedCluster, range_s: int, values: int) -> SampleGrid:
     points_max = min(max(VALUES_MAX // max(values, 1), POINTS_MIN), POINTS_MAX - 1)
     return choose_grid(state.at_ms, _range_s(state, range_s), state.step_s, points_max)

@@ -5,7 +5,7 @@ from typing import Literal
 from msgspec import Struct
 
 from ottla.cluster.console.views.group_responses import GroupHistory, GroupSummary
-from ottla.cluster.console.views.problems import Health, Problem
+from ottla.cluster.console.views.problems import ClusterHealth, Problem
 
 NodeCondition = Literal["serving", "stopping", "fenced", "unreachable"]
 
@@ -35,7 +35,7 @@ class Overview(Struct, frozen=True):
     lag: of all groups, in records. connections: Kafka connections, and gRPC connections with an open stream.
     """
 
-    health: Health
+    health: ClusterHealth
     problems: list[Problem]
     problems_left_out: int
     cluster_id: str

@@ -8,12 +8,12 @@ from msgspec import Struct
 from ottla.cluster.console.routes import NoParameters, route
 from ottla.cluster.console.views.broker_views import node_condition
 from ottla.cluster.console.views.caller_rights import CallerRights
-from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupSummary
 from ottla.cluster.console.views.histories import RangeSeconds
 from ottla.cluster.console.views.overview_responses import Overview, OverviewHistory, OverviewNode, OverviewTopic
 from ottla.cluster.console.views.problems import (
-    Health,
+    ClusterHealth,
     MetadataFacts,
     PartitionFaults,
     Problem,
@@ -49,7 +49,7 @@ class OverviewViews:
         self._overviews: SharedResults[Overview] = SharedResults()
 
     @route("GET", "/health")
-    async def show_health(self, caller: Caller, request: NoParameters) -> Health:  # noqa: ARG002
+    async def show_health(self, caller: Caller, request: NoParameters) -> ClusterHealth:  # noqa: ARG002
         """Show the health of nodes and partitions, from this node's metadata. It needs no rights, and covers only
         what the caller may describe.
         """
@@ -75,7 +75,7 @@ class OverviewViews:
         columns = dict(zip(NodePoint._fields, map(list, zip(*totals.points, strict=True)), strict=True))
         return OverviewHistory(totals.times_ms, **columns, groups=groups, missing_nodes=totals.missing_nodes)
 
-    async def _groups(self, state: ClusterState, rights: CallerRights) -> list[GroupSummary]:
+    async def _groups(self, state: SurveyedCluster, rights: CallerRights) -> list[GroupSummary]:
         return [each.summary for each in (await self._sources.groups.groups_of(state, rights)).values()]
 
     async def _metadata_facts(self, rights: CallerRights) -> MetadataFacts:
@@ -94,7 +94,7 @@ class OverviewViews:
             sorted(node_id for node_id, off_ms in node.clock.off_ms.items() if off_ms) if sees_cluster else (),
         )
 
-    async def _problems(self, state: ClusterState, rights: CallerRights) -> list[Problem]:
+    async def _problems(self, state: SurveyedCluster, rights: CallerRights) -> list[Problem]:
         facts = await self._metadata_facts(rights)
         found = list(metadata_problems(facts))
         if not facts.no_lease:
@@ -105,7 +105,7 @@ class OverviewViews:
             found += group_problems(group)
         return most_serious_first(found)
 
-    async def _overview(self, state: ClusterState, rights: CallerRights) -> Overview:
+    async def _overview(self, state: SurveyedCluster, rights: CallerRights) -> Overview:
         node, image = self._sources.node, state.image
         now = await self._sources.histories.present_totals(state)
         problems, groups = await self._problems(state, rights), await self._groups(state, rights)
@@ -132,7 +132,7 @@ class OverviewViews:
         )
 
 
-def _overview_node(state: ClusterState, node_id: int, leads: int) -> OverviewNode:
+def _overview_node(state: SurveyedCluster, node_id: int, leads: int) -> OverviewNode:
     condition, found = node_condition(state, node_id), state.nodes.get(node_id)
     if found is None:
         return OverviewNode(node_id, condition, leads, None, None)
@@ -141,7 +141,7 @@ def _overview_node(state: ClusterState, node_id: int, leads: int) -> OverviewNod
     return OverviewNode(node_id, condition, leads, found.status.cpu, disk_used)
 
 
-async def _busiest_topics(state: ClusterState, rights: CallerRights) -> list[OverviewTopic]:
+async def _busiest_topics(state: SurveyedCluster, rights: CallerRights) -> list[OverviewTopic]:
     rates: dict[str, tuple[float, float]] = {}
     async for name, each in in_slices(topic for node in state.nodes.values() for topic in node.topics.items()):
         if (each.rates.records_in or each.rates.records_out) and rights.sees_topic(name):

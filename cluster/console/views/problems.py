@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
-from ottla.cluster.console.history.messages import NodeStatus
+from ottla.cluster.console.history.messages import NodeVitals
 from ottla.cluster.console.views.group_responses import GroupSummary
 
 HealthLevel = Literal["ok", "warning", "critical"]
@@ -33,7 +33,7 @@ class Problem(Struct, frozen=True):
     page: str
 
 
-class Health(Struct, frozen=True):
+class ClusterHealth(Struct, frozen=True):
     """The condition of the cluster in one sentence."""
 
     level: HealthLevel
@@ -59,16 +59,16 @@ class MetadataFacts(NamedTuple):
     wrong_clocks: Sequence[int] = ()
 
 
-def health_of(nodes: int, problems: Sequence[Problem]) -> Health:
+def health_of(nodes: int, problems: Sequence[Problem]) -> ClusterHealth:
     """Return the health of a cluster, which names at most two problems. problems: the most serious first."""
     serious = [each for each in problems if each.level != "notice"]
     if not serious:
         serving = "The node serves" if nodes == 1 else f"All {nodes} nodes serve"
-        return Health("ok", f"{serving}, and all partitions are in sync.")
+        return ClusterHealth("ok", f"{serving}, and all partitions are in sync.")
     sentence = serious[0].text
     if len(serious) > 1:
         sentence = f"{sentence[:-1]}, and {serious[1].text[0].lower()}{serious[1].text[1:]}"
-    return Health("critical" if serious[0].level == "critical" else "warning", sentence)
+    return ClusterHealth("critical" if serious[0].level == "critical" else "warning", sentence)
 
 
 def most_serious_first(problems: Sequence[Problem]) -> list[Problem]:
@@ -126,7 +126,7 @@ def silent_node_problem(node_id: int) -> Problem:
     return Problem("notice", f"Node {node_id} does not answer the console.", advice, "/brokers")
 
 
-def node_problems(node_id: int, status: NodeStatus, now_ms: int) -> Iterator[Problem]:
+def node_problems(node_id: int, status: NodeVitals, now_ms: int) -> Iterator[Problem]:
     """Yield the problems that only a node itself knows."""
     node, page = f"Node {node_id}", "/brokers"
     if status.lost_logs:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from ottla.cluster.console.history.messages import GetNodeState, NodeState, StateQuery, StateReply
 from ottla.cluster.console.history.node_observer import NodeObserver
 from ottla.cluster.console.history.series import STEPS_S
-from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.metrics.reports import CommittedPosition
@@ -36,13 +36,13 @@ class StateSurvey:
         self._observer = observer
         self._timestamps = timestamps
         self._surveying = asyncio.Lock()
-        self._state: ClusterState | None = None
+        self._state: SurveyedCluster | None = None
         self._began_s = 0.0
         self._fresh_s = FRESH_S
         self._answers: dict[int, _Answer] = {}
         self._asking: set[int] = set()
 
-    async def current_state(self) -> ClusterState:
+    async def current_state(self) -> SurveyedCluster:
         """Return a state that is about a second old at most."""
         async with self._surveying:
             if self._state is None or self.node.clock.now_s() >= self._began_s + self._fresh_s:
@@ -71,7 +71,7 @@ class StateSurvey:
             # The node is down, or its release does not know the request: views show it as missing.
             return None
 
-    async def _survey(self) -> ClusterState:
+    async def _survey(self) -> SurveyedCluster:
         clock, own_id = self.node.clock, self.node.config.node_id
         step_s = STEPS_S[0] if self._state is None else self._state.step_s
         query = GetNodeState((clock.wall_ms() // 1000 - TREND_S) // step_s * step_s)
@@ -90,7 +90,7 @@ class StateSurvey:
         oldest_s = clock.now_s() - TIMEOUT_S - self._fresh_s
         self._answers = {key: it for key, it in sorted(self._answers.items()) if key in known and it.at_s > oldest_s}
         nodes = {node_id: each.state for node_id, each in self._answers.items()}
-        return await self._with_groups(ClusterState(clock.wall_ms(), image, nodes))
+        return await self._with_groups(SurveyedCluster(clock.wall_ms(), image, nodes))
 
     async def _ask_for_state(self, node_id: int, query: GetNodeState) -> None:
         self._asking.add(node_id)
@@ -103,7 +103,7 @@ class StateSurvey:
             return
         self._answers[node_id] = _Answer(self.node.clock.now_s(), reply.state)
 
-    async def _with_groups(self, state: ClusterState) -> ClusterState:
+    async def _with_groups(self, state: SurveyedCluster) -> SurveyedCluster:
         # A node that was paused may still report groups that have moved, so the newest answer comes last.
         answers = sorted(self._answers.items(), key=lambda each: each[1].at_s)
         groups = {group.group: (node_id, group) for node_id, each in answers for group in each.state.groups}

@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from ottla.cluster.console.routes import NoParameters, route
 from ottla.cluster.console.views.caller_rights import CallerRights
-from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupLagDetail
 from ottla.cluster.console.views.histories import RangeSeconds
 from ottla.cluster.console.views.shared_results import SharedResults
@@ -80,11 +80,11 @@ class TopicViews:
         state, topic = await self._find_topic(caller, request.topic)
         return await self._sources.histories.topic_history(state, topic, request.range_s)
 
-    async def _current_state(self) -> ClusterState:
+    async def _current_state(self) -> SurveyedCluster:
         state = await self._sources.survey.current_state()
         return state._replace(image=self._sources.node.metadata.image)
 
-    async def _find_topic(self, caller: Caller, name: str) -> tuple[ClusterState, TopicImage]:
+    async def _find_topic(self, caller: Caller, name: str) -> tuple[SurveyedCluster, TopicImage]:
         self._sources.rights_of(caller).require_topic(name)
         state = await self._current_state()
         topic = state.image.topic(name)
@@ -92,7 +92,7 @@ class TopicViews:
             raise UnknownTopicError(f"there is no topic {name!r}: `ottla topics list` shows all topics")
         return state, topic
 
-    async def _list_topics(self, state: ClusterState, rights: CallerRights) -> TopicList:
+    async def _list_topics(self, state: SurveyedCluster, rights: CallerRights) -> TopicList:
         readers = await _readers((await self._sources.groups.groups_of(state, rights)).values())
         topics = [
             await topic_summary(state, state.image.topics_by_name[name], readers.get(name, ()))
@@ -115,7 +115,7 @@ async def _readers(groups: Iterable[GroupLagDetail]) -> dict[str, list[TopicRead
     return found
 
 
-async def topic_summary(state: ClusterState, topic: TopicImage, readers: Sequence[TopicReader]) -> TopicSummary:
+async def topic_summary(state: SurveyedCluster, topic: TopicImage, readers: Sequence[TopicReader]) -> TopicSummary:
     """Return the figures of a topic."""
     reports = {node_id: found for node_id, node in state.nodes.items() if (found := node.topics.get(topic.name))}
     size_bytes = records = under_replicated = offline = reassigning = 0
@@ -146,7 +146,7 @@ async def topic_summary(state: ClusterState, topic: TopicImage, readers: Sequenc
     )
 
 
-def _partition(state: ClusterState, topic: str, number: int, partition: PartitionRegistration) -> PartitionDetail:
+def _partition(state: SurveyedCluster, topic: str, number: int, partition: PartitionRegistration) -> PartitionDetail:
     leader, replicas = state.replica_on(partition.leader, topic, number), []
     for node_id in partition.replicas:
         replica = state.replica_on(node_id, topic, number)

@@ -3,7 +3,7 @@
 from functools import partial
 
 from ottla.cluster.console.views.caller_rights import CallerRights
-from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_lag import group_summary, position_lag
 from ottla.cluster.console.views.group_responses import GroupLagDetail
 from ottla.cluster.console.views.shared_results import SharedResults
@@ -17,12 +17,12 @@ class VisibleGroups:
     def __init__(self) -> None:
         self._results: SharedResults[dict[str, GroupLagDetail]] = SharedResults()
 
-    async def groups_of(self, state: ClusterState, rights: CallerRights) -> dict[str, GroupLagDetail]:
+    async def groups_of(self, state: SurveyedCluster, rights: CallerRights) -> dict[str, GroupLagDetail]:
         """Return the groups by name, each with only the topics that the caller may describe."""
         return await self._results.get_result(rights.key, state.at_ms, partial(_groups, state, rights))
 
 
-async def _groups(state: ClusterState, rights: CallerRights) -> dict[str, GroupLagDetail]:
+async def _groups(state: SurveyedCluster, rights: CallerRights) -> dict[str, GroupLagDetail]:
     found, missing = {}, state.missing_nodes
     async for name, (_, group) in in_slices(state.groups.items(), 5):
         if not rights.sees_group(name):
@@ -35,7 +35,7 @@ async def _groups(state: ClusterState, rights: CallerRights) -> dict[str, GroupL
     return found
 
 
-def _dead_letters(state: ClusterState, rights: CallerRights, group: str) -> int | None:
+def _dead_letters(state: SurveyedCluster, rights: CallerRights, group: str) -> int | None:
     topic = topic_names.dead_letters(group)
     if not rights.sees_topic(topic):
         return None

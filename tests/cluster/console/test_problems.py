@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from ottla.cluster.console.history.messages import (
     GroupState,
     NodeState,
-    NodeStatus,
+    NodeVitals,
     PositionState,
     ReplicaState,
     TopicState,
 )
-from ottla.cluster.console.views.cluster_state import ClusterState
+from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_lag import group_summary, lag_progress, position_lag
 from ottla.cluster.console.views.group_responses import GroupSummary
 from ottla.cluster.console.views.problems import (
@@ -40,10 +40,10 @@ def summary(ends: tuple[int, int], offsets: tuple[int, int], leader: int = 1) ->
     """ends, offsets: 30 seconds ago, and now."""
     topic = TopicImage("t", uuid4(), {0: PartitionRegistration(replicas=(1, 2), isr=(1, 2), leader=leader)})
     position = PositionState("t", 0, offsets[1], 0, offsets[0])
-    node = NodeState(NodeStatus(), 5, 70, {"t": TopicState({0: ReplicaState(0, 0, ends[1], ends[1], ends[0])})})
+    node = NodeState(NodeVitals(), 5, 70, {"t": TopicState({0: ReplicaState(0, 0, ends[1], ends[1], ends[0])})})
     groups = {"g": (1, GroupState("g", "Stable", 1, [position]))}
     written_ms = {CommittedPosition("t", 0, offsets[1]): NOW_MS - 45_000}
-    state = ClusterState(NOW_MS, MetadataImage(topics_by_name={"t": topic}), {1: node}, groups, written_ms)
+    state = SurveyedCluster(NOW_MS, MetadataImage(topics_by_name={"t": topic}), {1: node}, groups, written_ms)
     return group_summary(state, "g", [position_lag(state, position)], 0)
 
 
@@ -111,14 +111,14 @@ def test_the_name_of_a_group_cannot_extend_a_recommended_command() -> None:
 @pytest.mark.parametrize(
     ("status", "expected"),
     [
-        (NodeStatus(), []),
-        (NodeStatus(disk_free_bytes=11, disk_total_bytes=100, certificate_expiry_ms=NOW_MS + 31 * DAY_MS), []),
-        (NodeStatus(disk_free_bytes=9, disk_total_bytes=100), [("warning", "Node 1 has 9% of its disk left.")]),
-        (NodeStatus(certificate_expiry_ms=NOW_MS + DAY_MS), [("warning", "A certificate of node 1 expires in 1 day.")]),
-        (NodeStatus(certificate_expiry_ms=NOW_MS - 1), [("critical", "A certificate of node 1 has expired.")]),
-        (NodeStatus(open_files=900, open_files_max=-1), []),
-        (NodeStatus(lost_logs=2), [("critical", "Node 1 has lost 2 logs.")]),
+        (NodeVitals(), []),
+        (NodeVitals(disk_free_bytes=11, disk_total_bytes=100, certificate_expiry_ms=NOW_MS + 31 * DAY_MS), []),
+        (NodeVitals(disk_free_bytes=9, disk_total_bytes=100), [("warning", "Node 1 has 9% of its disk left.")]),
+        (NodeVitals(certificate_expiry_ms=NOW_MS + DAY_MS), [("warning", "A certificate of node 1 expires in 1 day.")]),
+        (NodeVitals(certificate_expiry_ms=NOW_MS - 1), [("critical", "A certificate of node 1 has expired.")]),
+        (NodeVitals(open_files=900, open_files_max=-1), []),
+        (NodeVitals(lost_logs=2), [("critical", "Node 1 has lost 2 logs.")]),
     ],
 )
-def test_problems_of_a_node(status: NodeStatus, expected: list[tuple[str, str]]) -> None:
+def test_problems_of_a_node(status: NodeVitals, expected: list[tuple[str, str]]) -> None:
     assert texts(node_problems(1, status, NOW_MS)) == expected

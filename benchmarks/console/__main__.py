@@ -9,22 +9,18 @@ figure is a ratio or a difference within the run.
 import argparse
 import asyncio
 import multiprocessing
-import os
 import random
 import statistics
 import sys
 import tempfile
-import threading
 import time
 import tracemalloc
-import urllib.request
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from multiprocessing.synchronize import Event
 from pathlib import Path
-from urllib.parse import urlencode
 
 import ottla
+from benchmarks.console.watchers import watch_cluster
 from benchmarks.process_usage import cpu_s, resident_mb
 from ottla.cluster.console.history import sampler
 from ottla.cluster.console.history.series import HOUR_S, SampleSeries, SeriesKey, SeriesStore
@@ -91,45 +87,13 @@ def _p99_ms(cluster: LocalCluster, seconds: float) -> float:
     return statistics.quantiles(asyncio.run(_ack_times_s(cluster, seconds)), n=100)[98] * 1000
 
 
-def _keep_tab_open(url: str, paths: Sequence[str], is_open: threading.Barrier) -> None:
-    query = urlencode([("path", each) for each in ("/health", *paths)])
-    request = urllib.request.Request(f"{url}/api/v1/live?{query}", headers={"Accept-Encoding": "gzip"})
-    with urllib.request.urlopen(request, timeout=60) as stream:
-        stream.read1()
-        is_open.wait()
-        while stream.read1():
-            pass
-
-
-def _scrape_every_second(urls: Sequence[str], is_open: threading.Barrier) -> None:
-    is_open.wait()
-    while True:
-        for url in urls:
-            with urllib.request.urlopen(url, timeout=60) as page:
-                page.read()
-            time.sleep(1 / len(urls))
-
-
-def _watch(urls: Sequence[str], tabs: Sequence[Sequence[str]], scrapers: int, ready: Event) -> None:
-    is_open = threading.Barrier(len(tabs) + scrapers + 1)
-    pages = [*(f"{url}/metrics" for url in urls), f"{urls[0]}/metrics/cluster"]
-    threads = [threading.Thread(target=_keep_tab_open, args=(urls[0], paths, is_open)) for paths in tabs]
-    threads += [threading.Thread(target=_scrape_every_second, args=(pages, is_open)) for _ in range(scrapers)]
-    for thread in threads:
-        thread.start()
-    is_open.wait()
-    ready.set()
-    # A tab or a scraper that fails ends this process, which the benchmark notices.
-    while all(thread.is_alive() for thread in threads):
-        time.sleep(0.5)
-    os._exit(1)
-
-
 def _watched_p99_ms(cluster: LocalCluster, seconds: float, tabs: Sequence[Sequence[str]], scrapers: int) -> float:
     """Measure while another process has the tabs open and scrapes."""
     context = multiprocessing.get_context("spawn")
     ready = context.Event()
-    watcher = context.Process(target=_watch, args=([node.http_url for node in cluster.nodes], tabs, scrapers, ready))
+    watcher = context.Process(
+        target=watch_cluster, args=([node.http_url for node in cluster.nodes], tabs, scrapers, ready)
+    )
     watcher.start()
     try:
         assert ready.wait(60), "the tabs did not open"

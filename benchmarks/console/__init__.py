@@ -1,0 +1,1 @@
+"""Measures what the console costs a node."""

@@ -1,0 +1,44 @@
+"""Keeps tabs open and scrapes metrics, in a process of its own."""
+
+import os
+import threading
+import time
+import urllib.request
+from collections.abc import Sequence
+from multiprocessing.synchronize import Event
+from urllib.parse import urlencode
+
+
+def _keep_tab_open(url: str, paths: Sequence[str], is_open: threading.Barrier) -> None:
+    query = urlencode([("path", each) for each in ("/health", *paths)])
+    request = urllib.request.Request(f"{url}/api/v1/live?{query}", headers={"Accept-Encoding": "gzip"})
+    with urllib.request.urlopen(request, timeout=60) as stream:
+        stream.read1()
+        is_open.wait()
+        while stream.read1():
+            pass
+
+
+def _scrape_every_second(urls: Sequence[str], is_open: threading.Barrier) -> None:
+    is_open.wait()
+    while True:
+        for url in urls:
+            with urllib.request.urlopen(url, timeout=60) as page:
+                page.read()
+            time.sleep(1 / len(urls))
+
+
+def watch_cluster(urls: Sequence[str], tabs: Sequence[Sequence[str]], scrapers: int, ready: Event) -> None:
+    """Watch until killed. The first node serves all tabs. tabs: the live paths of each."""
+    is_open = threading.Barrier(len(tabs) + scrapers + 1)
+    pages = [*(f"{url}/metrics" for url in urls), f"{urls[0]}/metrics/cluster"]
+    threads = [threading.Thread(target=_keep_tab_open, args=(urls[0], paths, is_open)) for paths in tabs]
+    threads += [threading.Thread(target=_scrape_every_second, args=(pages, is_open)) for _ in range(scrapers)]
+    for thread in threads:
+        thread.start()
+    is_open.wait()
+    ready.set()
+    # A tab or a scraper that fails ends this process, which the benchmark notices.
+    while all(thread.is_alive() for thread in threads):
+        time.sleep(0.5)
+    os._exit(1)
