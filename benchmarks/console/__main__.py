@@ -35,6 +35,8 @@ TABS = (("/overview", "/history"), ("/topics",), ("/groups",))
 """The live paths of three tabs, besides the health in the header."""
 SCRAPERS = 2
 IDLE_S = 12
+RUNNER = asyncio.Runner()
+"""All rounds share one event loop, because gRPC keeps using a loop after its channels are closed."""
 LAYOUTS = ((10, 100), (1000, 1), (20_000, 1))
 """Topics and their partitions. One group reads each topic."""
 
@@ -44,7 +46,7 @@ def _cluster(folder: Path, *, has_console: bool) -> Iterator[LocalCluster]:
     settings = {"console.enable": str(has_console).lower()}
     cluster = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()), settings=settings)
     try:
-        asyncio.run(cluster.up())
+        RUNNER.run(cluster.up())
         yield cluster
     finally:
         cluster.down()
@@ -79,12 +81,12 @@ async def _ack_times_s(cluster: LocalCluster, seconds: float) -> list[float]:
 def _cpu_per_message_us(cluster: LocalCluster, seconds: float) -> float:
     pids = [processes.pid(node) for node in cluster.nodes]
     before_s = cpu_s(pids)
-    messages = len(asyncio.run(_ack_times_s(cluster, seconds)))
+    messages = len(RUNNER.run(_ack_times_s(cluster, seconds)))
     return (cpu_s(pids) - before_s) / messages * 1e6
 
 
 def _p99_ms(cluster: LocalCluster, seconds: float) -> float:
-    return statistics.quantiles(asyncio.run(_ack_times_s(cluster, seconds)), n=100)[98] * 1000
+    return statistics.quantiles(RUNNER.run(_ack_times_s(cluster, seconds)), n=100)[98] * 1000
 
 
 def _watched_p99_ms(cluster: LocalCluster, seconds: float, tabs: Sequence[Sequence[str]], scrapers: int) -> float:
@@ -138,7 +140,7 @@ def _measure_clusters(on: LocalCluster, off: LocalCluster, parts: Sequence[str],
         on_mb, off_mb = (statistics.median(resident_mb(processes.pid(it)) for it in each.nodes) for each in (on, off))
         sys.stdout.write(f"idle node: {on_mb:.1f} MB against {off_mb:.1f} MB; {on_mb - off_mb:.1f} MB more, target 2\n")
     for cluster in (on, off):
-        asyncio.run(_create_topic_and_group(cluster))
+        RUNNER.run(_create_topic_and_group(cluster))
         _p99_ms(cluster, 1)
     if "cpu" in parts:
         pairs = [(_cpu_per_message_us(on, seconds), _cpu_per_message_us(off, seconds)) for _ in range(rounds)]
@@ -166,6 +168,7 @@ def main() -> None:
         sys.stdout.write(f"an hour of {topics} topics with {partitions} partitions: {used_mb:.1f} MB, target 15\n")
     if set(parts) - {"hour"}:
         with (
+            RUNNER,
             tempfile.TemporaryDirectory() as folder,
             _cluster(Path(folder) / "on", has_console=True) as on,
             _cluster(Path(folder) / "off", has_console=False) as off,
