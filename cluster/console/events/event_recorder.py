@@ -1,10 +1,11 @@
 """Records a node's events from the callbacks of its parts. It has no task and no timer."""
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 from uuid import UUID
 
+from ottla.callbacks import Callbacks, Details
 from ottla.clock import Clock
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind, EventPartition
 from ottla.cluster.console.events.event_buffer import EventBuffer
@@ -20,6 +21,9 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import AppliedEntry, MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.ready import LeadershipFact, Role
+from ottla.node_log import get_logger
+
+log = get_logger("console")
 
 FAILOVER_ERRORS = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_ENOUGH_REPLICAS})
 ERRORS_WINDOW_MS = 1000
@@ -52,12 +56,12 @@ class EventRecorder:
         self._broken_ms: dict[int, int | None] = {}
         self._errors = Counter[str]()
         self._errors_since_ms = 0
-        sources.driver.on_leadership.add(self._note_leadership)
-        sources.links.on_change.add(self._note_links)
-        sources.links.on_death.add(self._note_death)
-        sources.controller.on_fence.add(self._note_fencing)
-        sources.metadata.on_entries.add(self._note_entries)
-        sources.produce.on_refusal.add(self._note_refusal)
+        _attach(sources.driver.on_leadership, self._note_leadership)
+        _attach(sources.links.on_change, self._note_links)
+        _attach(sources.links.on_death, self._note_death)
+        _attach(sources.controller.on_fence, self._note_fencing)
+        _attach(sources.metadata.on_entries, self._note_entries)
+        _attach(sources.produce.on_refusal, self._note_refusal)
 
     def record_counted_errors(self) -> None:
         """Turn the errors that were counted so far into events."""
@@ -113,6 +117,7 @@ class EventRecorder:
         self._record("fencing", broker, self._clock.now_ms(), cause)
 
     def _note_entries(self, old: MetadataImage, new: MetadataImage, entries: Sequence[AppliedEntry]) -> None:
+        self._takeovers.drop_ended_watches()
         is_controller = self._sources.controller.active
         own = old.brokers.get(self._node_id)
         # A node that has just started, or is fenced, may apply entries long after they were committed.
@@ -141,3 +146,16 @@ class EventRecorder:
         if not self._errors:
             self._errors_since_ms = now_ms
         self._errors[error.code.name] += 1
+
+
+def _attach(callbacks: Callbacks[*Details], note: Callable[[*Details], None]) -> None:
+    """Add a callback that is removed when it fails. All nodes apply the same entries, so a bug could end them all."""
+
+    def guarded(*details: *Details) -> None:
+        try:
+            note(*details)
+        except Exception:
+            callbacks.discard(guarded)
+            log.exception("the console lacks some events until this node restarts: this is a bug in Ottla")
+
+    callbacks.add(guarded)

@@ -73,7 +73,7 @@ class TakeoverWatches:
 
     def watch_partitions(self, previous_leader: int, moved: Sequence[tuple[UUID, EventPartition]], now_ms: int) -> None:
         """Begin to watch partitions. Call it before they accept records from clients."""
-        room = PARTITIONS_LISTED - self._count_running(previous_leader)
+        room = PARTITIONS_LISTED - len(self._watches[previous_leader])
         found = []
         for topic_id, state in moved if room else ():
             if partition := self._replicas.partitions.get(TopicIdPartition(topic_id, state.partition)):
@@ -88,12 +88,12 @@ class TakeoverWatches:
             for partition, state in found
         ]
 
-    def _count_running(self, previous_leader: int) -> int:
-        watches = self._watches[previous_leader]
-        for watch in [each for each in watches if each.is_over]:
-            watch.end_watch()
-            watches.remove(watch)
-        return len(watches)
+    def drop_ended_watches(self) -> None:
+        """Make room for new watches, and release the partitions of those that are over: they may be deleted."""
+        for watches in self._watches.values():
+            for watch in [each for each in watches if each.is_over]:
+                watch.end_watch()
+                watches.remove(watch)
 
 
 def _last_append_ms(partition: Partition) -> int:

@@ -15,10 +15,14 @@ from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import OttlaError
 from ottla.histogram import Durations
+from ottla.node_log import get_logger
+
+log = get_logger("console")
 
 RECENT_S = 330
 """How long the node's totals are kept for each second. Older ones are kept for every COARSE_STEP_S."""
 COARSE_STEP_S = 5
+FAILURE_PAUSE_S = 60.0
 FIRST_BUCKET, LAST_BUCKET = 14, 35
 """The buckets of `Durations` that are kept apart: 16 microseconds to 34 seconds."""
 ACKNOWLEDGED = ("Produce", "Publish")
@@ -58,7 +62,12 @@ class NodeSampler:
         """Sample until cancelled, just after each full second, so that the samples of all nodes can be joined."""
         while True:
             await asyncio.sleep((1005 - self._node.clock.wall_ms() % 1000) / 1000)
-            await self.take_samples(self._node.clock.wall_ms() / 1000)
+            try:
+                await self.take_samples(self._node.clock.wall_ms() / 1000)
+            except Exception:
+                # A bug must only leave a gap in the charts.
+                log.exception("the console's samples have failed: this is a bug in Ottla")
+                await asyncio.sleep(FAILURE_PAUSE_S)
 
     async def take_samples(self, now_s: float) -> None:
         """Take the samples that are due at a time."""

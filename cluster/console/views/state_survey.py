@@ -11,6 +11,9 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.metrics.reports import CommittedPosition
 from ottla.errors import OttlaError
+from ottla.node_log import get_logger
+
+log = get_logger("console")
 
 WAIT_S = 0.3
 """How long a view waits for nodes that hold a lease. A later answer is used by the next view."""
@@ -96,6 +99,10 @@ class StateSurvey:
         self._asking.add(node_id)
         try:
             reply = await self._ask(node_id, query, TIMEOUT_S)
+        except Exception:
+            # The request is a task of the node, so its error would end the node.
+            log.exception("the console cannot get the state of a node: this is a bug in Ottla", node=node_id)
+            reply = None
         finally:
             self._asking.discard(node_id)
         if reply is None or reply.state is None:
