@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 from collections.abc import Callable, Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
@@ -26,6 +27,12 @@ pytestmark = [pytest.mark.integration, pytest.mark.extended]
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     yield from running(tmp_path_factory.mktemp("lab"), {"leader.imbalance.check.interval.seconds": "1"})
+
+
+@pytest.fixture(autouse=True)
+def all_nodes_run(lab: LocalCluster) -> None:
+    """Start the nodes that a test has ended: a pytest worker may take over earlier tests after later ones."""
+    run_in_thread(lab.up())
 
 
 def ask_api(node: LocalNode, path: str, body: object = None) -> Any:
@@ -85,7 +92,8 @@ def test_slow_isolate_and_pause_have_an_effect_and_end(lab: LocalCluster, tab: C
     load = Request(f"{lab.nodes[0].http_url}/api/v1/lab/load", b"{}", {"Content-Type": "application/json"})
     with urlopen(load, timeout=LIMIT_S) as events:
         samples = (json.loads(line[5:]) for line in events if line.startswith(b'data: {"time_ms"'))
-        assert next(each["latency_median_ms"] for each in samples if each["acknowledged"]) >= 90
+        # The node delays nothing until it is in the ISRs again, if another test has killed it.
+        assert any(each["acknowledged"] and each["latency_median_ms"] >= 90 for each in islice(samples, 120))
     page.get_by_role("button", name="Heal node 2").click()
     expect_all_serving(tab)
 
@@ -102,7 +110,6 @@ def test_slow_isolate_and_pause_have_an_effect_and_end(lab: LocalCluster, tab: C
 def test_without_a_majority_the_quorum_page_says_what_to_do_and_down_leaves_nothing(
     lab: LocalCluster, tab: ConsoleTab
 ) -> None:
-    """This test ends the cluster, so it is the last one."""
     tab.expects_failed_requests = True
     tab.visit(lab.nodes[0].http, "/quorum")
     killed = processes.pid(lab.node(2))

@@ -21,7 +21,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.records.compression import Compression
 from ottla.sync import Admin, Consumer, Producer
-from tests.integration.console.message_data import append_batches, batch_of, stream_events, worker_ids
+from tests.integration.console.message_data import append_batches, batch_of, stream_events
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.node_logs import assert_quiet
 from tests.timeouts import LIMIT_S
@@ -104,16 +104,19 @@ def test_a_search_passes_a_decompression_bomb_and_says_so(node: LocalCluster) ->
 def test_an_explosive_filter_ends_only_the_worker_for_filters(node: LocalCluster) -> None:
     create_topic(node, "long")
     append_batches(node.bootstrap, "long", 0, [batch_of([b"x" * 900_000], START_MS)])
-    search(node, "long")
-    (general, *_) = sorted(worker_ids(node.nodes[0]))
     grown = "[value]" + f".map(a, {'+'.join('a' * 20)})" * 5 + "[0].matches('y')"
     slow = f"{list(range(90))}.all(a, {list(range(90))}.all(b, !value.matches('x{{99}}y')))"
-    for expression, status, reason in ((grown, 400, b"more memory"), (slow, 503, b"memory or CPU time")):
-        with pytest.raises(HTTPError) as refusal:
-            search(node, "long", filter=expression)
-        with refusal.value as response:
-            assert (response.code, reason in response.read()) == (status, True)
-    assert general in worker_ids(node.nodes[0])
+    # The tail keeps the other worker from ending as idle on a busy machine.
+    with urlopen(f"http://{node.nodes[0].http}/api/v1/topics/long/messages/tail", timeout=LIMIT_S) as tail:
+        events = stream_events(tail)
+        next(events)
+        for expression, status, reason in ((grown, 400, b"more memory"), (slow, 503, b"memory or CPU time")):
+            with pytest.raises(HTTPError) as refusal:
+                search(node, "long", filter=expression)
+            with refusal.value as response:
+                assert (response.code, reason in response.read()) == (status, True)
+        append_batches(node.bootstrap, "long", 0, [batch_of([b"new"], START_MS)])
+        assert next(each["records"] for each in events if each["records"])[0]["value"]["text"] == "new"
     assert len(search(node, "long", filter="size(value) > 5")[0]) == 1
 
 

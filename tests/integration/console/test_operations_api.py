@@ -191,12 +191,16 @@ def test_masked_values_are_not_shown_searched_or_edited(api: OperationsClient, f
 
 @pytest.fixture(scope="module")
 def watcher(api: OperationsClient, failed_cards: list[str]) -> OperationsClient:
-    """A user who may describe everything."""
+    return add_watcher(api, "watcher")
+
+
+def add_watcher(api: OperationsClient, user: str) -> OperationsClient:
+    """Add a user who may describe everything."""
     with Admin(api.cluster.admin_access()) as admin:
-        admin.set_password("watcher", "only describes")
+        admin.set_password(user, "only describes")
         for kind in (admin_pb2.ACL_RESOURCE_TYPE_TOPIC, admin_pb2.ACL_RESOURCE_TYPE_GROUP):
-            admin.create_acls(allowing_acls("User:watcher", ["describe", "describe-configs"], kind, "*"))
-    client = OperationsClient(api.cluster, "watcher", "only describes")
+            admin.create_acls(allowing_acls(f"User:{user}", ["describe", "describe-configs"], kind, "*"))
+    client = OperationsClient(api.cluster, user, "only describes")
     client.get_when("/groups/bank", bool)
     return client
 
@@ -217,11 +221,12 @@ def test_a_user_gets_nothing_that_was_read_for_another(watcher: OperationsClient
 
 
 def test_pages_offer_no_action_without_its_right(
-    api: OperationsClient, watcher: OperationsClient, tab: ConsoleTab
+    api: OperationsClient, failed_cards: list[str], tab: ConsoleTab
 ) -> None:
+    watcher = add_watcher(api, "reader")
     with Admin(api.cluster.admin_access()) as admin:
         kind = admin_pb2.ACL_RESOURCE_TYPE_TOPIC
-        admin.create_acls(allowing_acls("User:watcher", ["read"], kind, "bank.", prefixed=True))
+        admin.create_acls(allowing_acls("User:reader", ["read"], kind, "bank.", prefixed=True))
     watcher.get_when("/dead-letters", lambda found: found["groups"])
     tab.context.set_extra_http_headers({"Authorization": watcher.login})
     actions = re.compile(r"^(Create|Truncate|Delete|Reassign|Add|Move|Change|Reset|Redrive|Discard|Retry|Give up)\b")

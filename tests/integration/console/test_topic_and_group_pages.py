@@ -106,7 +106,8 @@ def test_a_topic_is_created_configured_truncated_and_deleted(cluster: LocalClust
     dialog.get_by_label("to confirm").fill("events")
     tab.expects_failed_requests = True
     submit(dialog, "Delete the topic")
-    expect(rows(page, "Topics")).to_have_text([re.compile("^parcels")])
+    expect(rows(page, "Topics").filter(has_text="parcels")).to_have_count(1)
+    expect(rows(page, "Topics").filter(has_text=re.compile("^events|__consumer_offsets"))).to_have_count(0)
     page.get_by_label("Internal topics").check()
     expect(page.get_by_role("link", name="__consumer_offsets")).to_be_visible()
 
@@ -173,7 +174,7 @@ def test_retries_and_dead_letters_reach_the_handler(cluster: LocalCluster, tab: 
     page, dialog = tab.page, tab.page.get_by_role("dialog")
     failures = {"ann": "later", "bob": "later", "cy": "invalid", "di": "invalid", "ed": "invalid"}
     send_orders(cluster, "orders", [(key, {"id": key, "fail": how}) for key, how in failures.items()])
-    with running_app(tmp_path, cluster, HOSTILE, "orders") as app:
+    with running_app(tmp_path, cluster, f"{HOSTILE} app", "orders") as app:
         tab.visit(cluster.node(2).http, "/retries")
         page.get_by_role("link", name=HOSTILE).click()
         expect(rows(page, "Retries")).to_contain_text(["ConnectionError"] * 2)
