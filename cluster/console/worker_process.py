@@ -18,6 +18,7 @@ from urllib.parse import parse_qs
 import msgspec
 
 from ottla.cluster.console.routes import ApiRequest, Download
+from ottla.cluster.console.site.request_slots import RequestSlots, client_of
 from ottla.cluster.console.worker_protocol import (
     NodeCertificate,
     OperationFailure,
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
 log = get_logger("console")
 
 REQUESTS_MAX = 64
+REQUESTS_PER_CLIENT_MAX = 32
+"""The limits of the HTTP layer do not suffice: they count a live stream as one request, whatever its paths."""
 IDLE_S = 60.0
 FIRST_REPLY_S = 120.0
 MEMORY_BYTES_MIN = 256 << 20
@@ -74,6 +77,7 @@ class ConsoleWorker:
         self._node_id = config.node_id
         self._metadata = metadata
         self._peer_tls = peer_tls
+        self._clients = RequestSlots("operations in the console worker", 2 * REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX)
         settings = _settings_of(config)
         self._general = _WorkerSlot(config.node_id, settings)
         self._for_filters = _WorkerSlot(config.node_id, settings)
@@ -83,7 +87,7 @@ class ConsoleWorker:
 
         The caller must close a generator, which cancels the operation. Raises OttlaError, and so do the generators.
         """
-        payloads = self._exchange(request)
+        payloads = self._counted_exchange(request)
         head = msgspec.json.decode(await anext(payloads), type=ReplyHead)
         if head.kind == "events":
             return payloads
@@ -96,6 +100,12 @@ class ConsoleWorker:
         """End the processes, and refuse further requests."""
         await self._general.close_slot()
         await self._for_filters.close_slot()
+
+    async def _counted_exchange(self, request: ApiRequest) -> AsyncGenerator[bytes, None]:
+        with self._clients.hold_slot(client_of(request.caller)):
+            async with aclosing(self._exchange(request)) as payloads:
+                async for each in payloads:
+                    yield each
 
     async def _exchange(self, request: ApiRequest) -> AsyncGenerator[bytes, None]:
         """Yield the head of the reply, then its data."""

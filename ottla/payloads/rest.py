@@ -114,11 +114,17 @@ class Rest:
 
 def _apart(url: str) -> tuple[str, tuple[str, str] | None]:
     """Split a URL into an address without credentials, and the username and password."""
-    parts = urlsplit(url)
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        # The message of this error can quote a part of the password.
+        parts = urlsplit("")
     address = parts.netloc.rpartition("@")[2]
-    if parts.scheme not in ("http", "https") or not address or "," in address:
+    has_stray_login = url.count("@") > parts.netloc.count("@")
+    if parts.scheme not in ("http", "https") or not address or "," in address or has_stray_login:
         raise SchemaRegistryError(
-            f"{address or url!r} is not an address of a schema registry; use one like http://localhost:8081"
+            f"{url.rpartition('@')[2]!r} is not an address of a schema registry; use one like http://localhost:8081, "
+            "and percent-encode special characters in a password"
         )
     auth = None if parts.username is None else (unquote(parts.username), unquote(parts.password or ""))
     return f"{parts.scheme}://{address}{parts.path.rstrip('/')}", auth

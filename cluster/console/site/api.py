@@ -9,7 +9,7 @@ from ottla.cluster.console.site.compression import GZIP_HEADER, GzipBody, accept
 from ottla.cluster.console.site.errors import ApiFailure, ConsoleDeniedError, NoSuchOperationError
 from ottla.cluster.console.site.live import LiveRoutes
 from ottla.cluster.console.site.operations import OperationRunner
-from ottla.cluster.console.site.request_slots import RequestSlots
+from ottla.cluster.console.site.request_slots import RequestSlots, client_of
 from ottla.cluster.console.site.session_routes import SESSION_PATH, SessionRoutes
 from ottla.cluster.console.site.streamed_responses import StreamedResponse
 from ottla.cluster.console.site.visitor import ConsoleVisitor, SiteParts
@@ -17,7 +17,6 @@ from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.http.peer import HttpPeer
 from ottla.cluster.listeners.http.router import JSON, HttpRequest, HttpResponse, refusal
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 
@@ -69,7 +68,7 @@ class ConsoleApi:
             if self._parts.config.console_read_only and request.method != "GET" and request.path != SESSION_PATH:
                 raise ConsoleDeniedError("the console is read-only (console.read.only): use the command line instead")
             body = await _read_body(request, sender, 0 if request.method == "GET" else BODY_BYTES_MAX)
-            slot = self._requests.hold_slot(_client_of(caller))
+            slot = self._requests.hold_slot(client_of(caller))
         with slot:
             asked = ApiRequest(request.method, request.path, request.query, body, visitor.caller)
             return await sender.unless_gone(self._run(asked, sender, visitor, accepts_gzip(request.headers)))
@@ -86,16 +85,12 @@ class ConsoleApi:
             return HttpResponse(200, JSON, [result, b"\n"])
         response = StreamedResponse(sender.response, visitor, self._calls, self._parts.clock)
         async with aclosing(result.chunks if isinstance(result, Download) else result):
-            with self._streams.hold_slot(_client_of(request.caller)):
+            with self._streams.hold_slot(client_of(request.caller)):
                 if isinstance(result, Download):
                     await response.send_download(result)
                 else:
                     await response.send_events(result, is_compressed=may_compress)
         return None
-
-
-def _client_of(caller: Caller) -> str:
-    return caller.host if caller.principal == ANONYMOUS else caller.principal
 
 
 async def _read_body(request: HttpRequest, sender: HttpPeer, most_bytes: int) -> bytes:

@@ -1,13 +1,14 @@
 """Finds the formats of payloads in the schema registry of `console.schema.registry.url`."""
 
 import asyncio
-from collections.abc import Sequence
+import base64
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from google.protobuf import descriptor_pool, json_format, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from ottla.console.messages.payloads import Payload, RegisteredFormat, json_like
 from ottla.errors import OttlaError
@@ -115,9 +116,9 @@ class _ProtobufFormat:
             for index in indexes:
                 names.append(messages[index].name)
                 messages = messages[index].nested_type
-            kind = message_factory.GetMessageClass(self._pool.FindMessageTypeByName(".".join(names)))
+            message = self._parse_message(".".join(names), data[start:])
             content = json_format.MessageToDict(
-                kind.FromString(data[start:]),
+                message,
                 always_print_fields_with_no_presence=True,
                 preserving_proto_field_name=True,
                 descriptor_pool=self._pool,
@@ -125,4 +126,32 @@ class _ProtobufFormat:
             )
         except (LookupError, DecodeError, json_format.Error) as error:
             raise PayloadError(f"it does not match its protobuf schema: {error}") from None
-        return Payload("protobuf", content)
+        encoded = {base64.b64encode(each).decode(): each for each in self._find_bytes(message) if each}
+        return Payload("protobuf", _restore_bytes(content, encoded) if encoded else content)
+
+    def _parse_message(self, name: str, data: bytes) -> Message:
+        return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name)).FromString(data)
+
+    def _find_bytes(self, part: Any) -> Iterator[bytes]:
+        """Yield the values of all fields of the type bytes."""
+        if isinstance(part, bytes):
+            yield part
+        elif isinstance(part, Message):
+            fields = {field.full_name: value for field, value in part.ListFields()}
+            if type_url := fields.get("google.protobuf.Any.type_url"):
+                packed = fields.get("google.protobuf.Any.value", b"")
+                yield from self._find_bytes(self._parse_message(type_url.rpartition("/")[2], packed))
+            else:
+                yield from self._find_bytes(fields)
+        elif not isinstance(part, str | int | float):
+            for each in part.values() if isinstance(part, Mapping) else part:
+                yield from self._find_bytes(each)
+
+
+def _restore_bytes(content: Any, encoded: Mapping[str, bytes]) -> Any:
+    """Undo the base64 of protobuf's JSON. Masking hides bytes, but cannot find a secret in their base64."""
+    if isinstance(content, dict):
+        return {name: _restore_bytes(each, encoded) for name, each in content.items()}
+    if isinstance(content, list):
+        return [_restore_bytes(each, encoded) for each in content]
+    return encoded.get(content, content) if isinstance(content, str) else content

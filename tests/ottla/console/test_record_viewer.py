@@ -5,15 +5,18 @@ import json
 import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from typing import Any
 
 import msgspec
 import pytest
+from google.protobuf import any_pb2, descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.type_pb2 import Option
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ottla.client.records import ConsumerRecord
 from ottla.cluster.console.worker_protocol import WorkerSettings
+from ottla.cluster.settings.masking_rules import MaskingRule
 from ottla.console.messages.payloads import DECODED_BYTES_MAX, ChosenFormat, decode_payload
 from ottla.console.messages.record_viewer import PREVIEW, PayloadView, RecordViewer
 from ottla.console.messages.registry_formats import FAILURES_MAX
@@ -132,3 +135,40 @@ def test_values_that_only_seem_to_have_schemas_cause_few_lookups(server: Registr
 
     asyncio.run(view_all())
     assert len(server.requests) == FAILURES_MAX
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "ann:hunter@127.0.0.1:1",
+        "ann:hunter@127.0.0.1:1//x",
+        *(f"http://ann:{each}@127.0.0.1:1" for each in ("1/hunter", "hunter/x", "hunter#x", "hunter?x", "[hunter]")),
+    ],
+)
+def test_a_malformed_registry_url_does_not_show_its_password_to_readers(url: str) -> None:
+    note = shown(framed(7, b"x"), url=url).note
+    assert "is not an address of a schema registry" in note
+    assert "hunter" not in note
+
+
+@pytest.mark.parametrize("rule", [MaskingRule("*", fields=("card",)), MaskingRule("*", patterns=("4111",))])
+def test_masking_hides_the_bytes_fields_of_protobuf(server: RegistryServer, rule: MaskingRule) -> None:
+    schema = descriptor_pb2.FileDescriptorProto(name="note.proto", dependency=["google/protobuf/any.proto"])
+    fields = schema.message_type.add(name="Note").field
+    fields.add(name="title", number=1, type="TYPE_STRING")
+    fields.add(name="parts", number=2, type="TYPE_BYTES", label="LABEL_REPEATED")
+    fields.add(name="more", number=3, type="TYPE_MESSAGE", type_name=".google.protobuf.Any")
+    pool = descriptor_pool.DescriptorPool()
+    pool.AddSerializedFile(any_pb2.DESCRIPTOR.serialized_pb)
+    pool.AddSerializedFile(schema.SerializeToString())
+    kind: Any = message_factory.GetMessageClass(pool.FindMessageTypeByName("Note"))
+    note = kind(title="open", parts=[b'{"card": "4111"}'])
+    note.more.Pack(kind(parts=[b"card 4111"]))
+
+    async def view_note() -> str:
+        value = await SchemaRegistry(server.url).protobuf(kind).encode("orders", note)
+        viewer = RecordViewer(WorkerSettings(masking_rules=[rule], schema_registry_url=server.url))
+        return (await viewer.view_record(record_of(value))).value.text
+
+    found = json.loads(asyncio.run(view_note()))
+    assert (found["title"], found["parts"], found["more"]["parts"]) == ("open", ["***"], ["***"])
