@@ -18,7 +18,7 @@ from urllib.parse import parse_qs, unquote
 
 import msgspec
 
-from ottla.cluster.security.caller import Caller
+from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 PREFIX = "/api/v1"
@@ -35,6 +35,11 @@ class ApiRequest(msgspec.Struct, frozen=True):
     query: str
     body: bytes
     caller: Caller
+
+
+def client_of(caller: Caller) -> str:
+    """Return the name under which a caller's requests are counted: its user, or without a login its address."""
+    return caller.host if caller.principal == ANONYMOUS else caller.principal
 
 
 class NoParameters(msgspec.Struct, frozen=True):

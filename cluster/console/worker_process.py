@@ -10,6 +10,7 @@ import os
 import socket
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, closing, suppress
 from typing import TYPE_CHECKING
@@ -17,8 +18,7 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from ottla.cluster.console.routes import ApiRequest, Download
-from ottla.cluster.console.site.request_slots import RequestSlots, client_of
+from ottla.cluster.console.routes import ApiRequest, Download, client_of
 from ottla.cluster.console.worker_protocol import (
     NodeCertificate,
     OperationFailure,
@@ -77,7 +77,6 @@ class ConsoleWorker:
         self._node_id = config.node_id
         self._metadata = metadata
         self._peer_tls = peer_tls
-        self._clients = RequestSlots("operations in the console worker", 2 * REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX)
         settings = _settings_of(config)
         self._general = _WorkerSlot(config.node_id, settings)
         self._for_filters = _WorkerSlot(config.node_id, settings)
@@ -87,7 +86,7 @@ class ConsoleWorker:
 
         The caller must close a generator, which cancels the operation. Raises OttlaError, and so do the generators.
         """
-        payloads = self._counted_exchange(request)
+        payloads = self._exchange(request)
         head = msgspec.json.decode(await anext(payloads), type=ReplyHead)
         if head.kind == "events":
             return payloads
@@ -101,16 +100,10 @@ class ConsoleWorker:
         await self._general.close_slot()
         await self._for_filters.close_slot()
 
-    async def _counted_exchange(self, request: ApiRequest) -> AsyncGenerator[bytes, None]:
-        with self._clients.hold_slot(client_of(request.caller)):
-            async with aclosing(self._exchange(request)) as payloads:
-                async for each in payloads:
-                    yield each
-
     async def _exchange(self, request: ApiRequest) -> AsyncGenerator[bytes, None]:
         """Yield the head of the reply, then its data."""
         slot = self._for_filters if "filter" in parse_qs(request.query) else self._general
-        slot.begin_request()
+        slot.begin_request(client_of(request.caller))
         try:
             message = msgspec.json.encode(WorkerRequest(request, self._peer_access()))
             reader, writer = await (await slot.running_process()).open_connection()
@@ -139,7 +132,7 @@ class ConsoleWorker:
                 f"may say more"
             ) from None
         finally:
-            slot.end_request()
+            slot.end_request(client_of(request.caller))
 
     def _peer_access(self) -> PeerAccess:
         """List this node first and fenced nodes last: the SDK tries them in this order."""
@@ -166,22 +159,26 @@ class _WorkerSlot:
         self._settings = settings
         self._process: _WorkerChild | None = None
         self._starting = asyncio.Lock()
-        self._requests = 0
+        self._requests = Counter[str]()
         self._idle_timer: asyncio.TimerHandle | None = None
         self._is_closed = False
 
-    def begin_request(self) -> None:
-        if self._requests >= REQUESTS_MAX:
+    def begin_request(self, client: str) -> None:
+        if self._requests[client] >= REQUESTS_PER_CLIENT_MAX:
+            raise WorkerBusyError(
+                f"{client} already runs {REQUESTS_PER_CLIENT_MAX} operations on node {self._node_id}: close some tabs"
+            )
+        if self._requests.total() >= REQUESTS_MAX:
             raise WorkerBusyError(
                 f"the console of node {self._node_id} already runs {REQUESTS_MAX} operations: close some tabs, "
                 f"or use another node"
             )
-        self._requests += 1
+        self._requests[client] += 1
         if self._idle_timer is not None:
             self._idle_timer.cancel()
 
-    def end_request(self) -> None:
-        self._requests -= 1
+    def end_request(self, client: str) -> None:
+        self._requests -= Counter([client])
         if not self._requests and self._process is not None and not self._is_closed:
             self._idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._process.kill_child)
 

@@ -3,13 +3,13 @@
 from collections.abc import Mapping
 from contextlib import aclosing
 
-from ottla.cluster.console.routes import PREFIX, ApiRequest, Download
+from ottla.cluster.console.routes import PREFIX, ApiRequest, Download, client_of
 from ottla.cluster.console.site.browser_policy import DATA_HEADERS, refuse_other_sites
 from ottla.cluster.console.site.compression import GZIP_HEADER, GzipBody, accepts_gzip
 from ottla.cluster.console.site.errors import ApiFailure, ConsoleDeniedError, NoSuchOperationError
 from ottla.cluster.console.site.live import LiveRoutes
 from ottla.cluster.console.site.operations import OperationRunner
-from ottla.cluster.console.site.request_slots import RequestSlots, client_of
+from ottla.cluster.console.site.request_slots import RequestSlots
 from ottla.cluster.console.site.session_routes import SESSION_PATH, SessionRoutes
 from ottla.cluster.console.site.streamed_responses import StreamedResponse
 from ottla.cluster.console.site.visitor import ConsoleVisitor, SiteParts

@@ -5,12 +5,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ottla.cluster.console.site.errors import TooManyRequestsError
-from ottla.cluster.security.caller import ANONYMOUS, Caller
-
-
-def client_of(caller: Caller) -> str:
-    """Return the name under which a caller's requests are counted: its user, or without a login its address."""
-    return caller.host if caller.principal == ANONYMOUS else caller.principal
 
 
 class RequestSlots:

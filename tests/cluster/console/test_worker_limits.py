@@ -6,8 +6,7 @@ import pytest
 
 from ottla.cluster.console import worker_process
 from ottla.cluster.console.routes import ApiRequest
-from ottla.cluster.console.site.errors import TooManyRequestsError
-from ottla.cluster.console.worker_process import REQUESTS_MAX, ConsoleWorker
+from ottla.cluster.console.worker_process import REQUESTS_MAX, ConsoleWorker, WorkerBusyError
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata_cache import MetadataCache
@@ -27,6 +26,6 @@ def test_one_user_leaves_room_in_the_worker_for_others(monkeypatch: pytest.Monke
             each.cancel()
         *_, last_of_eve, of_anna = await asyncio.gather(*tasks, return_exceptions=True)
         assert isinstance(of_anna, asyncio.CancelledError)
-        assert isinstance(last_of_eve, TooManyRequestsError)
+        assert isinstance(last_of_eve, WorkerBusyError)
 
     asyncio.run(run())
