@@ -20,7 +20,7 @@ MORE ?=
 PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
 TEST = $(PYTEST) -n $(JOBS) --dist worksteal
 
-.PHONY: help setup demo day chaos simulate test test-all test-compat test-suites test-slow soak fuzz mutants lock lowest check proto wire docs bench bench-against compare clean
+.PHONY: help setup demo day chaos simulate test test-all test-compat test-suites test-slow soak fuzz mutants lock lowest check proto wire docs screenshots bench bench-against compare clean
 help:            ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /  make \1\t/' | expand -t 20
 
@@ -97,6 +97,9 @@ wire: setup      ## generate wire/messages from Kafka's schemas
 
 docs: setup      ## generate what documents take from code: configuration, requests, messages
 	@$(BIN)/python -m docs.generate
+
+screenshots: setup  ## the pictures of docs/console.md; needs Chromium and an idle machine
+	$(BIN)/python -m tests.integration.console.screenshots
 
 bench: setup     ## the figures of benchmarks/README.md
 	$(BIN)/python -m benchmarks.run
