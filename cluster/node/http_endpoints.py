@@ -86,7 +86,7 @@ class HttpEndpoints:
             f"{MESSAGING}/Pull": UnaryCall(pb.PullRequest, pull.pull, pull.undelivered),
             f"{MESSAGING}/Acknowledge": UnaryCall(pb.AcknowledgeRequest, pull.acknowledge),
         }
-        self._calls.open(guarded_calls(calls, broker.authorizer, broker.quotas))
+        self._calls.serve_calls(guarded_calls(calls, broker.authorizer, broker.quotas))
 
     async def end_http_calls(self) -> None:
         """End all calls, so that their clients move to other nodes. Pages are still served."""

@@ -74,7 +74,7 @@ class Embedded:
             try:
                 self._thread.run(self._end())
             finally:
-                self._thread.close()
+                self._thread.stop_thread()
                 self._thread = None
 
     def __enter__(self) -> Cluster:
@@ -100,7 +100,7 @@ class Embedded:
             try:
                 await self._thread.run_beside(self._end())
             finally:
-                self._thread.close()
+                self._thread.stop_thread()
                 self._thread = None
 
     def _new_thread(self) -> LoopThread:

@@ -20,7 +20,7 @@ class EndedError(OttlaError):
 
 
 class LoopThread:
-    """Runs coroutines for other threads, until `close`."""
+    """Runs coroutines for other threads, until `stop_thread`."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str) -> None:
         """Start the thread, which owns the loop from now on."""
@@ -80,7 +80,7 @@ class LoopThread:
         assert threading.current_thread() is not self._thread, "it would wait for itself"
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
-    def close(self) -> None:
+    def stop_thread(self) -> None:
         """Stop the loop and end the thread."""
         if self._ended:
             return

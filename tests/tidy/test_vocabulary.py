@@ -13,7 +13,7 @@ from tests.tracked import ROOT, tracked, written_python
 PRODUCT = ("cluster", "kraft", "ottla", "records", "storage", "wire")
 SAME_NAMES_MAX = 3
 """Class names that are defined twice: Admin, Consumer and Producer, which `ottla.sync` has as blocking clients."""
-SAME_METHODS_MAX = {"read": 47, "send": 40, "close": 37, "open": 31, "end": 27, "stop": 27, "add": 26, "start": 26}
+SAME_METHODS_MAX = {"read": 47, "send": 40, "close": 36, "open": 30, "end": 27, "stop": 27, "add": 26, "start": 26}
 """The most frequent names of public methods, and how many classes may define each. A search for them finds too much."""
 OTHER_METHODS_MAX = 25
 """The limit for every other name."""

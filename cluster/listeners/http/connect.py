@@ -56,7 +56,7 @@ class ConnectCalls:
         self._open = OpenCalls()
         self._running = 0
 
-    def open(self, calls: Mapping[str, UnaryCall]) -> None:
+    def serve_calls(self, calls: Mapping[str, UnaryCall]) -> None:
         """Serve these calls from now on."""
         self._calls = calls
 

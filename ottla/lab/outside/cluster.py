@@ -65,7 +65,7 @@ class ExternalCluster:
         try:
             self._thread.run(self._end())
         finally:
-            self._thread.close()
+            self._thread.stop_thread()
 
     async def _begin(self, thread: LoopThread) -> Cluster:
         try:

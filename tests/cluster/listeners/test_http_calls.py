@@ -100,7 +100,7 @@ def with_listener(use: Use, *, opened: bool = True, origins: AllowedOrigins | No
         listener = HttpListener(Endpoint("WEB", "127.0.0.1", 0))
         calls, publisher = ConnectCalls(), Publisher()
         if opened:
-            calls.open({PUBLISH: UnaryCall(pb.PublishRequest, publisher.one)})
+            calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, publisher.one)})
         site = HttpRouter(AllowedHosts([]), {"/livez": LivePage()}, calls, origins)
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(listener.run_listener(site))
@@ -306,7 +306,7 @@ def test_a_call_hears_that_its_answer_was_not_delivered() -> None:
         lost.set()
 
     async def use(port: int, _publisher: Publisher, calls: ConnectCalls) -> None:
-        calls.open({PUBLISH: UnaryCall(pb.PublishRequest, answer, undelivered)})
+        calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, answer, undelivered)})
         client = await Client.to(port)
         client.send(HELLO)
         await client.reader.readexactly(1)

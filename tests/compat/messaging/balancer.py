@@ -54,4 +54,4 @@ def balanced(nodes: Sequence[str]) -> Iterator[str]:
         yield address
     finally:
         thread.run(balancer.stop())
-        thread.close()
+        thread.stop_thread()
