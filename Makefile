@@ -98,7 +98,7 @@ wire: setup      ## generate wire/messages from Kafka's schemas
 docs: setup      ## generate what documents take from code: configuration, requests, messages
 	@$(BIN)/python -m docs.generate
 
-screenshots: setup  ## the pictures of docs/console.md; needs Chromium and an idle machine
+screenshots: setup  ## the pictures of docs/console.md; needs Chromium, pngquant and an idle machine
 	$(BIN)/python -m tests.integration.console.screenshots
 
 bench: setup     ## the figures of benchmarks/README.md

@@ -56,10 +56,11 @@ class FailoverStory(Struct, frozen=True, kw_only=True):
 
     began_ms: the connection broke, the broker was last heard, or it began its shutdown; for the trigger `unknown`, it
     was fenced. fencing_ms: the controller decided to fence it, because of `cause`. elected_ms: the last partition got
-    its leader. duration_ms: until the last of these steps and of the first acknowledgements of busy partitions. gap_ms:
-    the longest of the partitions. moved, leaderless: partitions that got another leader, or none. isr_shrinks: ISRs
-    that the broker left. errors: batches that nodes refused meanwhile, by error code. back_ms: it was unfenced.
-    partitions: those that were measured, busy ones first.
+    its leader. first_append_ms, first_ack_ms: each new leader of busy partitions has appended, or committed, a record
+    of one of them. duration_ms: until the last of these steps. gap_ms: the longest of the partitions. moved,
+    leaderless: partitions that got another leader, or none. isr_shrinks: ISRs that the broker left. errors: batches
+    that nodes refused meanwhile, by error code. back_ms: it was unfenced. partitions: those that were measured, busy
+    ones first.
     """
 
     id: str
@@ -72,6 +73,8 @@ class FailoverStory(Struct, frozen=True, kw_only=True):
     fencing_ms: int | None
     fenced_ms: int | None
     elected_ms: int | None
+    first_append_ms: int | None
+    first_ack_ms: int | None
     duration_ms: int
     gap_ms: int | None
     moved: int
@@ -153,8 +156,10 @@ class FailoverAssembler:
         moves = [each for each in outage.changes if each.kind == "leader_change"]
         elected_ms = max((each.time_ms for each in moves if each.count > each.leaderless), default=None)
         partitions = self._partitions(outage, began_ms)
-        acks = [each.first_ack_ms for each in partitions if each.is_busy and each.first_ack_ms]
-        ended_ms = max(outage.first.time_ms, elected_ms or 0, *acks)
+        busy = [each for each in partitions if each.is_busy and each.first_ack_ms]
+        first_ack_ms = _when_all_leaders((each.leader, each.first_ack_ms) for each in busy)
+        ended_ms = max(outage.first.time_ms, elected_ms or 0, first_ack_ms or 0)
+        last_ack_ms = max([ended_ms, *(each.first_ack_ms or 0 for each in busy)])
         return FailoverStory(
             id=_id_of(outage),
             broker=broker,
@@ -166,12 +171,14 @@ class FailoverAssembler:
             fencing_ms=fencings[-1].time_ms if fencings else None,
             fenced_ms=outage.fenced_ms,
             elected_ms=elected_ms,
+            first_append_ms=_when_all_leaders((each.leader, each.first_append_ms) for each in busy),
+            first_ack_ms=first_ack_ms,
             duration_ms=ended_ms - began_ms,
             gap_ms=max((each.gap_ms for each in partitions if each.gap_ms is not None), default=None),
             moved=sum(each.count - each.leaderless for each in moves),
             leaderless=sum(each.leaderless for each in moves),
             isr_shrinks=sum(each.count for each in outage.changes if each.kind == "isr_shrink"),
-            errors=self._errors(began_ms, ended_ms),
+            errors=self._errors(began_ms, last_ack_ms),
             back_ms=outage.back_ms,
             partitions=partitions,
         )
@@ -218,6 +225,18 @@ class FailoverAssembler:
             if began_ms - CLOCK_SLACK_MS <= each.time_ms <= ended_ms + CLOCK_SLACK_MS:
                 found[each.cause] += each.count
         return dict(found)
+
+
+def _when_all_leaders(times: Iterable[tuple[int, int | None]]) -> int | None:
+    """Return when the last leader has done a step for its first partition. times: a leader and a time per partition.
+
+    The leader's other partitions may wait for their producers' next records, which is not part of the failover.
+    """
+    first: dict[int, int] = {}
+    for leader, time_ms in times:
+        if time_ms is not None:
+            first[leader] = min(time_ms, first.get(leader, time_ms))
+    return max(first.values(), default=None)
 
 
 def _id_of(outage: _Outage) -> str:

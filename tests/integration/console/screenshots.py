@@ -1,6 +1,6 @@
 """Takes the screenshots of docs/console.md on a real cluster, and measures the size and first paint of each page.
 
-Run it on an idle machine: `make screenshots`.
+Run it on an idle machine: `make screenshots`. It needs Chromium and pngquant.
 """
 
 import argparse
@@ -53,7 +53,7 @@ def running_shop() -> Iterator[LocalCluster]:
             asyncio.run(cluster.up())
             kafka = ",".join(node.kafka for node in cluster.nodes)
             command = [sys.executable, "-m", shop.__name__, cluster.bootstrap, kafka]
-            with subprocess.Popen(command, stdout=subprocess.DEVNULL) as clients:
+            with subprocess.Popen(command) as clients:
                 try:
                     yield cluster
                 finally:
@@ -101,6 +101,7 @@ def main() -> None:
             photograph_pages(browser, address, PAGES, options.out)
             photograph_failover(browser, address, options.out)
             photograph_pages(browser, address, PAGES_AFTER_FAILOVER, options.out)
+    subprocess.run(["pngquant", "--force", "--nofs", "--ext", ".png", *options.out.glob("*.png")], check=True)
     print(f"load {os.getloadavg()[0]:.1f}")
 
 

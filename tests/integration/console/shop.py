@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+import logging
 import math
 import random
 import sys
@@ -80,4 +81,6 @@ async def run_shop(bootstrap: str, kafka: str) -> None:
 
 
 if __name__ == "__main__":
+    # The handler fails on purpose.
+    logging.disable(logging.ERROR)
     asyncio.run(run_shop(*sys.argv[1:]))

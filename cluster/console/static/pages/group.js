@@ -82,8 +82,8 @@ function Reasons({ diagnosis: { reasons, is_measuring }, summary, rows }) {
       Member ${nameOf(stuck.member)} at ${stuck.member.host} does not get past offset ${stuck.committed_offset} of ${keyOf(stuck)}.
       ${others.length > 0 && ` ${plural(others.length, "other partition does", "other partitions do")} not move either.`}
     </p>`}
-    ${reasons.map((each) => html`<p><${Prose} text=${each} /></p>`)}
-    ${is_measuring && html`<p>Measuring its progress for a few seconds…</p>`}
+    ${reasons.map((each) => html`<p class=${stuck && "hint"}><${Prose} text=${each} /></p>`)}
+    ${is_measuring && html`<p class="hint">Measuring its progress for a few seconds…</p>`}
   <//>`;
 }
 

@@ -55,6 +55,19 @@ def test_the_death_of_the_quorum_leader_has_all_steps() -> None:
     assert found.errors == {"NOT_LEADER_OR_FOLLOWER": 4}
 
 
+def test_a_producers_pause_counts_for_its_gap_and_a_late_leader_for_the_duration() -> None:
+    sparse = EventPartition("orders", 1, 2, 1, last_append_ms=T - 300)
+    elsewhere = EventPartition("orders", 2, 3, 1, last_append_ms=T - 5)
+    (found,) = failovers(
+        event(0, "connection_lost"),
+        *fenced(40, 10, BUSY, sparse, elsewhere),
+        *written(60, 70, BUSY),
+        *written(900, 910, sparse),
+        *written(110, 120, elsewhere),
+    )
+    assert (found.first_append_ms, found.duration_ms, found.gap_ms) == (T + 110, 120, 1210)
+
+
 def test_an_idle_partition_does_not_make_a_failover_long() -> None:
     (found,) = failovers(
         event(0, "connection_lost"), *fenced(40, 10, IDLE, BUSY), *written(60, 70, BUSY), *written(8000, 8010, IDLE)

@@ -14,12 +14,6 @@ export function failoverTitle({ broker, lab_fault, trigger }) {
   return `Node ${broker} ${FAULTS[lab_fault] ?? TRIGGERS[trigger]}`;
 }
 
-/** Returns the latest of the times that were measured, or null. */
-function latest(times) {
-  const known = times.filter((each) => each != null);
-  return known.length ? Math.max(...known) : null;
-}
-
 function detection({ trigger, broker, election, fencing_ms }) {
   const end = election ? election.began_ms : fencing_ms;
   if (trigger === "connection_lost") return { name: "Connection lost", note: `node ${broker} is found dead`, end, kind: "detect" };
@@ -29,7 +23,6 @@ function detection({ trigger, broker, election, fencing_ms }) {
 /** Returns the measured steps. Each begins where the one before it ends. */
 function stepsOf(failover) {
   const { broker, election, trigger, moved, isr_shrinks } = failover;
-  const busy = failover.partitions.filter((each) => each.is_busy && each.first_ack_ms);
   const fenced = trigger !== "shutdown";
   const steps = [
     detection(failover),
@@ -41,8 +34,8 @@ function stepsOf(failover) {
       end: failover.elected_ms ?? (fenced ? failover.fenced_ms : failover.began_ms),
       kind: "elect",
     },
-    { name: "First append", note: "producers find the new leaders", end: latest(busy.map((each) => each.first_append_ms)), kind: "append" },
-    { name: "First ack", note: "the followers have the records", end: latest(busy.map((each) => each.first_ack_ms)), kind: "ack" },
+    { name: "First append", note: "producers find the new leaders", end: failover.first_append_ms, kind: "append" },
+    { name: "First ack", note: "the followers have the records", end: failover.first_ack_ms, kind: "ack" },
   ];
   let start = failover.began_ms;
   return steps
@@ -97,9 +90,10 @@ function Consequences({ failover }) {
 
 /** failover: with its partitions. rows: how many partitions to draw. */
 export function FailoverPicture({ failover, rows }) {
-  const totalMs = Math.max(failover.duration_ms, 1);
-  const axis = { beganMs: failover.began_ms, totalMs, ticks: ticksOf(totalMs) };
   const shown = failover.partitions.slice(0, rows);
+  const acks = shown.filter((each) => each.is_busy && each.first_ack_ms).map((each) => each.first_ack_ms - failover.began_ms);
+  const totalMs = Math.max(failover.duration_ms, ...acks, 1);
+  const axis = { beganMs: failover.began_ms, totalMs, ticks: ticksOf(totalMs) };
   return html`<figure class="failover" key=${failover.id} aria-label="${failoverTitle(failover)}: the steps of the failover">
     <div class="lane axis" aria-hidden="true">
       <span />
