@@ -128,7 +128,7 @@ def test_a_million_records_are_searched_with_progress_and_cancel(node: LocalClus
     tab.visit(node.nodes[0].http, "/topics/million/messages")
     expect(tab.page.get_by_text("100 of 1,000,001 records")).to_be_visible()
 
-    button(tab, "More conditions").click()
+    button(tab, "Expression, time, header").click()
     tab.page.get_by_label("Filter expression").fill('value.status == "Lost"')
     tab.page.keyboard.press("Enter")
     expect(tab.page.get_by_text(re.compile(r"Read [1-9][\d,]* of 1,000,001"))).to_be_visible()

@@ -54,7 +54,7 @@ export function SearchForm({ partitionCount = 0, onRepeat }) {
         <option value="">Any partition</option>
         ${partitions.map((each) => html`<option value=${each} defaultSelected=${each === query.partitions}>Partition ${each}</option>`)}
       </select>
-      ${!hasFurther && html`<button type="button" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>More conditions</button>`}
+      ${!hasFurther && html`<button type="button" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>Expression, time, header</button>`}
       <button>Search</button>
       ${CONDITIONS.some((name) => query[name]) && html`<button type="button" class="quiet" onClick=${() => apply({})}>Clear</button>`}
     </div>
