@@ -1,6 +1,7 @@
 """Lists, shows, edits, redrives and discards dead letters."""
 
 import asyncio
+import shlex
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
 
@@ -102,7 +103,7 @@ class DeadLetterOperations:
         if not (await self.show_dead_letter(caller, request)).is_editable:
             raise InvalidRequestError(
                 f"the console edits only dead letters that wait, and whose value it shows completely, as text and "
-                f"without masking; use `ottla dead-letters edit` for dead letter {request.number}"
+                f"without masking; use `ottla dead-letters edit {shlex.quote(request.group)} {request.number}`"
             )
         async with DeadLetters(request.group, bootstrap=self._bootstrap) as dead_letters:
             await dead_letters.edit(request.number, request.value.encode())

@@ -101,7 +101,9 @@ class MessageSearchOperations:
     async def download_messages(self, caller: Caller, request: MessageDownloadRequest) -> Download:
         """Return the matches of a search as JSON lines or CSV. The download fails if a record is unreadable."""
         if not self._may_download:
-            raise DownloadRefusedError("downloads are switched off (console.download.enable): use `ottla consume`")
+            raise DownloadRefusedError(
+                f"downloads are switched off (console.download.enable): use `ottla consume {request.topic}`"
+            )
         file = (CsvFile if request.file_format == "csv" else JsonLinesFile)(self._viewer, request.format)
         return Download(
             f"{request.topic}.{request.file_format}", file.content_type, self._chunks(caller, request, file)

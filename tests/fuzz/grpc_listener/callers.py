@@ -78,6 +78,9 @@ class _Context:
     def time_remaining(self) -> float:
         return max(self._ends_s - self._loop.time(), 0.0)
 
+    def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
+        return ()
+
     def peer(self) -> str:
         return "ipv4:127.0.0.1:50000"
 

@@ -181,7 +181,7 @@ def test_a_user_logs_in_sees_only_allowed_actions_and_logs_out(console: SecureCo
         with tab.page.expect_response(re.compile("/api/v1/rights")) as rights:
             fill_login_form(tab, user, password)
         rights.value.finished()
-        expect(tab.page.get_by_role("link", name=TOPIC)).to_be_visible()
+        expect(tab.page.get_by_role("link", name=TOPIC, exact=True)).to_be_visible()
         expect(create).to_have_count(actions)
         tab.page.get_by_role("button", name="Log out").click()
         expect(tab.page.get_by_role("heading", name="Log in to Ottla")).to_be_visible()
@@ -194,11 +194,11 @@ def test_the_page_continues_on_another_host_when_its_node_fails(
     tab.expects_failed_requests = True
     tab.visit(console.address(1), "/topics?q=pay", "https")
     fill_login_form(tab, "anna", PASSWORD)
-    expect(tab.page.get_by_role("link", name=TOPIC)).to_be_visible()
+    expect(tab.page.get_by_role("link", name=TOPIC, exact=True)).to_be_visible()
     getattr(console.cluster, fault)(1)
     try:
         expect(tab.page).to_have_url(re.compile(r"^https://localhost:\d+/topics\?q=pay$"))
-        expect(tab.page.get_by_role("link", name=TOPIC)).to_be_visible()
+        expect(tab.page.get_by_role("link", name=TOPIC, exact=True)).to_be_visible()
         cookie = next(f"{each['name']}={each['value']}" for each in tab.context.cookies())
     finally:
         console.cluster.resume(1) if fault == "pause" else console.cluster.start(1)

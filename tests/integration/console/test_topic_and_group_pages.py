@@ -109,7 +109,7 @@ def test_a_topic_is_created_configured_truncated_and_deleted(cluster: LocalClust
     expect(rows(page, "Topics").filter(has_text="parcels")).to_have_count(1)
     expect(rows(page, "Topics").filter(has_text=re.compile("^events|__consumer_offsets"))).to_have_count(0)
     page.get_by_label("Internal topics").check()
-    expect(page.get_by_role("link", name="__consumer_offsets")).to_be_visible()
+    expect(page.get_by_role("link", name="__consumer_offsets", exact=True)).to_be_visible()
 
 
 def test_replicas_move_after_a_plan_and_a_move_is_cancelled(cluster: LocalCluster, tab: ConsoleTab) -> None:
@@ -178,7 +178,7 @@ def test_retries_and_dead_letters_reach_the_handler(cluster: LocalCluster, tab: 
         tab.visit(cluster.node(2).http, "/retries")
         page.get_by_role("link", name=HOSTILE).click()
         expect(rows(page, "Retries")).to_contain_text(["ConnectionError"] * 2)
-        page.get_by_role("link", name="ann").click()
+        page.get_by_role("link", name="ann", exact=True).click()
         expect(dialog).to_contain_text('"later"')
         tab.check_page()
         click(dialog, "Give up")

@@ -55,6 +55,7 @@ COMMANDS = {
     # Of topics.
     "ottla topics create {}": Recommended("ottla topics create orders", MISSING_TOPIC),
     "ottla topics create %s": Recommended("ottla topics create orders", MISSING_TOPIC),
+    "ottla consume {}": Recommended("ottla consume orders"),
     "ottla topics list": Recommended("ottla topics list"),
     "ottla topics alter {} --partitions {}": Recommended(
         "ottla topics alter orders --partitions 3",
@@ -93,6 +94,7 @@ COMMANDS = {
     ),
     "ottla dead-letters list {}": Recommended("ottla dead-letters list billing"),
     "ottla dead-letters redrive {} {}": Recommended("ottla dead-letters redrive billing 12", OPERATIONS),
+    "ottla dead-letters edit {} {}": Recommended("ottla dead-letters edit billing 12"),
     # Of stray logs.
     "ottla stray-logs list": Recommended("ottla stray-logs list", OPERATIONS),
     "ottla stray-logs restore {}": Recommended("ottla stray-logs restore orders", OPERATIONS),
