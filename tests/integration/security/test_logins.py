@@ -254,6 +254,15 @@ def test_http_needs_a_login_except_for_the_state(node: LoginNode) -> None:
     assert node.http("/metrics", ADMIN, None, node.tls_context("anna"))[0] == 200
 
 
+def test_the_console_accepts_a_certificate_or_a_token_and_its_worker_acts_as_that_user(node: LoginNode) -> None:
+    anna, token = node.tls_context("anna"), f"Bearer {node.new_token(subject='bob')}"
+    assert json.loads(node.http("/api/v1/session", "", None, anna)[1])["principal"] == "User:anna"
+    assert json.loads(node.http("/api/v1/session", token)[1])["principal"] == "User:bob"
+    assert node.http("/api/v1/session", "", None, node.tls_context())[0] == 401
+    assert node.http("/api/v1/topics", "", b'{"topic": "of-anna"}', anna)[0] == 403
+    assert node.audited(event="denied", principal="User:anna", resource="topic:of-anna")
+
+
 def test_the_kubelet_can_probe_unless_the_listener_requires_a_certificate(node: LoginNode) -> None:
     def probe(address: str, path: str) -> int:
         """The kubelet has no certificate, verifies none, and knows only the pod's address."""
