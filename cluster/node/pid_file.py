@@ -20,7 +20,7 @@ def read_pid_file(path: Path) -> tuple[int, int] | None:
 
 
 def process_stat(number: int) -> list[str]:
-    """Return the fields of /proc/PID/stat from the state on, or none if there is no such process."""
+    """Return the fields of /proc/PID/stat after the command name; an empty list if the process does not exist."""
     try:
         text = Path(f"/proc/{number}/stat").read_text(encoding="ascii", errors="replace")
     except (FileNotFoundError, ProcessLookupError):

@@ -217,7 +217,7 @@ class GrpcPeerNetwork:
         self._channels.clear()
 
     async def check_caller(self, context: "Context", method: str) -> Greeting:
-        """Return the node that makes a call, or end the call if its caller is no node of this cluster."""
+        """Return the greeting of the calling node. Aborts the call if the caller is not a node of this cluster."""
         values = dict(context.invocation_metadata() or ())
         try:
             greeting = Greeting(

@@ -190,7 +190,7 @@ class FailoverAssembler:
         if lost := outage.before(self._by_broker["connection_lost", first.broker]):
             return "connection_lost", min(lost[0].time_ms, first.time_ms)
         if silences := outage.before(self._by_broker["silence", first.broker]):
-            # Heartbeats are rare, so a replicated record may be the later sign of life.
+            # The broker may have replicated a record after its last heartbeat.
             takeovers = outage.during(self._by_broker["takeover", first.broker])
             appends = (each.last_append_ms for event in takeovers for each in event.partitions)
             return "silence", min(max(silences[-1].time_ms, *appends, 0), first.time_ms)

@@ -164,7 +164,7 @@ class LabRoutes:
         """
         self._admit(caller, "/api/v1/lab")
         await self._audit(caller, "load", f"{request.rate} records/s for at most {request.duration_s} s")
-        # This method is no generator itself, so that a refusal decides the HTTP status.
+        # This method is not a generator, so it raises errors before the HTTP status is sent.
         return self._relay_load(ApiRequest("POST", "/lab/load", "", msgspec.json.encode(request), caller))
 
     async def _relay_load(self, request: ApiRequest) -> AsyncGenerator[LoadSample, None]:
