@@ -55,7 +55,10 @@ class Download(NamedTuple):
 
 
 class ApiRoute(NamedTuple):
-    """One operation. name: that of its method. request, response: the method's annotations."""
+    """One operation. name: that of its method. request, response: the method's annotations.
+
+    list_fields: the fields of the request that a query may repeat.
+    """
 
     method: str
     pattern: str
@@ -63,6 +66,7 @@ class ApiRoute(NamedTuple):
     request: type[msgspec.Struct]
     response: Any
     description: str
+    list_fields: frozenset[str]
 
     def path_fields(self, method: str, path: str) -> dict[str, str] | None:
         """Return the variable parts of a path, or None if the request is not for this operation."""
@@ -89,9 +93,8 @@ class ApiRoute(NamedTuple):
 
     def _query_fields(self, query: str) -> dict[str, Any]:
         """Return all values of a repeated parameter for a field that is a list, and the last value for others."""
-        lists = {each.encode_name for each in msgspec.structs.fields(self.request) if _is_list(each.type)}
         found = parse_qs(query, max_num_fields=QUERY_FIELDS_MAX)
-        return {name: values if name in lists else values[-1] for name, values in found.items()}
+        return {name: values if name in self.list_fields else values[-1] for name, values in found.items()}
 
 
 def _is_list(annotation: Any) -> bool:
@@ -127,9 +130,10 @@ def _marked_methods(owner: type) -> Iterator[ApiRoute]:
     for name, function in vars(owner).items():
         if marked := getattr(function, "api_route", None):
             hints = get_type_hints(function, include_extras=True)
-            yield ApiRoute(
-                marked[0], marked[1], name, hints["request"], hints["return"], inspect.getdoc(function) or ""
-            )
+            _self, _caller, request = (hints.get(each) for each in inspect.signature(function).parameters)
+            assert request is not None, f"the request of {name} has no annotation"
+            lists = frozenset(each.encode_name for each in msgspec.structs.fields(request) if _is_list(each.type))
+            yield ApiRoute(marked[0], marked[1], name, request, hints["return"], inspect.getdoc(function) or "", lists)
 
 
 class ApiCall(NamedTuple):

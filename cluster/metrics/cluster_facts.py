@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from ottla.clock import Clock
+from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.metrics.reports import (
@@ -22,7 +23,6 @@ from ottla.cluster.metrics.reports import (
 )
 from ottla.cluster.metrics.scrape_times import is_first
 from ottla.cluster.peers.rpc import PeerRpc
-from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import Metadata
 
@@ -81,19 +81,12 @@ class ClusterSurvey:
         self.reporters = peers.register(ASK_REPORTER, reporter)
         self._metadata = metadata
         self._now_wall_ms = clock.wall_ms
-        self._asking = asyncio.Lock()
-        self._facts: ClusterFacts | None = None
-        self._asked_s = 0.0
+        self._facts = RecentResult(self._survey, FRESH_S)
         self._timestamps = NextRecordTimestamps(self.reporters, TIMEOUT_S)
 
     async def facts(self) -> ClusterFacts:
         """Return facts that are at most a second old."""
-        async with self._asking:
-            now_s = asyncio.get_running_loop().time()
-            if self._facts is None or now_s - self._asked_s >= FRESH_S:
-                self._facts = await self._survey()
-                self._asked_s = now_s
-            return self._facts
+        return await self._facts.get_recent()
 
     async def is_scraped_first(self) -> bool:
         """Record a scrape of this node and return whether it reports the cluster's metrics.
@@ -134,11 +127,8 @@ class ClusterSurvey:
         return GroupLag(position.topic, position.partition, position.offset, lag, lag_s)
 
     async def _ask(self, node_id: int, question: ReporterQuery) -> ReporterReply:
-        try:
-            return await self.reporters.ask(node_id, question, TIMEOUT_S)
-        except OttlaError:
-            # The node is down: its part is missing, and monitoring shows a gap.
-            return ReporterReply()
+        """Return an empty reply for a node that is down; monitoring then shows a gap."""
+        return await self.reporters.ask_or_none(node_id, question, TIMEOUT_S) or ReporterReply()
 
 
 async def _offsets(image: MetadataImage, reports: Sequence[NodeReport]) -> dict[tuple[str, int], PartitionOffsets]:

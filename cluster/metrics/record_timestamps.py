@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.reports import AGES_MAX, CommittedPosition, GetRecordTimestamps, ReporterQuery, ReporterReply
 from ottla.cluster.peers.rpc import RpcEndpoint
-from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 
 
@@ -32,9 +31,5 @@ class NextRecordTimestamps:
 
     async def _look_up_at(self, leader: int, positions: Sequence[CommittedPosition]) -> None:
         question = GetRecordTimestamps(tuple(positions[:AGES_MAX]))
-        try:
-            found = await self._reporters.ask(leader, question, self._timeout_s)
-        except OttlaError:
-            # The node is down: the lag in time is unknown.
-            return
-        self.written_ms.update(zip(question.positions, found.timestamps_ms, strict=False))
+        if found := await self._reporters.ask_or_none(leader, question, self._timeout_s):
+            self.written_ms.update(zip(question.positions, found.timestamps_ms, strict=False))

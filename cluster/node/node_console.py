@@ -8,7 +8,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from ottla.cluster.console.history.client_streams import ClientStreams
-from ottla.cluster.console.site.paths import API, is_console_path
+from ottla.cluster.console.site.node_urls import console_nodes
+from ottla.cluster.console.site.paths import API, OPENAPI, is_console_path
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.node.broker import Broker
@@ -75,23 +76,30 @@ class NodeConsole:
 
     async def answer(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
         """Return the response, or None if it was streamed. Raises HttpPeerError, OSError."""
-        async with self._loading:
-            if self._pages is None:
-                # The imports would block the event loop for too long.
-                await asyncio.to_thread(import_module, "ottla.cluster.node.console_routes")
-            from ottla.cluster.console.site.node_urls import console_nodes
-            from ottla.cluster.console.site.pages import OPENAPI, ConsolePages
-
-            self._pages = self._pages or ConsolePages()
+        if self._broker is not None and request.path.startswith(API) and request.path != OPENAPI:
+            api = self._api or await self._load_api(self._broker)
+            return await api.answer_api(request, sender)
+        pages = self._pages or await self._load_pages()
         if self._broker is None:
-            return await self._pages.answer_page(request, None)
-        if request.path.startswith(API) and request.path != OPENAPI:
-            return await self._assembled_api(self._broker).answer_api(request, sender)
+            return await pages.answer_page(request, None)
         uses_tls = self._security[request.listener].protocol.uses_tls
         nodes = console_nodes(self._broker.image, request.listener, uses_tls=uses_tls)
-        return await self._pages.answer_page(request, [each.url for each in nodes])
+        return await pages.answer_page(request, [each.url for each in nodes])
 
-    def _assembled_api(self, broker: Broker) -> "ConsoleApi":
+    async def _import_in_thread(self, module: str) -> None:
+        """Import a module that would block the event loop for too long."""
+        async with self._loading:
+            await asyncio.to_thread(import_module, module)
+
+    async def _load_pages(self) -> "ConsolePages":
+        await self._import_in_thread("ottla.cluster.console.site.pages")
+        from ottla.cluster.console.site.pages import ConsolePages
+
+        self._pages = self._pages or ConsolePages()
+        return self._pages
+
+    async def _load_api(self, broker: Broker) -> "ConsoleApi":
+        await self._import_in_thread("ottla.cluster.node.console_routes")
         from ottla.cluster.console.worker_process import ConsoleWorker
         from ottla.cluster.node.console_routes import ConsoleParts
 

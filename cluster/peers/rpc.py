@@ -156,6 +156,13 @@ class RpcEndpoint(Generic[RequestT, ReplyT]):
             raise PeerGoneError(f"node {node_id} sent an invalid reply: {error}") from error
         raise found.refusal.to_error()
 
+    async def ask_or_none(self, node_id: int, request: RequestT, timeout_s: float) -> ReplyT | None:
+        """Return a node's reply, or None if it is down, refuses, or runs a release that lacks the request."""
+        try:
+            return await self.ask(node_id, request, timeout_s)
+        except OttlaError:
+            return None
+
     async def serve(self, data: bytes) -> bytes:
         """Handle another node's request and return the encoded reply or refusal."""
         try:

@@ -10,10 +10,10 @@ from msgspec import Struct
 
 from ottla.cluster.console.events.cluster_event import ClusterEvent
 from ottla.cluster.console.events.event_recorder import EventRecorder
+from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
-from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
 
 TIMEOUT_S = 0.3
@@ -48,9 +48,7 @@ class EventExchange:
         self._peers = rpc.register(GET_EVENTS, self)
         self._buffer_id = uuid4().hex
         self._positions: dict[int, EventPosition] = {}
-        self._fetching = asyncio.Lock()
-        self._fetched_s = -FRESH_S
-        self._missing: list[int] = []
+        self._missing_nodes = RecentResult(self._fetch_from_others, FRESH_S)
 
     async def handle_rpc(self, position: EventPosition) -> NewEvents:
         """Return the events after a position."""
@@ -60,20 +58,17 @@ class EventExchange:
 
     async def fetch_events(self) -> list[int]:
         """Bring the buffer up to date, at most twice a second. Returns the nodes that have not answered."""
-        async with self._fetching:
-            loop = asyncio.get_running_loop()
-            if loop.time() - self._fetched_s >= FRESH_S:
-                self._recorder.record_counted_errors()
-                others = sorted(self._metadata.image.brokers.keys() - {self._node_id})
-                answered = await asyncio.gather(*map(self._fetch_from, others))
-                self._missing = [node for node, has_answered in zip(others, answered, strict=True) if not has_answered]
-                self._fetched_s = loop.time()
-            return self._missing
+        return await self._missing_nodes.get_recent()
+
+    async def _fetch_from_others(self) -> list[int]:
+        self._recorder.record_counted_errors()
+        others = sorted(self._metadata.image.brokers.keys() - {self._node_id})
+        answered = await asyncio.gather(*map(self._fetch_from, others))
+        return [node for node, has_answered in zip(others, answered, strict=True) if not has_answered]
 
     async def _fetch_from(self, node_id: int) -> bool:
-        try:
-            new = await self._peers.ask(node_id, self._positions.get(node_id, EventPosition()), TIMEOUT_S)
-        except OttlaError:
+        new = await self._peers.ask_or_none(node_id, self._positions.get(node_id, EventPosition()), TIMEOUT_S)
+        if new is None:
             return False
         async for event in in_slices(new.events):
             self.buffer.add_event(event)

@@ -71,7 +71,7 @@ class QuorumRoutes:
         self._authorizer = authorizer
 
     @route("GET", "/quorum")
-    async def show_quorum(self, caller: Caller, request: NoParameters) -> QuorumView:  # noqa: ARG002
+    async def show_quorum(self, caller: Caller, _request: NoParameters) -> QuorumView:
         """Show the term, the leader, the progress of each member and the latest elections, also without a leader."""
         self._authorizer.authorize(caller, "DescribeQuorum", CLUSTER, CLUSTER_NAME)
         states, _ = await asyncio.gather(self._states.ask_members(), self._exchange.fetch_events())

@@ -5,9 +5,9 @@ import asyncio
 from msgspec import Struct
 
 from ottla.clock import Clock
+from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
-from ottla.errors import OttlaError
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.raft.status import RaftStatus
 
@@ -32,9 +32,7 @@ class QuorumStates:
         self._driver = driver
         self._clock = clock
         self._peers = rpc.register(GET_QUORUM_STATE, self)
-        self._asking = asyncio.Lock()
-        self._asked_s = -FRESH_S
-        self._states: dict[int, QuorumState] = {}
+        self._states = RecentResult(self._ask_all_members, FRESH_S)
 
     async def handle_rpc(self, _request: None) -> QuorumState:
         """Return this node's state."""
@@ -42,17 +40,9 @@ class QuorumStates:
 
     async def ask_members(self) -> dict[int, QuorumState]:
         """Return the states of this node and of the members that answer, at most half a second old."""
-        async with self._asking:
-            loop = asyncio.get_running_loop()
-            if loop.time() - self._asked_s >= FRESH_S:
-                nodes = {self._driver.node_id, *(each.node_id for each in self._driver.node.membership.members)}
-                found = await asyncio.gather(*map(self._ask_member, sorted(nodes)))
-                self._states = {each.status.node_id: each for each in found if each is not None}
-                self._asked_s = loop.time()
-            return self._states
+        return await self._states.get_recent()
 
-    async def _ask_member(self, node_id: int) -> QuorumState | None:
-        try:
-            return await self._peers.ask(node_id, None, TIMEOUT_S)
-        except OttlaError:
-            return None
+    async def _ask_all_members(self) -> dict[int, QuorumState]:
+        nodes = {self._driver.node_id, *(each.node_id for each in self._driver.node.membership.members)}
+        found = await asyncio.gather(*(self._peers.ask_or_none(each, None, TIMEOUT_S) for each in sorted(nodes)))
+        return {each.status.node_id: each for each in found if each is not None}

@@ -95,7 +95,7 @@ class LabRoutes:
         self._peers = parts.faults.peers
 
     @route("GET", "/lab")
-    async def show_lab(self, caller: Caller, request: NoParameters) -> LabView:  # noqa: ARG002
+    async def show_lab(self, caller: Caller, _request: NoParameters) -> LabView:
         """Show each node with its role, its partitions and its fault."""
         self._admit(caller, "DescribeQuorum")
         nodes = sorted(self._parts.metadata.image.brokers)

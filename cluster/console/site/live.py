@@ -4,6 +4,7 @@ A browser opens at most six connections to a host, so a page receives all of its
 """
 
 import asyncio
+import zlib
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Annotated
@@ -52,7 +53,6 @@ class LiveRoutes:
         """Send the result of each path at once, and again whenever it has changed, at most once a second."""
         loop = asyncio.get_running_loop()
         sent: dict[str, LiveUpdate] = {}
-        began_s = loop.time()
         tasks = {loop.create_task(self._evaluate(caller, path)) for path in set(request.path)}
         try:
             while tasks:
@@ -60,8 +60,7 @@ class LiveRoutes:
                 for task in done:
                     update = task.result()
                     tasks.remove(task)
-                    # All paths are evaluated at the same moments, so that they share cached figures.
-                    pause_s = max(INTERVAL_S - (loop.time() - began_s) % INTERVAL_S, PAUSE_MIN_S)
+                    pause_s = _pause_s(update.path, loop.time())
                     tasks.add(loop.create_task(self._evaluate(caller, update.path, pause_s)))
                     if sent.get(update.path) != update:
                         sent[update.path] = update
@@ -95,3 +94,13 @@ class LiveRoutes:
             return result
         async with aclosing(result.chunks if isinstance(result, Download) else result):
             raise InvalidRequestError(f"{path[:200]} is a stream or a file: request it directly")
+
+
+def _pause_s(path: str, now_s: float) -> float:
+    """Return the time until the next evaluation of a path.
+
+    Each path has its own moment within the second. If all were evaluated together, a client's request that arrives
+    then would wait for all of them.
+    """
+    moment_s = zlib.crc32(path.encode(errors="replace")) / (1 << 32) * INTERVAL_S
+    return PAUSE_MIN_S + (moment_s - now_s - PAUSE_MIN_S) % INTERVAL_S

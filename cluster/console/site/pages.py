@@ -2,13 +2,11 @@
 
 from collections.abc import Iterable
 
-from ottla.cluster.console.routes import PREFIX
 from ottla.cluster.console.site.browser_policy import DATA_HEADERS, page_headers
-from ottla.cluster.console.site.paths import API, STATIC
+from ottla.cluster.console.site.paths import API, OPENAPI, STATIC
 from ottla.cluster.console.site.static_files import HTML, StaticFiles
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, refusal
 
-OPENAPI = f"{PREFIX}/openapi.json"
 STARTING = "The node is starting and checks its logs."
 _STARTING_PAGE = (
     '<!doctype html><html lang="en"><meta name="color-scheme" content="light dark"><link rel="icon" href="data:,">'

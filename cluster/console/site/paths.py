@@ -1,6 +1,7 @@
 """The paths that belong to the console. This module is always loaded; the others only at the first request."""
 
 API = "/api/"
+OPENAPI = "/api/v1/openapi.json"
 STATIC = "/static/"
 LAB = "/lab"
 _PAGES = ("/", "/quorum", "/failovers", "/brokers", "/topics", "/groups", "/retries", "/dead-letters", "/clients")

@@ -58,12 +58,12 @@ class SessionRoutes:
         self._visitor = visitor
 
     @route("GET", SESSION_PATH)
-    async def describe_session(self, caller: Caller, request: NoParameters) -> SessionView:  # noqa: ARG002
+    async def describe_session(self, _caller: Caller, _request: NoParameters) -> SessionView:
         """Describe the caller, this node and the other nodes."""
         return self._view()
 
     @route("POST", SESSION_PATH)
-    async def log_in(self, caller: Caller, request: SessionLogin) -> SessionView:  # noqa: ARG002
+    async def log_in(self, _caller: Caller, request: SessionLogin) -> SessionView:
         """Log in and set the session cookie. Programs send an `authorization` header with each request instead."""
         if request.handover:
             await self._visitor.log_in_with_handover(request.handover, request.referrer)
@@ -72,7 +72,7 @@ class SessionRoutes:
         return self._view()
 
     @route("DELETE", SESSION_PATH)
-    async def log_out(self, caller: Caller, request: NoParameters) -> SessionEnded:  # noqa: ARG002
+    async def log_out(self, _caller: Caller, _request: NoParameters) -> SessionEnded:
         """End the session on all nodes."""
         await self._visitor.log_out()
         return SessionEnded()

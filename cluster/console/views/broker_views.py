@@ -55,7 +55,7 @@ class BrokerViews:
         self._sources = sources
 
     @route("GET", "/brokers")
-    async def list_brokers(self, caller: Caller, request: NoParameters) -> BrokerList:  # noqa: ARG002
+    async def list_brokers(self, caller: Caller, _request: NoParameters) -> BrokerList:
         """List the nodes with their leases, disks and partitions, and the lag of each follower."""
         self._sources.rights_of(caller).require_cluster_right("/api/v1/brokers")
         node, state = self._sources.node, await self._sources.survey.current_state()

@@ -45,7 +45,7 @@ class ClientViews:
         self._results: SharedResults[ClientActivity] = SharedResults()
 
     @route("GET", "/clients")
-    async def list_clients(self, caller: Caller, request: NoParameters) -> ClientActivity:  # noqa: ARG002
+    async def list_clients(self, caller: Caller, _request: NoParameters) -> ClientActivity:
         """List connections by client id and software, and errors. Without the right to describe quotas, `quotas` is
         None and `throttled` is empty.
         """

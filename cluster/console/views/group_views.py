@@ -31,7 +31,7 @@ class GroupViews:
         self._sources = sources
 
     @route("GET", "/groups")
-    async def list_groups(self, caller: Caller, request: NoParameters) -> GroupList:  # noqa: ARG002
+    async def list_groups(self, caller: Caller, _request: NoParameters) -> GroupList:
         """List the groups with their lag and its trend."""
         state = await self._sources.survey.current_state()
         groups = await self._sources.groups.groups_of(state, self._sources.rights_of(caller))

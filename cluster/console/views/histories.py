@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Annotated, NamedTuple
 
 from msgspec import Meta
@@ -52,6 +52,8 @@ class ClusterHistories:
         self._survey = survey
         self._now: SharedResults[NodePoint] = SharedResults()
         self._totals: SharedResults[NodeTotals] = SharedResults()
+        self._final_points: dict[int, dict[int, NodePoint]] = {}
+        """By step and time: the totals to which all nodes have contributed. They need not be computed again."""
         self._topics: SharedResults[TopicHistory] = SharedResults()
         self._lags: SharedResults[GroupHistory] = SharedResults()
 
@@ -96,8 +98,15 @@ class ClusterHistories:
         return next((each for each in points if each.connections is not None), NodePoint())
 
     async def _node_totals(self, grid: SampleGrid) -> NodeTotals:
-        samples, missing = await self._samples([NODE], grid)
-        points = [node_point(samples[NODE], index, index - 1) async for index in in_slices(range(1, grid.points), 5)]
+        times_s, final = grid.times_s[1:], self._final_points.get(grid.step_s, {})
+        points = [final[at_s] for at_s in takewhile(final.__contains__, times_s)]
+        rest = SampleGrid(grid.last_s, grid.step_s, grid.points - len(points))
+        samples, missing = await self._samples([NODE], rest)
+        points += [node_point(samples[NODE], index, index - 1) async for index in in_slices(range(1, rest.points), 5)]
+        if not missing:
+            # Tabs with different ranges may share a step.
+            kept = {at_s: each for at_s, each in final.items() if 0 <= grid.last_s - at_s < POINTS_MAX * grid.step_s}
+            self._final_points[grid.step_s] = kept | dict(zip(times_s, points, strict=True))
         return NodeTotals(grid_times_ms(grid), points, missing)
 
     async def _topic_history(self, topic: str, grid: SampleGrid) -> TopicHistory:

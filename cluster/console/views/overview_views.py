@@ -49,7 +49,7 @@ class OverviewViews:
         self._overviews: SharedResults[Overview] = SharedResults()
 
     @route("GET", "/health")
-    async def show_health(self, caller: Caller, request: NoParameters) -> ClusterHealth:  # noqa: ARG002
+    async def show_health(self, caller: Caller, _request: NoParameters) -> ClusterHealth:
         """Show the health of nodes and partitions, from this node's metadata. It needs no rights, and covers only
         what the caller may describe.
         """
@@ -57,7 +57,7 @@ class OverviewViews:
         return health_of(facts.nodes, most_serious_first(list(metadata_problems(facts))))
 
     @route("GET", "/overview")
-    async def show_overview(self, caller: Caller, request: NoParameters) -> Overview:  # noqa: ARG002
+    async def show_overview(self, caller: Caller, _request: NoParameters) -> Overview:
         """Show the health, all problems with advice, and the present totals."""
         rights = self._sources.rights_of(caller)
         rights.require_cluster_right(OVERVIEW)

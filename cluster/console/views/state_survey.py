@@ -7,10 +7,10 @@ from ottla.cluster.console.history.messages import GetNodeState, NodeState, Stat
 from ottla.cluster.console.history.node_observer import NodeObserver
 from ottla.cluster.console.history.series import STEPS_S
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
+from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.metrics.reports import CommittedPosition
-from ottla.errors import OttlaError
 from ottla.node_log import get_logger
 
 log = get_logger("console")
@@ -38,28 +38,20 @@ class StateSurvey:
         self.node = observer.node
         self._observer = observer
         self._timestamps = timestamps
-        self._surveying = asyncio.Lock()
+        self._recent = RecentResult(self._refresh_state, FRESH_S)
         self._state: SurveyedCluster | None = None
-        self._began_s = 0.0
-        self._fresh_s = FRESH_S
         self._answers: dict[int, _Answer] = {}
         self._asking: set[int] = set()
 
     async def current_state(self) -> SurveyedCluster:
         """Return a state that is about a second old at most."""
-        async with self._surveying:
-            if self._state is None or self.node.clock.now_s() >= self._began_s + self._fresh_s:
-                self._began_s = self.node.clock.now_s()
-                state = self._state = await self._survey()
-                replicas = sum(len(it.replicas) for node in state.nodes.values() for it in node.topics.values())
-                self._fresh_s = max(FRESH_S, replicas / REPLICAS_PER_S)
-            return self._state
+        return await self._recent.get_recent()
 
     async def ask_nodes(self, query: StateQuery) -> tuple[dict[int, StateReply], list[int]]:
         """Ask the nodes that are not missing. Returns their replies, and the ids of all other nodes."""
         state = await self.current_state()
-        asked = sorted(state.nodes)
-        replies = await asyncio.gather(*(self._ask(node_id, query, self._timeout_s(node_id)) for node_id in asked))
+        asked, nodes = sorted(state.nodes), self._observer.nodes
+        replies = await asyncio.gather(*(nodes.ask_or_none(each, query, self._timeout_s(each)) for each in asked))
         found = {node_id: reply for node_id, reply in zip(asked, replies, strict=True) if reply is not None}
         return found, sorted(state.image.brokers.keys() - found.keys())
 
@@ -67,12 +59,11 @@ class StateSurvey:
         """Return a short timeout for a node that still owes its state, because it may be paused."""
         return WAIT_S if node_id in self._asking else 3 * WAIT_S
 
-    async def _ask(self, node_id: int, query: StateQuery, timeout_s: float) -> StateReply | None:
-        try:
-            return await self._observer.nodes.ask(node_id, query, timeout_s)
-        except OttlaError:
-            # The node is down, or its release does not know the request: views show it as missing.
-            return None
+    async def _refresh_state(self) -> SurveyedCluster:
+        state = self._state = await self._survey()
+        replicas = sum(len(it.replicas) for node in state.nodes.values() for it in node.topics.values())
+        self._recent.max_age_s = max(FRESH_S, replicas / REPLICAS_PER_S)
+        return state
 
     async def _survey(self) -> SurveyedCluster:
         clock, own_id = self.node.clock, self.node.config.node_id
@@ -82,7 +73,8 @@ class StateSurvey:
         others = brokers.keys() - self._asking - {own_id}
         tasks = {it: task for it in others if (task := self._observer.start_request(self._ask_for_state(it, query)))}
         await self._ask_for_state(own_id, query)
-        is_first = self._state is None or clock.wall_ms() - self._state.at_ms > (TIMEOUT_S + self._fresh_s) * 1000
+        usable_s = TIMEOUT_S + self._recent.max_age_s
+        is_first = self._state is None or clock.wall_ms() - self._state.at_ms > usable_s * 1000
         serving = [task for node_id, task in tasks.items() if not brokers[node_id].fenced]
         if is_first and tasks:
             await asyncio.wait(tasks.values(), timeout=WAIT_S)
@@ -90,7 +82,7 @@ class StateSurvey:
             await asyncio.wait(serving, timeout=FIRST_WAIT_S - WAIT_S if is_first else WAIT_S)
         image = self.node.metadata.image
         known = {own_id, *image.brokers}
-        oldest_s = clock.now_s() - TIMEOUT_S - self._fresh_s
+        oldest_s = clock.now_s() - usable_s
         self._answers = {key: it for key, it in sorted(self._answers.items()) if key in known and it.at_s > oldest_s}
         nodes = {node_id: each.state for node_id, each in self._answers.items()}
         return await self._with_groups(SurveyedCluster(clock.wall_ms(), image, nodes))
@@ -98,7 +90,7 @@ class StateSurvey:
     async def _ask_for_state(self, node_id: int, query: GetNodeState) -> None:
         self._asking.add(node_id)
         try:
-            reply = await self._ask(node_id, query, TIMEOUT_S)
+            reply = await self._observer.nodes.ask_or_none(node_id, query, TIMEOUT_S)
         except Exception:
             # The request is a task of the node, so its error would end the node.
             log.exception("the console cannot get the state of a node: this is a bug in Ottla", node=node_id)

@@ -53,7 +53,7 @@ class TopicViews:
         self._lists: SharedResults[TopicList] = SharedResults()
 
     @route("GET", "/topics")
-    async def list_topics(self, caller: Caller, request: NoParameters) -> TopicList:  # noqa: ARG002
+    async def list_topics(self, caller: Caller, _request: NoParameters) -> TopicList:
         """List the topics with their sizes, rates and lags."""
         rights, state = self._sources.rights_of(caller), await self._current_state()
         version = (state.at_ms, state.image.offset)

@@ -44,7 +44,7 @@ class DeadLetterOperations:
         self._summaries = LogSummaries(DeadLetterLogSummary)
 
     @route("GET", "/dead-letters")
-    async def list_dead_letter_groups(self, caller: Caller, request: NoParameters) -> DeadLetterOverview:  # noqa: ARG002
+    async def list_dead_letter_groups(self, caller: Caller, _request: NoParameters) -> DeadLetterOverview:
         """Return the groups that have waiting dead letters."""
         async with reading_logs(self._bootstrap) as access:
             topics = await self._topics.find_topics(access.admin, caller)

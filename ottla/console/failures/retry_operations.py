@@ -112,7 +112,7 @@ class RetryOperations:
         self._summaries = LogSummaries(RetryLogSummary)
 
     @route("GET", "/retries")
-    async def list_retry_groups(self, caller: Caller, request: NoParameters) -> RetryOverview:  # noqa: ARG002
+    async def list_retry_groups(self, caller: Caller, _request: NoParameters) -> RetryOverview:
         """Return the groups that have records that wait for a retry."""
         async with reading_logs(self._bootstrap) as access:
             topics = await self._topics.find_topics(access.admin, caller)
