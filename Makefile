@@ -20,7 +20,7 @@ MORE ?=
 PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
 TEST = $(PYTEST) -n $(JOBS) --dist worksteal
 
-.PHONY: help setup demo day chaos simulate test test-all test-compat test-suites test-slow soak fuzz mutants lock lowest check proto wire docs screenshots bench bench-against compare clean
+.PHONY: help setup demo day chaos simulate test test-all test-extended test-slow test-compat test-suites test-clients soak fuzz mutants lock lowest check proto wire docs screenshots bench bench-against compare clean
 help:            ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /  make \1\t/' | expand -t 20
 
@@ -50,23 +50,26 @@ simulate: setup  ## simulated nodes under random faults; SEEDS=... for how many,
 test: setup      ## a sample of all tests: 5 minutes on two cores, less on more
 	OTTLA_SOAK=0.1 $(TEST) -m "not slow and not extended" --ignore=tests/tidy $(MORE) tests
 
-test-all: setup  ## all tests: more than half an hour on two cores; tests skip without root or Docker
+test-all: setup  ## all tests: 45 minutes on two cores; tests skip without root or Docker
+	$(MAKE) --no-print-directory test-extended test-slow test-compat
+test-extended: setup
 	$(TEST) -m "not slow" $(MORE) tests
-	$(MAKE) test-compat
+test-slow: setup
+	$(PYTEST) -n 2 --dist worksteal -m slow --ignore=tests/compat $(MORE) tests
 
-test-compat: setup  ## the last part of test-all: many kills of coordinators, clients in other languages, Apache Kafka
-	@# The suites of other projects mostly wait, so they run next to the other slow tests.
-	$(MAKE) --jobs 2 --no-print-directory test-suites test-slow
+test-compat: setup  ## the last part of test-all: other projects' test suites, clients in other languages
+	@# The suites mostly wait, so they run next to the clients.
+	$(MAKE) --jobs 2 --no-print-directory test-suites test-clients
 test-suites:
 	$(PYTEST) -m slow $(MORE) tests/compat/test_suites.py
-test-slow:
-	$(PYTEST) -m slow --ignore=tests/compat/test_suites.py $(MORE) tests
+test-clients:
+	$(PYTEST) -m slow --ignore=tests/compat/test_suites.py $(MORE) tests/compat
 
 soak: setup      ## ten times the histories of `make test-all`, for a night; TIMES=... as many
 	OTTLA_SOAK=$(TIMES) $(TEST) -m "not slow" $(PURE) tests/storage tests/simulation
 	$(MAKE) fuzz
 	$(MAKE) mutants
-	$(MAKE) test-compat
+	$(MAKE) test-slow test-compat
 
 fuzz: setup      ## random input for the Kafka and gRPC listeners; COUNT=... for how many inputs each
 	@$(INSTALL) --group fuzz

@@ -118,7 +118,8 @@ def in_rust(folder: Path) -> Programs:
     protoc = folder / "protoc"
     protoc.write_text(f'#!/bin/sh\nexec {sys.executable} -m grpc_tools.protoc "$@"\n', "utf-8")
     protoc.chmod(0o755)
-    _run(["cargo", "build", "--quiet", "--target-dir", "target"], folder, PROTOC=str(protoc))
+    build = ["cargo", "build", "--quiet", "--target-dir", "target"]
+    _run(build, folder, PROTOC=str(protoc), CARGO_PROFILE_DEV_DEBUG="false", CARGO_INCREMENTAL="0")
     return Programs(folder, ["target/debug/publish"], ["target/debug/consume"])
 
 
