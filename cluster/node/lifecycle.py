@@ -73,9 +73,10 @@ class Lifecycle:
             tasks.create_task(broker.lease.run_lease_renewals())
             await broker.lease.registered.wait()
             await broker.metadata.applied(broker.incarnation.broker_epoch)
+            # The node may be unfenced from now on, and report that it serves while it waits for the disk.
+            broker.authorizer.mark_loaded()
             await broker.directory.set_cluster_id(broker.image.cluster_id)
             self._tell_ignored_settings()
-            broker.authorizer.mark_loaded()
             broker.follower.start_following()
 
     def _tell_ignored_settings(self) -> None:
