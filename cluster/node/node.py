@@ -202,7 +202,7 @@ class Node:
             if watch.console.observer is not None:
                 beside.append(tasks.create_task(watch.console.observer.run_observer()))
             if self.security.peers is not None and not self.security.peers.migrates:
-                standby = keep_standby_channels(broker.node_id, network.grpc, broker.metadata, broker.addresses)
+                standby = keep_standby_channels(broker.node_id, network, broker.metadata, broker.addresses)
                 beside.append(tasks.create_task(standby))
             await living
             for task in beside:

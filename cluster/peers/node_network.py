@@ -103,13 +103,23 @@ class NodeNetwork:
         if method == INTRODUCE:
             # The two nodes may not know each other yet, and streams require that they do.
             return await self.grpc.call(peer, method, request, timeout_s)
+        return await self._request_stream(peer, traffic).call(method, request, timeout_s)
+
+    async def connect_standby(self, peer: Peer) -> None:
+        """Make the connections that this node needs if the peer becomes its leader. Raises PeerGoneError."""
+        for method in OVER_GRPC:
+            await self.grpc.connect_ahead(peer, method)
+        for traffic in TrafficClass:
+            self._request_stream(peer, traffic).ensure_open()
+
+    def _request_stream(self, peer: Peer, traffic: TrafficClass) -> RequestStream:
         if self._closed:
             raise PeerGoneError("this node has stopped and sends no more requests")
         key = peer, traffic.value
         found = self._exchanges.get(key)
         if found is None:
             found = self._exchanges[key] = RequestStream(self, *key)
-        return await found.call(method, request, timeout_s)
+        return found
 
     @asynccontextmanager
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:

@@ -117,14 +117,18 @@ class RequestStream:
 
         timer = loop.call_later(timeout_s, expired)
         self._outbox.put(StreamRequest(number, method, request))
-        if self._task is None:
-            self._task = loop.create_task(self._run())
+        self.ensure_open()
         try:
             return await answer
         finally:
             timer.cancel()
             self._asked.pop(number, None)
             self._outbox.discard(number)
+
+    def ensure_open(self) -> None:
+        """Begin to open the stream, unless it is open."""
+        if self._task is None:
+            self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def _run(self) -> None:
         reason: OttlaError = PeerGoneError(f"the stream to {self._peer} has ended")

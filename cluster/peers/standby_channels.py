@@ -4,21 +4,19 @@ import asyncio
 from contextlib import suppress
 
 from ottla.cluster.peers.address_book import AddressBook
-from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
 from ottla.cluster.peers.network import PeerGoneError
+from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.kraft.metadata_cache import Metadata
 
 CHECK_S = 0.5
 
 
-async def keep_standby_channels(
-    node_id: int, network: GrpcPeerNetwork, metadata: Metadata, addresses: AddressBook
-) -> None:
-    """Keep the channels for replication to all unfenced brokers connected, until cancelled."""
+async def keep_standby_channels(node_id: int, network: NodeNetwork, metadata: Metadata, addresses: AddressBook) -> None:
+    """Keep connections for replication and requests to all unfenced brokers, until cancelled."""
     while True:
         await asyncio.sleep(CHECK_S)
         for other, broker in metadata.image.brokers.items():
             if other != node_id and not broker.fenced and (peer := addresses.find(other)) is not None:
                 # The replica fetcher reports a broker that it needs and cannot reach.
                 with suppress(PeerGoneError):
-                    await network.connect_ahead(peer, "Replicate")
+                    await network.connect_standby(peer)

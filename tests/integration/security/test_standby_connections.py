@@ -4,8 +4,8 @@ import pytest
 
 import ottla
 import ottla.sync
-from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
-from ottla.cluster.peers.network import Peer
+from ottla.cluster.peers.network import Peer, TrafficClass
+from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.passwords import PasswordVerifier
 from tests.timeouts import LIMIT_S
@@ -14,8 +14,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def test_handshakes_and_logins_happen_before_a_failover(monkeypatch: pytest.MonkeyPatch) -> None:
-    knowing_anna, connected = set[PasswordVerifier](), set[tuple[GrpcPeerNetwork, int]]()
-    verify_password, connect_ahead = PasswordVerifier.verify_password, GrpcPeerNetwork.connect_ahead
+    knowing_anna, connected = set[PasswordVerifier](), set[tuple[NodeNetwork, int]]()
+    verify_password, connect_standby = PasswordVerifier.verify_password, NodeNetwork.connect_standby
 
     async def verify(node: PasswordVerifier, user: str, password: bytes) -> Login:
         login = await verify_password(node, user, password)
@@ -23,12 +23,13 @@ def test_handshakes_and_logins_happen_before_a_failover(monkeypatch: pytest.Monk
             knowing_anna.add(node)
         return login
 
-    async def connect(node: GrpcPeerNetwork, peer: Peer, method: str) -> None:
-        await connect_ahead(node, peer, method)
-        connected.add((node, peer.node_id))
+    async def connect(node: NodeNetwork, peer: Peer) -> None:
+        await connect_standby(node, peer)
+        if all(node._request_stream(peer, each)._task for each in TrafficClass):
+            connected.add((node, peer.node_id))
 
     monkeypatch.setattr(PasswordVerifier, "verify_password", verify)
-    monkeypatch.setattr(GrpcPeerNetwork, "connect_ahead", connect)
+    monkeypatch.setattr(NodeNetwork, "connect_standby", connect)
     with ottla.Embedded(nodes=3, secure=True) as cluster:
         topic, anna = cluster.topic(partitions=1), cluster.user("anna")
         anna.allow("write", topic=topic)
