@@ -9,12 +9,12 @@ import pytest
 from ottla.client.producer import Producer
 from ottla.cluster.console.events.metadata_events import MetadataEvents
 from ottla.cluster.console.history.sampler import NodeSampler
-from ottla.cluster.console.views.state_survey import StateSurvey
+from ottla.cluster.console.history.state_reporter import StateReporter
 from tests.cluster.console.events.test_one_node import one_node
 
 
 @pytest.mark.parametrize(
-    ("part", "method"), [(NodeSampler, "take_samples"), (MetadataEvents, "events_of"), (StateSurvey, "_ask")]
+    ("part", "method"), [(NodeSampler, "take_samples"), (MetadataEvents, "events_of"), (StateReporter, "report_state")]
 )
 def test_a_node_serves_after_a_failure(
     part: type, method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
