@@ -30,12 +30,12 @@ _WRITE = Requirement({TOPIC: Operation.WRITE})
 _READ = Requirement({TOPIC: Operation.READ})
 _DESCRIBE = Requirement({TOPIC: Operation.DESCRIBE})
 _DELETE = Requirement({TOPIC: Operation.DELETE})
-_LIST_TOPICS = Requirement({TOPIC: Operation.DESCRIBE}, "A list of all topics leaves out the others.")
+_LIST_TOPICS = Requirement({TOPIC: Operation.DESCRIBE}, "Topic lists leave out denied topics.")
 _MEMBER = Requirement({GROUP: Operation.READ})
 _COMMIT = Requirement({GROUP: Operation.READ, TOPIC: Operation.READ})
 _RECEIVE = _COMMIT._replace(note="It also needs rights for the group's retry logs and dead-letter topic.")
 _READ_OFFSETS = Requirement(
-    {GROUP: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "A list of all offsets leaves out the other topics."
+    {GROUP: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "A list of all offsets leaves out denied topics."
 )
 _DELETE_OFFSETS = Requirement({GROUP: Operation.DELETE, TOPIC: Operation.READ})
 _BY_RESOURCE = "Brokers and client metrics belong to the cluster."
@@ -91,7 +91,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "WatchMember": _MEMBER,
     "LeaveGroup": _MEMBER,
     "ConsumerGroupHeartbeat": Requirement(
-        {GROUP: Operation.READ, TOPIC: Operation.DESCRIBE}, "A regular expression leaves out the other topics."
+        {GROUP: Operation.READ, TOPIC: Operation.DESCRIBE}, "A regular expression skips denied topics."
     ),
     "OffsetCommit": _COMMIT,
     "CommitOffsets": _COMMIT,
@@ -107,11 +107,11 @@ REQUIRED: Mapping[str, Requirement] = {
     ),
     "ListGroups": Requirement(
         {GROUP: Operation.DESCRIBE, CLUSTER: Operation.DESCRIBE},
-        "The right for the cluster lists all groups; otherwise the list leaves out the other groups.",
+        "The right for the cluster lists all groups; otherwise the list leaves out denied groups.",
     ),
     "DeleteGroups": Requirement({GROUP: Operation.DELETE}),
     "DescribeTransactions": Requirement({TRANSACTIONAL_ID: Operation.DESCRIBE}),
-    "ListTransactions": Requirement({TRANSACTIONAL_ID: Operation.DESCRIBE}, "The list leaves out the others."),
+    "ListTransactions": Requirement({TRANSACTIONAL_ID: Operation.DESCRIBE}, "The list leaves out denied ids."),
     "DescribeAcls": _DESCRIBE_CLUSTER,
     "ExplainAccess": _DESCRIBE_CLUSTER,
     "CreateAcls": _ALTER_CLUSTER,
