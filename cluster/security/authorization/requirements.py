@@ -134,13 +134,13 @@ REQUIRED: Mapping[str, Requirement] = {
     "/metrics/cluster": _METRICS,
     "/public_metrics": _METRICS,
     "/metrics/targets": _DESCRIBE_CLUSTER,
-    "/api/v1/overview": _DESCRIBE_CLUSTER._replace(note="Also `/history`. Both leave out other topics and groups."),
+    "/api/v1/overview": _DESCRIBE_CLUSTER._replace(note="Also `/history`. Both leave out denied topics and groups."),
     "/api/v1/brokers": _DESCRIBE_CLUSTER,
     "/api/v1/clients": _DESCRIBE_CLUSTER._replace(note="Quotas are shown with the rights of DescribeClientQuotas."),
     "/api/v1/topics": _LIST_TOPICS._replace(
-        note="Also one topic, its size and its history. The list leaves out others."
+        note="Also one topic, its size and its history. The list leaves out denied topics."
     ),
-    "/api/v1/groups": _READ_OFFSETS._replace(note="Also lag and history. Other groups and topics are left out."),
+    "/api/v1/groups": _READ_OFFSETS._replace(note="Also lag and history. Denied groups and topics are left out."),
     "/api/v1/support": _ALTER_CLUSTER._replace(note="Log lines may name all topics, groups and users."),
     "/api/v1/lab": _ALTER_CLUSTER._replace(note="Faults and loads. They also need `lab.enable=true`."),
     "DescribeCluster": FREE,
