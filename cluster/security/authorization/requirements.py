@@ -51,7 +51,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "StreamPublish": _WRITE,
     "InitProducerId": Requirement(
         {CLUSTER: Operation.IDEMPOTENT_WRITE, TOPIC: Operation.WRITE, TRANSACTIONAL_ID: Operation.WRITE},
-        "The right for the cluster or for any one topic suffices (KIP-679).",
+        "An idempotent producer needs only the cluster right, or WRITE on any topic (KIP-679).",
     ),
     "Fetch": _READ,
     "StreamFetch": _READ,
