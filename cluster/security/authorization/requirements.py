@@ -65,7 +65,7 @@ REQUIRED: Mapping[str, Requirement] = {
         {TOPIC: Operation.DESCRIBE}, f"{_LIST_TOPICS.note} Automatic creation needs the rights of CreateTopics."
     ),
     "GetMetadata": Requirement(
-        {TOPIC: Operation.DESCRIBE}, f"{_LIST_TOPICS.note} Settings are shown with the rights of DescribeConfigs."
+        {TOPIC: Operation.DESCRIBE}, f"{_LIST_TOPICS.note} Seeing settings needs the rights of DescribeConfigs."
     ),
     "DescribeTopicPartitions": _LIST_TOPICS,
     "CreateTopics": Requirement(
@@ -136,7 +136,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "/metrics/targets": _DESCRIBE_CLUSTER,
     "/api/v1/overview": _DESCRIBE_CLUSTER._replace(note="Also `/history`. Both leave out denied topics and groups."),
     "/api/v1/brokers": _DESCRIBE_CLUSTER,
-    "/api/v1/clients": _DESCRIBE_CLUSTER._replace(note="Quotas are shown with the rights of DescribeClientQuotas."),
+    "/api/v1/clients": _DESCRIBE_CLUSTER._replace(note="Seeing quotas needs the rights of DescribeClientQuotas."),
     "/api/v1/topics": _LIST_TOPICS._replace(
         note="Also one topic, its size and its history. The list leaves out denied topics."
     ),
