@@ -1,14 +1,14 @@
 """Records a node's events from the callbacks of its parts. It has no task and no timer."""
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 from uuid import UUID
 
-from ottla.callbacks import Callbacks, Details
 from ottla.clock import Clock
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind, EventPartition
 from ottla.cluster.console.events.event_buffer import EventBuffer
+from ottla.cluster.console.events.guarded_callback import GuardedCallback
 from ottla.cluster.console.events.metadata_events import MetadataEvents
 from ottla.cluster.console.events.takeovers import TakeoverWatches
 from ottla.cluster.failover.metadata_follower import MetadataFollower
@@ -21,9 +21,6 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import AppliedEntry, MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.ready import LeadershipFact, Role
-from ottla.node_log import get_logger
-
-log = get_logger("console")
 
 FAILOVER_ERRORS = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_ENOUGH_REPLICAS})
 ERRORS_WINDOW_MS = 1000
@@ -56,12 +53,12 @@ class EventRecorder:
         self._broken_ms: dict[int, int | None] = {}
         self._errors = Counter[str]()
         self._errors_since_ms = 0
-        _attach(sources.driver.on_leadership, self._note_leadership)
-        _attach(sources.links.on_change, self._note_links)
-        _attach(sources.links.on_death, self._note_death)
-        _attach(sources.controller.on_fence, self._note_fencing)
-        _attach(sources.metadata.on_entries, self._note_entries)
-        _attach(sources.produce.on_refusal, self._note_refusal)
+        GuardedCallback(sources.driver.on_leadership, self._note_leadership).attach_callback()
+        GuardedCallback(sources.links.on_change, self._note_links).attach_callback()
+        GuardedCallback(sources.links.on_death, self._note_death).attach_callback()
+        GuardedCallback(sources.controller.on_fence, self._note_fencing).attach_callback()
+        GuardedCallback(sources.metadata.on_entries, self._note_entries).attach_callback()
+        GuardedCallback(sources.produce.on_refusal, self._note_refusal).attach_callback()
 
     def record_counted_errors(self) -> None:
         """Turn the errors that were counted so far into events."""
@@ -146,16 +143,3 @@ class EventRecorder:
         if not self._errors:
             self._errors_since_ms = now_ms
         self._errors[error.code.name] += 1
-
-
-def _attach(callbacks: Callbacks[*Details], note: Callable[[*Details], None]) -> None:
-    """Add a callback that is removed when it fails. All nodes apply the same entries, so a bug could end them all."""
-
-    def guarded(*details: *Details) -> None:
-        try:
-            note(*details)
-        except Exception:
-            callbacks.discard(guarded)
-            log.exception("the console lacks some events until this node restarts: this is a bug in Ottla")
-
-    callbacks.add(guarded)
