@@ -1,11 +1,13 @@
 """Runs the console worker (`ottla/console`) as a child process, and relays requests to it.
 
 The worker decodes and searches records, so that hostile contents can neither block the node's event loop nor use up its
-memory. It starts with the first request, again after a crash, and ends when it is idle. Requests with a filter
-expression go to a second worker: an expression can exceed the limits of its process, which ends all requests there.
+memory. It starts with the first request, and ends when it is idle. After repeated crashes it starts only after a pause.
+Requests with a filter expression go to a second worker: an expression can exceed the limits of its process, which ends
+all requests there.
 """
 
 import asyncio
+import math
 import os
 import socket
 import subprocess
@@ -51,6 +53,10 @@ REQUESTS_PER_CLIENT_MAX = 32
 """The limits of the HTTP layer do not suffice: they count a live stream as one request, whatever its paths."""
 IDLE_S = 60.0
 FIRST_REPLY_S = 120.0
+RESTART_PAUSES_S = (0, 1, 2, 4, 8, 15, 30)
+"""The pauses after the first failure of a worker and after further ones. A start takes about a second of CPU time."""
+FAILURES_KEPT_S = 120.0
+"""After this time without a failure, the pauses begin again with the first."""
 MEMORY_BYTES_MIN = 256 << 20
 """The limit also counts the stacks of gRPC's threads, of which they use little."""
 MEMORY_BYTES_MAX = 1 << 30
@@ -151,6 +157,25 @@ class ConsoleWorker:
         return PeerAccess(own, image.cluster_id, peers, certificate)
 
 
+class _RestartBackoff:
+    """Keeps a worker that fails again and again from using up the node's processor."""
+
+    def __init__(self) -> None:
+        self.failures = 0
+        self._failed_s = 0.0
+
+    def note_failure(self) -> None:
+        now_s = asyncio.get_running_loop().time()
+        self.failures = self.failures + 1 if now_s - self._failed_s < FAILURES_KEPT_S else 1
+        self._failed_s = now_s
+
+    @property
+    def pause_left_s(self) -> float:
+        if not self.failures:
+            return 0
+        return max(self._failed_s + RESTART_PAUSES_S[: self.failures][-1] - asyncio.get_running_loop().time(), 0)
+
+
 class _WorkerSlot:
     """Has a process while there are requests, and for IDLE_S after the last one."""
 
@@ -159,6 +184,7 @@ class _WorkerSlot:
         self._settings = settings
         self._process: _WorkerChild | None = None
         self._starting = asyncio.Lock()
+        self._backoff = _RestartBackoff()
         self._requests = Counter[str]()
         self._idle_timer: asyncio.TimerHandle | None = None
         self._is_closed = False
@@ -187,12 +213,21 @@ class _WorkerSlot:
             if self._is_closed:
                 raise WorkerUnavailableError(f"node {self._node_id} is stopping: use another one")
             if self._process is None or not self._process.is_usable:
+                if pause_s := math.ceil(self._backoff.pause_left_s):
+                    raise WorkerUnavailableError(
+                        f"the console worker of node {self._node_id} has failed {self._backoff.failures} times: try "
+                        f"again in {pause_s} s, or use another node; the node's log may say more"
+                    )
                 await run_uncancelled(self._start_process())
             assert self._process is not None
             return self._process
 
     async def _start_process(self) -> None:
-        self._process = _WorkerChild(*await asyncio.to_thread(_spawn, self._settings))
+        try:
+            self._process = _WorkerChild(*await asyncio.to_thread(_spawn, self._settings), self._backoff)
+        except OSError:
+            self._backoff.note_failure()
+            raise
 
     async def close_slot(self) -> None:
         self._is_closed = True
@@ -206,7 +241,8 @@ class _WorkerSlot:
 class _WorkerChild:
     """One process. Each side notices the end of the other when the control socket closes."""
 
-    def __init__(self, process: subprocess.Popen[bytes], control: socket.socket) -> None:
+    def __init__(self, process: subprocess.Popen[bytes], control: socket.socket, backoff: _RestartBackoff) -> None:
+        self._backoff = backoff
         self._process = process
         self._control = control
         self._ended = asyncio.Event()
@@ -241,7 +277,8 @@ class _WorkerChild:
         self.kill_child()
         status = self._process.wait()
         if not was_expected:
-            log.warning("the console worker has ended; the next request starts a new one", status=status)
+            self._backoff.note_failure()
+            log.warning("the console worker has ended; a later request starts a new one", status=status)
         self._ended.set()
 
 

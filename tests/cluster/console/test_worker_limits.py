@@ -1,15 +1,18 @@
-"""One user cannot take all places in the worker, although each of its live streams has many operations."""
+"""The limits of the worker: for the operations of one user, and for its restarts."""
 
 import asyncio
+import shutil
+import sys
 
 import pytest
 
 from ottla.cluster.console import worker_process
 from ottla.cluster.console.routes import ApiRequest
-from ottla.cluster.console.worker_process import REQUESTS_MAX, ConsoleWorker, WorkerBusyError
+from ottla.cluster.console.worker_process import REQUESTS_MAX, ConsoleWorker, WorkerBusyError, WorkerUnavailableError
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata_cache import MetadataCache
+from tests.timeouts import LIMIT_S
 
 
 def test_one_user_leaves_room_in_the_worker_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -27,5 +30,29 @@ def test_one_user_leaves_room_in_the_worker_for_others(monkeypatch: pytest.Monke
         *_, last_of_eve, of_anna = await asyncio.gather(*tasks, return_exceptions=True)
         assert isinstance(of_anna, asyncio.CancelledError)
         assert isinstance(last_of_eve, WorkerBusyError)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("program", [shutil.which("false"), "/missing"])
+def test_a_worker_that_keeps_failing_starts_after_a_pause(program: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ConsoleWorker, "_peer_access", lambda _: None)
+    monkeypatch.setattr(worker_process, "RESTART_PAUSES_S", (0, 1000))
+    monkeypatch.setattr(sys, "executable", program)
+
+    async def run() -> None:
+        worker = ConsoleWorker(NodeConfig(), MetadataCache(), None)
+
+        async def refusal() -> str:
+            with pytest.raises(WorkerUnavailableError) as error:
+                await worker.relay(ApiRequest("GET", "/retries", "", b"", Caller("User:anna", "", "", "HTTP")))
+            return str(error.value)
+
+        async with asyncio.timeout(LIMIT_S):
+            while "has failed 2 times: try again in" not in await refusal():  # noqa: ASYNC110
+                await asyncio.sleep(0)
+        monkeypatch.setattr(worker_process, "RESTART_PAUSES_S", (0,))
+        assert "times" not in await refusal()
+        await worker.close_worker()
 
     asyncio.run(run())
