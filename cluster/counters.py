@@ -6,6 +6,9 @@ from collections.abc import Collection, Iterable
 from ottla.errors import ErrorCode
 from ottla.histogram import Durations
 
+COUNTED_ITEMS_MAX = 200
+"""The listeners look for errors in this many items of a response, so that a long one costs little time."""
+
 
 class TopicCounters:
     """Counts the requests for one topic on this node. Bytes are those of the compressed record batches."""
@@ -33,7 +36,7 @@ class TrafficCounters:
         self.others = TopicCounters()
         """Counts failures for topics that this node does not serve, and everything for deleted topics."""
         self.errors: Counter[ErrorCode] = Counter()
-        """The errors of produce and fetch requests, one for each partition."""
+        """The errors of all requests, one for each partition or other item that has failed."""
 
     def served(self, topic: str) -> TopicCounters:
         """Return the counters of a topic that a replica on this node has just served."""

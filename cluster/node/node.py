@@ -190,7 +190,8 @@ class Node:
                 found = grpc_services(
                     broker, listener.endpoint.name, counters.requests, services.log_dir, self._request_memory
                 )
-                await listener.start(*(streams.observe_service(each, listener.endpoint.name) for each in found))
+                name, errors = listener.endpoint.name, counters.traffic.errors
+                await listener.start(*(streams.observe_service(each, name, errors) for each in found))
                 log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
             beside = [
                 tasks.create_task(self._announce(broker, node_listeners, counters.loop_delays)),

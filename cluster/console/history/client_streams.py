@@ -1,13 +1,15 @@
-"""Knows the gRPC clients that have an open stream. gRPC does not show its connections, and unary calls cost nothing."""
+"""Knows the gRPC clients that have an open stream. gRPC does not show its connections."""
 
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable
 from typing import Any
 
+from ottla.cluster.console.history.call_errors import count_call_errors
 from ottla.cluster.listeners.grpc.bounds import STREAMS
 from ottla.cluster.listeners.grpc.caller import Context, caller_of
 from ottla.cluster.security.caller import Caller
+from ottla.errors import ErrorCode
 
 SOFTWARE_MAX = 100
 
@@ -28,9 +30,9 @@ class ClientStreams:
         """Return the caller and the software of each connection."""
         return [(caller, software) for _, caller, software in self._streams]
 
-    def observe_service(self, service: object, listener: str) -> Any:
-        """Wrap a service, so that its streams are counted."""
-        return _ObservedService(service, listener, self) if self._is_enabled else service
+    def observe_service(self, service: object, listener: str, errors: Counter[ErrorCode]) -> Any:
+        """Wrap a service, so that its streams and its errors are counted."""
+        return _ObservedService(service, listener, self, errors) if self._is_enabled else service
 
     def add_stream(self, context: Context, listener: str) -> None:
         """Count a stream until the task that serves it ends."""
@@ -49,17 +51,19 @@ class ClientStreams:
 
 
 class _ObservedService:
-    def __init__(self, service: object, listener: str, streams: ClientStreams) -> None:
+    def __init__(self, service: object, listener: str, streams: ClientStreams, errors: Counter[ErrorCode]) -> None:
         self._service = service
         self._listener = listener
         self._streams = streams
+        self._errors = errors
 
     def __getattr__(self, name: str) -> object:
         method = getattr(self._service, name)
 
-        def call(requests: object, context: Context) -> Awaitable[Any]:
-            self._streams.add_stream(context, self._listener)
-            serving: Awaitable[Any] = method(requests, context)
-            return serving
+        def call(request: object, context: Context) -> Awaitable[Any]:
+            if name in STREAMS:
+                self._streams.add_stream(context, self._listener)
+            return count_call_errors(method(request, context), context, self._errors)
 
-        return call if name in STREAMS else method
+        # Only the names of calls are capitalized.
+        return call if name[0].isupper() else method

@@ -26,7 +26,7 @@ class ClientActivity(Struct, frozen=True):
     """The clients of all nodes.
 
     clients: Kafka connections, and gRPC connections with an open stream. unlisted: connections beyond the list's limit.
-    errors: of produce and fetch requests in the last hour, by code. throttled: in the last hour.
+    errors: of Kafka and gRPC requests in the last hour, by code. throttled: in the last hour.
     """
 
     clients: list[ClientConnections]

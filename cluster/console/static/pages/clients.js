@@ -18,6 +18,17 @@ const MEANINGS = {
   OFFSET_OUT_OF_RANGE: "A consumer's offset is not in the log.",
   MESSAGE_TOO_LARGE: "A batch exceeded max.message.bytes.",
   TOPIC_AUTHORIZATION_FAILED: "No ACL allows the request.",
+  GROUP_AUTHORIZATION_FAILED: "No ACL allows the request.",
+  CLUSTER_AUTHORIZATION_FAILED: "No ACL allows the request.",
+  TOPIC_ALREADY_EXISTS: "A client tried to create an existing topic.",
+  NOT_COORDINATOR: "The coordinator has changed; clients retry.",
+  COORDINATOR_NOT_AVAILABLE: "The coordinator was not ready; clients retry.",
+  COORDINATOR_LOAD_IN_PROGRESS: "The coordinator was not ready; clients retry.",
+  MEMBER_ID_REQUIRED: "A normal step when a member joins a group.",
+  REBALANCE_IN_PROGRESS: "A normal step of a rebalance.",
+  UNKNOWN_MEMBER_ID: "A member was removed from its group.",
+  ILLEGAL_GENERATION: "A member has missed a rebalance.",
+  FENCED_MEMBER_EPOCH: "A member has missed a rebalance.",
 };
 const QUOTA_UNITS = { request_percentage: (value) => `${compact(value)}\u00a0%`, controller_mutation_rate: (value) => `${compact(value)} partitions/s` };
 
@@ -90,7 +101,7 @@ function Activity({ data }) {
         rowKey=${(row) => keyOf(row.node_id, row.quota, row.user, row.client_id)} />
     <//>`}
     <div class="columns">
-      <${Card} title="Errors" note="Of produce and fetch requests in the last hour, one for each partition." flush>
+      <${Card} title="Errors" note="In the last hour, one for each request or partition that has failed." flush>
         <${Table} label="Errors" columns=${ERROR_COLUMNS} rows=${errors} rowKey=${(row) => row.code} empty=${html`<${Empty} title="No errors" />`} />
       <//>
       <${Quotas} quotas=${data.quotas} />

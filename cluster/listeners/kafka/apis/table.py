@@ -26,6 +26,7 @@ from ottla.cluster.listeners.kafka.apis.scram_users import KafkaScramUsers
 from ottla.cluster.listeners.kafka.apis.security import sasl_authenticate, sasl_handshake
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.cluster.listeners.kafka.budget import SendBudget
+from ottla.cluster.listeners.kafka.error_counts import counting_errors
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.guards.table import guarded_apis
 from ottla.cluster.listeners.kafka.racks import Racks
@@ -131,7 +132,8 @@ def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
     )
     groups = KafkaGroups(services.groups, services.clock)
     apis = guarded_apis(_apis(services, groups), services.authorizer, services.metadata)
-    return ApiDispatcher(produce, fetch, apis, services.metadata, groups)
+    counted = {key: counting_errors(each, services.produce.traffic.errors) for key, each in apis.items()}
+    return ApiDispatcher(produce, fetch, counted, services.metadata, groups)
 
 
 def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi]:
