@@ -31,7 +31,7 @@ def findings(now: GroupFacts, earlier: GroupFacts | None) -> list[str]:
         lambda: _before_start(now),
         lambda: _unread(now),
         lambda: _never_committed(now),
-        lambda: _movement(now, earlier),
+        lambda: progress_findings(now, earlier),
         lambda: _idle_members(now),
         lambda: _at_the_end(now),
     ]
@@ -179,7 +179,8 @@ def _never_committed(now: GroupFacts) -> Iterable[str]:
         )
 
 
-def _movement(now: GroupFacts, earlier: GroupFacts | None) -> Iterable[str]:
+def progress_findings(now: GroupFacts, earlier: GroupFacts | None) -> Iterable[str]:
+    """Yield those sentences of `findings` that say how fast the group commits, or that it does not."""
     if now.state != "Stable" or not now.lag:
         return
     stuck = [each for each in now.partitions if each.member is not None and each.lag]
@@ -191,9 +192,10 @@ def _movement(now: GroupFacts, earlier: GroupFacts | None) -> Iterable[str]:
         yield from _rates(now, earlier, is_explained=bool(old))
     if old:
         worst = min(old, key=lambda each: each.committed_ms)
+        where = f" of {_name(worst.where)}" if len(old) > 1 else ""
         yield (
             f"{_named(old)}: the last commit is {_span(now.now_ms - worst.committed_ms)} old although records wait: "
-            f"{_who(worst)} is stuck at offset {worst.committed}, paused, or slow."
+            f"{_who(worst)} is stuck at offset {worst.committed}{where}, paused, or slow."
         )
 
 

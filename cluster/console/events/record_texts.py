@@ -36,9 +36,9 @@ class RecordTexts:
             case r.ClientQuota():
                 return self._describe_quota(record)
             case r.BrokerChange() if record.fenced is None:
-                return f"broker {record.node_id} shuts down"
+                return f"node {record.node_id} shuts down"
             case r.BrokerChange():
-                return f"broker {record.node_id} is {'fenced' if record.fenced else 'unfenced'}"
+                return f"node {record.node_id} is {'fenced' if record.fenced else 'unfenced'}"
         return _describe_public(record)
 
     def _shows_topic(self, name: str) -> bool:
@@ -76,13 +76,13 @@ def _describe_public(record: r.Record) -> str:
     """Describe the records for which the right to describe the cluster suffices."""
     match record:
         case r.RegisterBroker() | r.UnregisterBroker():
-            return f"broker {record.node_id}, epoch {record.broker_epoch}"
+            return f"node {record.node_id}, epoch {record.broker_epoch}"
         case r.AccessControlEntry() | r.RemoveAccessControlEntry():
             return str(record.acl)
         case r.UserScramCredential() | r.RemoveUserScramCredential():
             return f"user {record.user}, {record.mechanism.sasl_name}"
         case r.ProducerIds():
-            return f"broker {record.broker} has the ids below {record.next_id}"
+            return f"node {record.broker} has the ids below {record.next_id}"
         case r.FeatureLevel():
             return f"metadata level {record.metadata_level}"
         case r.ClusterId():

@@ -8,7 +8,7 @@ export const SECTIONS = [
   { href: "/groups", label: "Groups", key: "g", icon: "M2 8h4M6 8l3-4.5h5M6 8l3 4.5h5M6 8h8" },
   { href: "/retries", label: "Retries", key: "r", icon: "M13.5 8a5.5 5.5 0 1 1-1.8-4.1M12.5 1.5v3h-3" },
   { href: "/dead-letters", label: "Dead letters", key: "d", icon: "M2 3.5h12v9H2zM2 4l6 5 6-5" },
-  { href: "/brokers", label: "Brokers", key: "b", heading: "Cluster", icon: "M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.1M4.5 11.25h.1" },
+  { href: "/brokers", label: "Nodes", key: "n", heading: "Cluster", icon: "M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.1M4.5 11.25h.1" },
   { href: "/quorum", label: "Quorum", key: "q", icon: "M8 2.5L2 13h12zM8 9.3v.1" },
   { href: "/failovers", label: "Failovers", key: "f", icon: "M2 5h11M10.5 2.5L13 5l-2.5 2.5M14 11H3M5.5 8.5L3 11l2.5 2.5" },
   { href: "/clients", label: "Clients", key: "c", icon: "M2 3h12v8H2zM6 13.5h4" },

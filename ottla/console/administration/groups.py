@@ -6,7 +6,7 @@ from collections import OrderedDict, deque
 from msgspec import Struct
 
 from ottla.client.admin import Admin
-from ottla.client.group_diagnosis import COMMITS_EVERY_S, diagnose, findings
+from ottla.client.group_diagnosis import COMMITS_EVERY_S, diagnose, findings, progress_findings
 from ottla.client.group_facts import GroupFacts, MemberFacts
 from ottla.client.group_survey import survey
 from ottla.client.security.client_config import BootstrapOrConfig
@@ -50,6 +50,7 @@ class GroupDiagnosis(Struct, frozen=True):
     """A group with its members and positions.
 
     protocol: classic or consumer (KIP-848). reasons: why the group does or does not move, the most important first.
+    progress: how fast it commits, or that it does not.
     is_measuring: the group has lag, and its progress will be known after some seconds of repeated requests.
     """
 
@@ -58,6 +59,7 @@ class GroupDiagnosis(Struct, frozen=True):
     assignor: str
     coordinator: int
     reasons: list[str]
+    progress: list[str]
     is_measuring: bool
     members: list[GroupMemberView]
     positions: list[GroupPosition]
@@ -96,12 +98,15 @@ class GroupOperations:
             now = await survey(admin, request.group, time.time_ns() // 1_000_000)
         earlier = self._samples.exchange_sample(caller.principal, now)
         is_measuring = earlier is None and now.state == "Stable" and now.lag > 0
+        sentences = findings(now, None) if is_measuring else diagnose(now, earlier)
+        progress = list(progress_findings(now, earlier))
         return GroupDiagnosis(
             now.state,
             now.kind,
             now.assignor,
             now.coordinator,
-            findings(now, None) if is_measuring else diagnose(now, earlier),
+            [each for each in sentences if each not in progress],
+            progress,
             is_measuring,
             [_member(each) for each in now.members],
             _positions(now),

@@ -13,6 +13,7 @@ CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or ""
 AXE = Path(__file__).parent / "axe" / "axe.min.js"
 TIMEOUT_MS = 60_000
 """Generous, because a busy machine may need it."""
+TIME_ZONE = "Europe/Berlin"
 DESKTOP = (1360, 860)
 PHONE = (390, 844)
 THEMES: tuple[Literal["dark", "light"], ...] = ("dark", "light")
@@ -42,7 +43,7 @@ class ConsoleTab:
     """A tab with its own cookies. It records the errors of the browser's console, and requests to other hosts."""
 
     def __init__(self, browser: Browser) -> None:
-        self.context = browser.new_context(ignore_https_errors=True, timezone_id="Europe/Berlin")
+        self.context = browser.new_context(ignore_https_errors=True, timezone_id=TIME_ZONE)
         self.context.set_default_timeout(TIMEOUT_MS)
         self.page = self.context.new_page()
         self.resize(DESKTOP)

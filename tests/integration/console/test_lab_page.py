@@ -78,7 +78,7 @@ def test_killing_the_leader_that_serves_the_page_draws_the_failover(lab: LocalCl
     page.get_by_role("link", name="Quorum", exact=True).click()
     expect(page.get_by_role("table", name="Elections")).to_contain_text(f"{name}, the leader, is reported dead")
     expect(page.get_by_role("table", name="Members").get_by_text("Follower")).to_have_count(2)
-    expect(page.get_by_role("table", name="Metadata log")).to_contain_text(f"broker {leader.node_id} is unfenced")
+    expect(page.get_by_role("table", name="Metadata log")).to_contain_text(f"node {leader.node_id} is unfenced")
     tab.check_page()
 
 

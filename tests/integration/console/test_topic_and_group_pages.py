@@ -3,8 +3,10 @@
 import json
 import re
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pytest
 from playwright.sync_api import Locator, Page, expect
@@ -14,7 +16,7 @@ from ottla.sync import Admin, Producer
 from ottla.v1 import admin_pb2
 from tests.integration.conftest import running
 from tests.integration.console.failing_app import running_app
-from tests.integration.console.tab import ConsoleTab
+from tests.integration.console.tab import TIME_ZONE, ConsoleTab
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
@@ -78,9 +80,7 @@ def test_a_topic_is_created_configured_truncated_and_deleted(cluster: LocalClust
     page.get_by_label("Partition number").fill("2")
     with Admin(cluster.bootstrap) as admin:
         expect(rows(page, "Partitions")).to_have_count(1)
-        expect(rows(page, "Partitions")).to_contain_text(
-            f"Broker {admin.topics(['events'])[0].partitions[2].leader_id}"
-        )
+        expect(rows(page, "Partitions")).to_contain_text(f"Node {admin.topics(['events'])[0].partitions[2].leader_id}")
     tab.check_page()
 
     page.get_by_role("link", name="Settings").click()
@@ -128,13 +128,13 @@ def test_replicas_move_after_a_plan_and_a_move_is_cancelled(cluster: LocalCluste
         (_, second) = admin.topics(["moved"])[0].partitions[0].replicas
 
         def move_partition(to: str) -> None:
-            open_dialog(page, "Move partition 0").get_by_label("Brokers").fill(to)
+            open_dialog(page, "Move partition 0").get_by_label("Nodes").fill(to)
             click(dialog, "Show the plan")
             submit(dialog, "Start moving")
 
         move_partition(f"{second}, 1")
         click(page, "Elect preferred leaders")
-        expect(rows(page, "Partitions").locator("b")).to_have_text(f"Broker {second}")
+        expect(rows(page, "Partitions").locator("b")).to_have_text(f"Node {second}")
 
         admin.alter_configs(brokers, set_={"follower.replication.throttled.rate": "1024"})
         admin.alter_topic_configs("moved", set_={"follower.replication.throttled.replicas": "*"})
@@ -143,6 +143,42 @@ def test_replicas_move_after_a_plan_and_a_move_is_cancelled(cluster: LocalCluste
         expect(page.get_by_role("progressbar", name="Partition 0")).to_be_visible()
         click(page, "Cancel the moves")
         expect(replicas).to_have_text(["1", str(second)])
+
+
+def test_all_replicas_move_off_a_node(cluster: LocalCluster, tab: ConsoleTab) -> None:
+    with Admin(cluster.bootstrap) as admin:
+        admin.create_topic("drained", assignments=[[1, 2], [2, 3], [3, 1]])
+    tab.visit(cluster.node(1).http, "/topics/drained")
+    dialog = open_dialog(tab.page, "Reassign")
+    dialog.get_by_label("Goal").select_option("move_off")
+    dialog.get_by_label("Node", exact=True).select_option("2")
+    click(dialog, "Show the plan")
+    expect(rows(dialog, "Plan")).to_have_count(2)
+    submit(dialog, "Start moving")
+    expect(rows(tab.page, "Partitions").locator(".replicas .badge")).to_have_text([re.compile("^[13]$")] * 6)
+
+
+def test_offsets_are_reset_and_records_deleted_by_local_time(cluster: LocalCluster, tab: ConsoleTab) -> None:
+    page, noon = tab.page, datetime.now(ZoneInfo(TIME_ZONE)).replace(hour=12, minute=0, second=0, microsecond=0)
+    noon -= timedelta(days=1)
+    with Admin(cluster.bootstrap) as admin, Producer(cluster.bootstrap) as producer:
+        admin.create_topic("timed", partitions=1)
+        for second in range(10):
+            producer.send_and_wait("timed", b"", timestamp_ms=int(noon.timestamp() + second) * 1000)
+        admin.alter_group_offsets("timed", {("timed", 0): 10})
+        tab.visit(cluster.node(2).http, "/groups/timed")
+        dialog = open_dialog(page, "Reset offsets")
+        dialog.get_by_label("Continue at").select_option("time")
+        dialog.get_by_label("Time (local)").fill(f"{noon:%Y-%m-%d}T12:00:07")
+        click(dialog, "Dry run")
+        submit(dialog, "Reset the offsets")
+        assert [each and each.offset for each in admin.group_offsets("timed").values()] == [7]
+    page.get_by_role("link", name="timed-0").click()
+    open_dialog(page, "Truncate").get_by_label("Records").select_option("time")
+    dialog.get_by_label("Time (local)").fill(f"{noon:%Y-%m-%d}T12:00:04")
+    dialog.get_by_label("to confirm").fill("timed")
+    submit(dialog, "Delete the records")
+    expect(page.locator(".stats")).to_contain_text("6 records")
 
 
 @pytest.mark.parametrize("group", [HOSTILE, ".."])
@@ -212,19 +248,68 @@ def test_retries_and_dead_letters_reach_the_handler(cluster: LocalCluster, tab: 
         app.wait_until_handled(["edited", "ed", "ann", "bob"])
 
 
+def test_all_matching_retries_are_given_up_or_retried(cluster: LocalCluster, tab: ConsoleTab, tmp_path: Path) -> None:
+    page, keys = tab.page, ["ann", "bob", "cy", "di"]
+    send_orders(cluster, "bills", [(key, {"id": key, "fail": "later", "card": len(key)}) for key in keys])
+    with running_app(tmp_path, cluster, "bank", "bills") as app:
+        tab.visit(cluster.node(2).http, "/retries?group=bank")
+        expect(rows(page, "Retries")).to_have_count(4)
+        page.get_by_label("Exception or message").fill("card 3")
+        submit(open_dialog(page, "Give up 2 matching"), "Give up")
+        expect(rows(page, "Retries")).to_have_count(0)
+        page.get_by_label("Exception or message").fill("")
+        app.repair()
+        click(page, "Retry all 2 now")
+        expect(rows(page, "Retries")).to_have_count(0)
+        assert sorted(app.handled()) == ["cy", "di"]
+        page.get_by_role("link", name="Its dead letters").click()
+        expect(rows(page, "Dead letters")).to_have_text([re.compile("ann|bob")] * 2)
+
+
 def test_a_stuck_group_stands_out_and_leads_to_its_record(cluster: LocalCluster, tab: ConsoleTab) -> None:
     page = tab.page
     tab.visit(cluster.node(2).http, "/groups")
     expect(rows(page, "Groups").first).to_contain_text(re.compile(r"shipping\s*Stuck"))
     tab.check_page()
     page.locator(".notice").get_by_role("link", name="shipping").click()
-    expect(page.locator(".notice")).to_contain_text(
-        re.compile("This group is stuck.*(nothing was committed|is stuck at)")
-    )
+    expect(page.locator(".notice")).to_contain_text(re.compile("This group is stuck.*past offset 1 of parcels-0"))
+    expect(page.locator(".notice p")).to_have_count(2)
     expect(rows(page, "Members")).to_contain_text("parcels 0")
-    link = page.get_by_role("link", name="Show that record")
-    expect(link).to_have_attribute("href", "/topics/parcels/messages?partition=0&offset=1")
     tab.check_page()
+    with Producer(cluster.bootstrap) as producer:
+        for _ in range(200):
+            producer.send("parcels", b"{}", key=b"a")
+    page.get_by_role("link", name="Show that record").click()
+    expect(page.get_by_role("region", name="Record")).to_contain_text('"hang"')
+    expect(rows(page, "Records").nth(1)).to_contain_text("hang")
+
+
+def test_the_lag_chart_ends_with_the_figure_of_its_tile(cluster: LocalCluster, tab: ConsoleTab) -> None:
+    tab.visit(cluster.node(1).http)
+    figures = tab.page.locator(".stat:has-text('Consumer lag') .stat-value, .legend:has-text('all groups') b")
+    expect(figures).to_have_text([re.compile(r"\d")] * 2)
+    before = figures.first.inner_text()
+    send_orders(cluster, "parcels", [("a", {})] * 20)
+    expect(figures.first).not_to_have_text(before)
+    tile, legend = figures.all_inner_texts()
+    assert tile == legend
+
+
+def test_keys_navigate_and_the_theme_and_the_time_zone_are_kept(cluster: LocalCluster, tab: ConsoleTab) -> None:
+    page = tab.page
+    tab.visit(cluster.node(1).http, "/topics/parcels/messages?partition=0&offset=0")
+    shown = page.get_by_role("region", name="Record").locator(".card-head p")
+    expect(shown).to_contain_text(":")
+    local = datetime.fromisoformat(shown.inner_text()).replace(tzinfo=ZoneInfo(TIME_ZONE))
+    click(page, "UTC")
+    click(page, "Dark theme")
+    page.reload()
+    expect(shown).to_contain_text(f"{local.astimezone(UTC):%Y-%m-%d %H:%M:%S}")
+    expect(page.locator("html")).to_have_css("color-scheme", "dark")
+    page.keyboard.type("gt")
+    expect(page.get_by_label("Filter topics")).to_be_visible()
+    page.keyboard.type("/parc")
+    expect(page).to_have_url(re.compile(r"/topics\?q=parc$"))
 
 
 def test_only_the_visible_rows_of_2000_topics_are_rendered(cluster: LocalCluster, tab: ConsoleTab) -> None:

@@ -161,6 +161,15 @@ TABLE = {
             )
         ],
     ),
+    "a member is stuck in two partitions": (
+        _group(_partition(5, 40, age_s=500), _partition(9, 40, age_s=600, number=1)),
+        [
+            (
+                "orders-0, orders-1: the last commit is 10 min old although records wait: member c-1 at 10.0.0.7 is "
+                "stuck at offset 9 of orders-1, paused, or slow."
+            )
+        ],
+    ),
     "more members than partitions": (
         _group(_partition(40, 40), members=(MEMBER, IDLE)),
         ["c-2 has no partition: 2 members share 1. Add partitions or remove members.", "The group has no lag."],

@@ -114,10 +114,10 @@ export default function Brokers() {
   const isr = useLive(ISR_EVENTS);
   const noChanges = html`<${Empty} title="No changes">No replica has left or joined an ISR since these nodes started.<//>`;
   const byNode = (row) => row.node_id;
-  return html`<${Page} title="Brokers">
+  return html`<${Page} title="Nodes">
     <${Loaded} result=${brokers}>
       ${(data) => html`<${Warnings} data=${data} />
-        <${Card} flush><${Table} label="Brokers" columns=${NODE_COLUMNS} rows=${data.brokers} rowKey=${byNode} sort="node_id" /><//>
+        <${Card} flush><${Table} label="Nodes" columns=${NODE_COLUMNS} rows=${data.brokers} rowKey=${byNode} sort="node_id" /><//>
         <div class="columns">
           <${Card} title="Follower lag" note="The records that each follower lacks, in all partitions of a leader." flush><${LagMatrix} data=${data} /><//>
           <${Card} title="ISR history" note="Replicas that have left or joined the in-sync replicas." flush>

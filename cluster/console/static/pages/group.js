@@ -4,8 +4,8 @@ import { Chart } from "../ui/chart.js";
 import { Ago, Badge, Card, Empty, Loaded, Notice, Page, Prose, Stat, Stats } from "../ui/components.js";
 import { DialogButton } from "../ui/dialog.js";
 import { duration, number, plural, rate, UNKNOWN } from "../ui/format.js";
-import { useLive } from "../ui/live.js";
-import { path, withQuery } from "../ui/location.js";
+import { now, useLive } from "../ui/live.js";
+import { path, recordUrl, withQuery } from "../ui/location.js";
 import { MissingNodes } from "../ui/missing_nodes.js";
 import { html } from "../ui/preact.js";
 import { useRights } from "../ui/session.js";
@@ -14,6 +14,7 @@ import { DeleteGroup, DeleteOffsets, ResetOffsets } from "./group/actions.js";
 import { behindMs, GroupStatus, statusOf } from "./group/status.js";
 
 const HISTORY_EVERY_MS = 5000;
+const NAMED_MAX = 3;
 const HEADLINES = {
   Stuck: "This group is stuck.",
   "Handlers fail": "The handlers of this group fail.",
@@ -25,7 +26,7 @@ const keyOf = (row) => `${row.topic}-${row.partition}`;
 const nameOf = (member) => member.instance_id || member.member_id;
 
 function nextRecord({ topic, partition, committed_offset, log_start_offset }) {
-  return withQuery(path`/topics/${topic}/messages`, { partition, offset: Math.max(committed_offset, log_start_offset ?? 0) });
+  return recordUrl(topic, partition, Math.max(committed_offset, log_start_offset ?? 0));
 }
 
 /** Returns ascending numbers as "0–3, 7". */
@@ -72,18 +73,27 @@ const MEMBER_COLUMNS = [
   },
 ];
 
-function Reasons({ diagnosis: { reasons, is_measuring }, summary, rows }) {
+/** Names the offset at which each partition stands, for the first few members. */
+function StuckMembers({ rows }) {
+  const members = [...new Set(rows.map((each) => each.member))].slice(0, NAMED_MAX);
+  const named = members.map((member) => rows.filter((each) => each.member === member).slice(0, NAMED_MAX));
+  const others = rows.length - named.flat().length;
+  const place = (row, index, all) => html`${index > 0 && (index < all.length - 1 ? ", " : " and ")}
+    <a class="nowrap" href=${nextRecord(row)}>offset ${row.committed_offset} of ${keyOf(row)}</a>`;
+  return html`${named.map((own) => html`<p>Member ${nameOf(own[0].member)} at ${own[0].member.host} does not get past ${own.map(place)}.</p>`)}
+    ${others > 0 && html`<p>${plural(others, "other partition does", "other partitions do")} not move either.</p>`}
+    <p class="hint">A member hangs in a record, is paused, or does not commit.</p>`;
+}
+
+function Reasons({ diagnosis: { reasons, progress, is_measuring }, summary, rows }) {
   const { label, tone } = summary ? statusOf(summary) : {};
-  const [stuck, ...others] = rows.filter((each) => each.stuck && each.member && each.lag);
-  const actions = stuck && html`<a class="button" href=${nextRecord(stuck)}>Show that record</a>`;
+  const stuck = rows.filter((each) => each.stuck && each.member && each.lag);
+  const actions = stuck.length === 1 && html`<a class="button" href=${nextRecord(stuck[0])}>Show that record</a>`;
+  const paragraphs = (texts) => texts.map((each) => html`<p><${Prose} text=${each} /></p>`);
   return html`<${Notice} tone=${HEADLINES[label] ? tone : "neutral"} title=${HEADLINES[label]} actions=${actions}>
-    ${stuck &&
-    html`<p>
-      Member ${nameOf(stuck.member)} at ${stuck.member.host} does not get past offset ${stuck.committed_offset} of ${keyOf(stuck)}.
-      ${others.length > 0 && ` ${plural(others.length, "other partition does", "other partitions do")} not move either.`}
-    </p>`}
-    ${reasons.map((each) => html`<p class=${stuck && "hint"}><${Prose} text=${each} /></p>`)}
-    ${is_measuring && html`<p class="hint">Measuring its progress for a few seconds…</p>`}
+    ${stuck.length > 0 && html`<${StuckMembers} rows=${stuck} />`}
+    ${paragraphs(stuck.length ? reasons : [...reasons, ...progress])}
+    ${is_measuring && !stuck.length && html`<p class="hint">Measuring its progress for a few seconds…</p>`}
   <//>`;
 }
 
@@ -103,12 +113,13 @@ function Figures({ group, summary }) {
   <//>`;
 }
 
-function History({ group }) {
+function History({ group, summary }) {
   const history = useRequest(path`/groups/${group}/history`, { everyMs: HISTORY_EVERY_MS });
   return html`<${Loaded} result=${history}>
     ${({ times_ms, lag, consumed_per_s, produced_per_s }) => html`<div class="columns">
       <${Card} title="Lag in the last hour">
-        <${Chart} label="The lag over time" height=${120} times=${times_ms} series=${[{ label: "Records", values: lag }]} />
+        <${Chart} label="The lag over time" height=${120} times=${[...times_ms, now()]} series=${[{ label: "Records", values: [...lag, summary.lag] }]}
+          format=${number} />
       <//>
       <${Card} title="Records per second">
         <${Chart} label="Consumed and produced records over time" height=${120} times=${times_ms} format=${rate}
@@ -150,7 +161,7 @@ export default function Group({ group }) {
     plural(diagnosis.members.length, "member"),
     `${diagnosis.protocol} protocol`,
     diagnosis.assignor && `${diagnosis.assignor} assignor`,
-    `coordinated by broker ${diagnosis.coordinator}`,
+    `coordinated by node ${diagnosis.coordinator}`,
   ].filter(Boolean).join(" · ");
   return html`<${Page} title=${group} subtitle=${subtitle} parent=${{ label: "Groups", href: "/groups" }}
     badges=${summary && html`<${GroupStatus} summary=${summary} />`} actions=${diagnosis && html`<${Actions} group=${group} diagnosis=${diagnosis} />`}>
@@ -158,7 +169,7 @@ export default function Group({ group }) {
     ${lag &&
     html`<${MissingNodes} nodes=${lag.missing_nodes}>The lag and its history may be incomplete.<//>
       <${Figures} group=${group} summary=${summary} />
-      <${History} group=${group} />`}
+      <${History} group=${group} summary=${summary} />`}
     ${diagnosis && html`<${Tables} diagnosis=${diagnosis} rows=${rows} />`}
   <//>`;
 }

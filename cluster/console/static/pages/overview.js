@@ -12,7 +12,7 @@ import { Table } from "../ui/table.js";
 await loadStyles(import.meta.url);
 
 const RANGES = [["60", "1 min"], ["300", "5 min"], ["900", "15 min"], ["", "Up to 1 h"]];
-const PAGE_NAMES = { quorum: "Quorum", brokers: "Brokers", topics: "Topics", groups: "Group", retries: "Retries", "dead-letters": "Dead letters" };
+const PAGE_NAMES = { quorum: "Quorum", brokers: "Nodes", topics: "Topics", groups: "Group", retries: "Retries", "dead-letters": "Dead letters" };
 
 function Problem({ problem: { level, text, advice, page } }) {
   const command = /`(ottla [^`]+)`/.exec(advice)?.[1];
@@ -64,20 +64,23 @@ function Figures({ overview: now }) {
   <//>`;
 }
 
-function Charts({ history }) {
+/** The legends show the same figures as the tiles. The samples of the lag are further apart, so its line ends with the present. */
+function Charts({ history, overview }) {
   const { times_ms: times, groups } = history;
   const range = [times[0], times.at(-1)];
-  const chart = (title, format, series, more = {}) => html`<${Card} title=${title}>
-    <${Chart} label=${title} times=${times} range=${range} format=${format} height=${124} ...${more}
-      series=${Object.entries(series).map(([label, values]) => ({ label, values }))} />
+  const chart = (title, format, fields, more = {}) => html`<${Card} title=${title}>
+    <${Chart} label=${title} times=${times} range=${range} format=${format} height=${124}
+      series=${Object.entries(fields).map(([label, name]) => ({ label, values: history[name], present: overview[name] }))} ...${more} />
   <//>`;
+  const earlier = groups.times_ms.filter((each) => each < range[1]);
+  const lag = { label: "Records, all groups", values: [...groups.lag.slice(0, earlier.length), overview.groups ? overview.lag : null] };
   return html`<div class="overview-grid">
-      ${chart("Records", rate, { In: history.records_in_per_s, Out: history.records_out_per_s })}
-      ${chart("Ack latency", duration, { p50: history.ack_p50_ms, p99: history.ack_p99_ms })}
-      ${chart("Consumer lag", compact, { "Records, all groups": groups.lag }, { times: groups.times_ms, floor: 10 })}
-      ${chart("Bytes", byteRate, { In: history.bytes_in_per_s, Out: history.bytes_out_per_s }, { floor: 100 })}
-      ${chart("Connections", compact, { "All nodes": history.connections }, { floor: 5 })}
-      ${chart("Disk used", percent, { "Fullest node": history.disk_used }, { floor: 0.92 })}
+      ${chart("Records", rate, { In: "records_in_per_s", Out: "records_out_per_s" })}
+      ${chart("Ack latency", duration, { p50: "ack_p50_ms", p99: "ack_p99_ms" })}
+      ${chart("Consumer lag", compact, {}, { times: [...earlier, range[1]], series: [lag], floor: 10 })}
+      ${chart("Bytes", byteRate, { In: "bytes_in_per_s", Out: "bytes_out_per_s" }, { floor: 100 })}
+      ${chart("Connections", compact, { "All nodes": "connections" }, { floor: 5 })}
+      ${chart("Disk used", percent, { "Fullest node": "disk_used" }, { floor: 0.92 })}
     </div>
     <${MissingNodes} nodes=${history.missing_nodes}>Each node keeps its own samples, so the charts show only the others.<//>`;
 }
@@ -128,7 +131,7 @@ export default function Overview() {
     <${Loaded} result=${overview}>
       ${(data) => html`<${Health} overview=${data} />
         <${Figures} overview=${data} />
-        <div class="overview-charts stack"><${Loaded} result=${history}>${(found) => html`<${Charts} history=${found} />`}<//></div>
+        <div class="overview-charts stack"><${Loaded} result=${history}>${(found) => html`<${Charts} history=${found} overview=${data} />`}<//></div>
         <${Lists} overview=${data} />`}
     <//>
   <//>`;

@@ -11,7 +11,7 @@ import { Table } from "../ui/table.js";
 await loadStyles(import.meta.url);
 
 const RELOAD_EVERY_MS = 5000;
-const SOURCES = { topic: "This topic", broker: "Broker", cluster: "Cluster", static: "Node's file", default: "Default" };
+const SOURCES = { topic: "This topic", broker: "Node", cluster: "Cluster", static: "Node's file", default: "Default" };
 
 /** Returns a number of milliseconds or bytes in a readable unit, or "". */
 function inWords(name, value) {

@@ -57,9 +57,9 @@ function options(element, latest, setIndex) {
 }
 
 /**
- * times: rising milliseconds. series: `{label, values, colour?, dashed?}`; null is a gap, and colour names a variable of
- * the stylesheet. range: the first and last millisecond to show. floor: the y axis reaches at least this value. marks:
- * `{ms, tone}`, drawn as vertical lines. The legend shows the newest values, or those under the pointer.
+ * times: rising milliseconds. series: `{label, values, present?, colour?, dashed?}`; null is a gap, and colour names a
+ * variable of the stylesheet. range: the first and last millisecond to show. floor: the y axis reaches at least this value.
+ * marks: `{ms, tone}`, drawn as vertical lines. The legend shows the values under the pointer, otherwise `present` or the newest.
  */
 export function Chart({ label, times, series, format = compact, height = 150, range, floor = 1, marks = [] }) {
   const element = useRef();
@@ -79,7 +79,7 @@ export function Chart({ label, times, series, format = compact, height = 150, ra
     };
   }, appearance);
   useLayoutEffect(() => plot.current.setData(data), [...data, ...(range ?? []), marks.length]);
-  const shown = ({ values }) => format(index === null ? values.findLast((each) => each != null) : values[index]);
+  const shown = ({ values, present = values.findLast((each) => each != null) }) => format(index === null ? present : values[index]);
   return html`<div class="chart">
     <div class="legend">
       ${series.map(

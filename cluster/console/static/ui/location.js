@@ -1,6 +1,8 @@
 // The URL holds the whole state of a view.
 import { Store, useStore } from "./preact.js";
 
+const EARLIER_RECORDS = 5;
+
 export const currentUrl = new Store(new URL(location.href));
 
 /** Shows another view. replace: without a new entry in the browser's history. */
@@ -26,6 +28,12 @@ export function withQuery(base, parameters) {
     for (const value of [values].flat()) if (value !== "" && value != null && value !== false) query.append(name, value);
   }
   return query.size ? `${base}?${query}` : base;
+}
+
+/** Returns the permanent link of a record. The list beside it begins a few records earlier in its partition. */
+export function recordUrl(topic, partition, offset) {
+  const neighbours = { partitions: partition, from_offset: Math.max(offset - EARLIER_RECORDS, 0) };
+  return withQuery(path`/topics/${topic}/messages`, { partition, offset, ...neighbours });
 }
 
 /** Returns the URL's parameters as an object, and a function that changes some of them. */

@@ -1,7 +1,7 @@
 // What the pages of retries and of dead letters have in common.
 import { Notice, Page, Prose, Search } from "../../ui/components.js";
 import { number, plural, sentence } from "../../ui/format.js";
-import { path, useQuery, withQuery } from "../../ui/location.js";
+import { path, recordUrl, useQuery, withQuery } from "../../ui/location.js";
 import { html, useEffect, useState } from "../../ui/preact.js";
 import { visible } from "../../ui/record.js";
 
@@ -93,7 +93,7 @@ export function Cause({ exception, message }) {
 }
 
 export function Position({ topic, partition, offset }) {
-  return html`<a href=${withQuery(path`/topics/${topic}/messages`, { partition, offset })}>${topic}-${partition}, offset ${offset}</a>`;
+  return html`<a href=${recordUrl(topic, partition, offset)}>${topic}-${partition}, offset ${offset}</a>`;
 }
 
 /** The column of keys. A key links to the details of its record. */

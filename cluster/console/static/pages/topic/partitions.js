@@ -16,7 +16,7 @@ const awaitsElection = ({ leader, replicas: [preferred] }) => leader !== preferr
 
 function Leader({ leader, replicas: [preferred] }) {
   if (leader < 0) return html`<${Badge} tone="critical">No leader<//>`;
-  return html`<b>Broker ${leader}</b>${leader !== preferred.node_id && html`<span class="muted optional"> prefers ${preferred.node_id}</span>`}`;
+  return html`<b>Node ${leader}</b>${leader !== preferred.node_id && html`<span class="muted optional"> prefers ${preferred.node_id}</span>`}`;
 }
 
 function Replica({ partition, replica }) {

@@ -21,7 +21,7 @@ function Plan({ moves, partitions }) {
   });
   const columns = [
     { key: "partition", label: "Partition" },
-    { key: "before", label: "Brokers now", format: listed },
+    { key: "before", label: "Nodes now", format: listed },
     { key: "replicas", label: "Afterwards", cell: (row) => html`<b>${listed(row.replicas)}</b>` },
     { key: "copied", label: "To copy", numeric: true, format: bytes },
   ];
@@ -34,10 +34,10 @@ function Goal({ detail: { brokers, summary } }) {
   return html`<div class="fields">
     <${Field} label="Goal" as="select" onChange=${(event) => setGoal(event.target.value)}>
       <option value="replication_factor">Change the replication factor</option>
-      <option value="move_off">Move all replicas off a broker</option>
+      <option value="move_off">Move all replicas off a node</option>
     <//>
     ${goal === "move_off"
-      ? html`<${Field} key=${goal} label="Broker" name=${goal} as="select">${brokers.map((each) => html`<option>${each}</option>`)}<//>`
+      ? html`<${Field} key=${goal} label="Node" name=${goal} as="select">${brokers.map((each) => html`<option>${each}</option>`)}<//>`
       : html`<${Field} key=${goal} label="Replicas" name=${goal} type="number" min="1" max=${brokers.length} required
           defaultValue=${summary.replication_factor} />`}
   </div>`;
@@ -64,8 +64,8 @@ export function Reassign({ topic, detail, partition, onClose }) {
     <p class="muted">New replicas copy the log and join the ISR before the old ones are removed.</p>
     <div onInput=${() => setMoves()}>
       ${partition
-        ? html`<${Field} label="Brokers" name="replicas" required pattern="[ ,]*[0-9][0-9 ,]*" defaultValue=${listed(idsOf(partition))}
-            hint="The first is the preferred leader. The cluster has the brokers ${listed(detail.brokers)}." />`
+        ? html`<${Field} label="Nodes" name="replicas" required pattern="[ ,]*[0-9][0-9 ,]*" defaultValue=${listed(idsOf(partition))}
+            hint="The first is the preferred leader. The cluster has the nodes ${listed(detail.brokers)}." />`
         : html`<${Goal} detail=${detail} />`}
     </div>
     ${moves && html`<${Plan} moves=${moves} partitions=${detail.partitions} />`}

@@ -1,4 +1,4 @@
-// A heat map with a cell for each broker and partition.
+// A heat map with a cell for each node and partition.
 import { number } from "../../ui/format.js";
 import { html, useMemo, useState } from "../../ui/preact.js";
 
@@ -56,9 +56,9 @@ export function ReplicaMap({ partitions, brokers, onChoose }) {
       <div class="map-numbers hint">${partitions.map((each) => html`<span>${each.partition}</span>`)}</div>
       <span class="optional" />`}
     ${rows.map(
-      ({ broker, paths, counts }) => html`<span class="nowrap">Broker ${broker}</span>
+      ({ broker, paths, counts }) => html`<span class="nowrap">Node ${broker}</span>
         <svg viewBox="0 0 ${columns} ${lines}" preserveAspectRatio="none" height=${lines > 1 ? lines * 7 : 22} role="img"
-          aria-label="Broker ${broker} ${describe(counts)}" onClick=${choose}
+          aria-label="Node ${broker} ${describe(counts)}" onClick=${choose}
           onPointerMove=${(event) => setPointed(indexAt(event))} onPointerLeave=${() => setPointed()}>
           ${Object.entries(paths).map(([role, d]) => html`<path key=${role} class=${role} d=${d} />`)}
         </svg>
@@ -67,7 +67,7 @@ export function ReplicaMap({ partitions, brokers, onChoose }) {
     </div>
     <div class="legend">
       ${roles.map((role) => html`<span><b class="swatch ${role}" />${ROLES[role]}</span>`)}
-      ${shown && html`<b>Partition ${shown.partition}: ${shown.leader < 0 ? "no leader" : `broker ${shown.leader} leads`}, ISR ${shown.isr.join(", ")}</b>`}
+      ${shown && html`<b>Partition ${shown.partition}: ${shown.leader < 0 ? "no leader" : `node ${shown.leader} leads`}, ISR ${shown.isr.join(", ")}</b>`}
     </div>
   </div>`;
 }
