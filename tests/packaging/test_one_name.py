@@ -54,6 +54,7 @@ def test_the_wheel_installs_ottla_and_nothing_else(built: Path) -> None:
     assert {f"ottla/{each.relative_to(ROOT)}" for each in static.rglob("*") if each.is_file()} <= set(names)
 
 
+@pytest.mark.extended
 def test_the_sdist_has_what_the_wheel_is_made_of(built: Path) -> None:
     (archive,) = built.glob("*.tar.gz")
     with tarfile.open(archive) as found:

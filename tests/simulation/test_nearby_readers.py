@@ -61,6 +61,7 @@ def run(seed: int, faults: Sequence[ScheduledFault] | None = None) -> list[Nearb
 
 
 @pytest.mark.parametrize("first", range(5000, 5000 + histories(40), CHUNK))
+@pytest.mark.extended
 def test_nothing_read_from_a_follower_is_taken_back(first: int) -> None:
     for seed in range(first, first + CHUNK):
         assert sum(reader.from_followers for reader in run(seed)) > 0

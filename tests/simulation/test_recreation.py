@@ -12,6 +12,7 @@ CHUNK = 10
 
 
 @pytest.mark.parametrize("first", range(0, histories(30), CHUNK))
+@pytest.mark.extended
 def test_a_recreated_topic_shares_nothing_with_the_one_before(first: int) -> None:
     lives = [simulate(run_recreation(seed)) for seed in range(first, first + CHUNK)]
     assert max(lives) > 1, "no topic was ever deleted and made again: this proved nothing"

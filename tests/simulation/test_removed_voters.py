@@ -97,6 +97,7 @@ def test_a_removed_voter_catches_up_from_the_log(seed: int, leader_goes: bool) -
 
 
 @pytest.mark.parametrize("leader_goes", [True, False])
+@pytest.mark.extended
 def test_a_removed_voter_catches_up_from_a_snapshot(leader_goes: bool) -> None:
     simulate(_come_back(11, leader_goes=leader_goes, behind_a_snapshot=True))
 

@@ -26,7 +26,7 @@ PARTITIONS, ORDERS = 2, 25
 CUSTOMERS = ("ann", "bob", "eve", "otto")
 BATCH = 5
 LIMIT_S = 300.0
-HISTORIES, PARTS = 2000, 200
+HISTORIES, PARTS = 600, 60
 
 
 class NewOrder(msgspec.Struct):

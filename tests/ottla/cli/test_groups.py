@@ -106,6 +106,7 @@ def test_a_group_with_a_member_is_not_moved_nor_deleted(cluster: LocalCluster, o
     asyncio.run(run())
 
 
+@pytest.mark.extended
 def test_a_group_of_both_protocols_is_described(cluster: LocalCluster, ottla: Ottla) -> None:
     _commit(cluster, "letters", "post", {0: 10, 1: 4})
     members = Members(",".join(str(node.kafka) for node in cluster.nodes), "post")

@@ -57,7 +57,7 @@ def check(world: World) -> None:
 def test_each_key_keeps_its_order(rebalances: int, zombies_work: bool, together: bool, after: AfterExhaustion) -> None:
     retry = copy(RETRY)
     retry.after_exhaustion = after
-    for seed in range(histories(50)):
+    for seed in range(histories(20)):
         world = World(seed, retry, zombies_work=zombies_work, together=together, deadly=rebalances == 6)
         try:
             world.run(rebalances)

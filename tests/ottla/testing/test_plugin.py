@@ -70,6 +70,7 @@ def _stranger(pytester: pytest.Pytester) -> None:
     pytester.makeini(INI)
 
 
+@pytest.mark.extended
 def test_every_fixture_does_what_it_is_for(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(PASSING)
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider")
