@@ -10,6 +10,7 @@ from google.protobuf import descriptor_pool, json_format, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, Message
 
+from ottla.console.messages.descriptor_repair import repair_descriptor
 from ottla.console.messages.payloads import Payload, RegisteredFormat, json_like
 from ottla.errors import OttlaError
 from ottla.payloads.errors import PayloadError
@@ -105,6 +106,7 @@ class _ProtobufFormat:
         self._file = files[-1]
         try:
             for each in files:
+                repair_descriptor(each)
                 self._pool.AddSerializedFile(each.SerializeToString())
         except TypeError as error:
             raise PayloadError(f"its protobuf schema is invalid: {error}") from None

@@ -1,6 +1,7 @@
 """Keys and values of all formats, and hostile ones, become text that is safe to show."""
 
 import asyncio
+import base64
 import json
 import sys
 from collections.abc import Iterator
@@ -125,6 +126,19 @@ def test_values_with_a_registered_schema_are_decoded(server: RegistryServer) -> 
     refused = shown(values[0], url=server.url.replace("//", "//ann:mistaken@")).note
     assert "401" in refused
     assert "mistaken" not in refused
+
+
+def test_maps_and_optional_fields_are_decoded_as_karapace_describes_them(server: RegistryServer) -> None:
+    schema = descriptor_pb2.FileDescriptorProto(syntax="proto3")
+    fields = schema.message_type.add(name="Stock").field
+    fields.add(name="by_size", number=1, type_name="map<string, int32>", label="LABEL_OPTIONAL")
+    fields.add(name="parts", number=2, type_name="map<int32, Stock>", label="LABEL_OPTIONAL")
+    for number, name in (3, "zero"), (4, "unset"):
+        fields.add(name=name, number=number, type="TYPE_INT32", label="LABEL_OPTIONAL", proto3_optional=True)
+    text = base64.b64encode(schema.SerializeToString()).decode()
+    number = server.register("stock", {"schemaType": "PROTOBUF", "schema": text})
+    view = shown(framed(number, b"\0\x0a\x05\x0a\x01k\x10\x07\x18\0"), url=server.url)
+    assert json.loads(view.text) == {"by_size": {"k": 7}, "parts": {}, "zero": 0}
 
 
 def test_values_that_only_seem_to_have_schemas_cause_few_lookups(server: RegistryServer) -> None:
