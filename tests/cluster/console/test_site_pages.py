@@ -2,6 +2,7 @@
 
 import asyncio
 import gzip
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -60,6 +61,20 @@ def test_files_are_compressed_and_not_sent_twice() -> None:
             assert (await clients.ask("/api/v1/openapi.json", cached)).body == (FOLDER / "openapi.json").read_bytes()
 
     asyncio.run(run())
+
+
+def test_all_pages_together_are_smaller_than_the_limit_for_one() -> None:
+    files = [each for each in FOLDER.rglob("*") if each.suffix in (".html", ".js", ".css", ".svg")]
+    assert sum(len(gzip.compress(each.read_bytes())) for each in files) < 150_000
+
+
+def test_the_page_preloads_exactly_the_imports_of_its_script() -> None:
+    modules = [FOLDER.resolve() / "app.js"]
+    for module in modules:
+        names = re.findall(r'^(?:import|export) .* from "(.+)";$', module.read_text(encoding="utf-8"), re.MULTILINE)
+        modules += {(module.parent / each).resolve() for each in names} - set(modules)
+    preloaded = re.findall(r'"modulepreload" href="/static/(.+)"', (FOLDER / "index.html").read_text(encoding="utf-8"))
+    assert {FOLDER.resolve() / each for each in preloaded} == set(modules[1:])
 
 
 def test_a_path_cannot_leave_the_folder() -> None:

@@ -170,6 +170,7 @@ def test_pages_and_commands_continue_without_a_node(console: SecureConsole, tab:
     expect(tab.page.get_by_role("table", name="Follower lag")).to_contain_text("out of sync")
     expect(tab.page.get_by_role("table", name="ISR history")).to_contain_text("Node 1 left")
     tab.check_page()
+    until(console, console.log_in("anna", 2), "/brokers", lambda it: it["slow_followers"])
     urls = ",".join(node.http_url for node in console.cluster.nodes)
     assert "Node 1 does not serve" in run_command(console, "top", "--once", "--url", urls)
     check_report(console, tmp_path / "report.tar.gz")

@@ -108,6 +108,7 @@ def test_a_topic_is_created_configured_truncated_and_deleted(cluster: LocalClust
     submit(dialog, "Delete the topic")
     expect(rows(page, "Topics").filter(has_text="parcels")).to_have_count(1)
     expect(rows(page, "Topics").filter(has_text=re.compile("^events|__consumer_offsets"))).to_have_count(0)
+    tab.check_page()
     page.get_by_label("Internal topics").check()
     expect(page.get_by_role("link", name="__consumer_offsets", exact=True)).to_be_visible()
 
@@ -156,6 +157,8 @@ def test_all_replicas_move_off_a_node(cluster: LocalCluster, tab: ConsoleTab) ->
     expect(rows(dialog, "Plan")).to_have_count(2)
     submit(dialog, "Start moving")
     expect(rows(tab.page, "Partitions").locator(".replicas .badge")).to_have_text([re.compile("^[13]$")] * 6)
+    tab.page.locator(".replica-map").get_by_role("img", name="Node 1").click()
+    expect(tab.page.get_by_label("Partition number")).to_have_value("1")
 
 
 def test_offsets_are_reset_and_records_deleted_by_local_time(cluster: LocalCluster, tab: ConsoleTab) -> None:
@@ -276,22 +279,15 @@ def test_a_stuck_group_stands_out_and_leads_to_its_record(cluster: LocalCluster,
     expect(page.locator(".notice p")).to_have_count(2)
     expect(rows(page, "Members")).to_contain_text("parcels 0")
     tab.check_page()
-    with Producer(cluster.bootstrap) as producer:
-        for _ in range(200):
-            producer.send("parcels", b"{}", key=b"a")
+    send_orders(cluster, "parcels", [("a", {})] * 200)
     page.get_by_role("link", name="Show that record").click()
     expect(page.get_by_role("region", name="Record")).to_contain_text('"hang"')
     expect(rows(page, "Records").nth(1)).to_contain_text("hang")
 
-
-def test_the_lag_chart_ends_with_the_figure_of_its_tile(cluster: LocalCluster, tab: ConsoleTab) -> None:
-    tab.visit(cluster.node(1).http)
-    figures = tab.page.locator(".stat:has-text('Consumer lag') .stat-value, .legend:has-text('all groups') b")
-    expect(figures).to_have_text([re.compile(r"\d")] * 2)
-    before = figures.first.inner_text()
-    send_orders(cluster, "parcels", [("a", {})] * 20)
-    expect(figures.first).not_to_have_text(before)
-    tile, legend = figures.all_inner_texts()
+    page.get_by_role("navigation", name="Main").get_by_role("link", name="Overview").click()
+    lags = page.locator(".stat:has-text('Consumer lag') .stat-value, .legend:has-text('all groups') b")
+    expect(lags).to_have_text([re.compile(r"\d{3}"), re.compile(".")])
+    tile, legend = lags.all_inner_texts()
     assert tile == legend
 
 

@@ -21,6 +21,7 @@ const MEANINGS = {
   GROUP_AUTHORIZATION_FAILED: "No ACL allows the request.",
   CLUSTER_AUTHORIZATION_FAILED: "No ACL allows the request.",
   TOPIC_ALREADY_EXISTS: "A client tried to create an existing topic.",
+  GROUP_ID_NOT_FOUND: "The group does not exist, or is new.",
   NOT_COORDINATOR: "The coordinator has changed; clients retry.",
   COORDINATOR_NOT_AVAILABLE: "The coordinator was not ready; clients retry.",
   COORDINATOR_LOAD_IN_PROGRESS: "The coordinator was not ready; clients retry.",

@@ -82,7 +82,7 @@ function StuckMembers({ rows }) {
     <a class="nowrap" href=${nextRecord(row)}>offset ${row.committed_offset} of ${keyOf(row)}</a>`;
   return html`${named.map((own) => html`<p>Member ${nameOf(own[0].member)} at ${own[0].member.host} does not get past ${own.map(place)}.</p>`)}
     ${others > 0 && html`<p>${plural(others, "other partition does", "other partitions do")} not move either.</p>`}
-    <p class="hint">A member hangs in a record, is paused, or does not commit.</p>`;
+    <p class="hint">A member may still be processing a record, be paused, or fail to commit.</p>`;
 }
 
 function Reasons({ diagnosis: { reasons, progress, is_measuring }, summary, rows }) {

@@ -53,31 +53,33 @@ function Heading({ column, sort, onSort }) {
  */
 export function Table({ label, columns, rows, rowKey, rowTone, sort: firstSort, sortParameter = "sort", empty, fixed }) {
   const [query, setQuery] = useQuery();
-  const [step, setStep] = useState(0);
   const sort = firstSort === undefined ? "" : (query[sortParameter] ?? firstSort);
   const ordered = useMemo(() => sorted(rows, columns, sort), [rows, sort]);
   if (!rows.length && empty) return empty;
+  const onSort = firstSort !== undefined && ((next) => setQuery({ [sortParameter]: next }));
+  const head = html`<thead>
+    <tr>${columns.map((column) => html`<${Heading} column=${column} sort=${sort} onSort=${onSort} />`)}</tr>
+  </thead>`;
+  const drawRow = (row, index) => html`<tr key=${rowKey(row)} class=${rowTone?.(row) || undefined} aria-rowindex=${index + 2}>
+    ${columns.map((column) => html`<td class=${classOf(column)}>${contentOf(row, column)}</td>`)}
+  </tr>`;
+  return html`<${VisibleRows} label=${label} head=${head} rows=${ordered} drawRow=${drawRow} fixed=${fixed} />`;
+}
+
+/** Scrolling draws only the rows that appear: Preact skips an element that it gets a second time. */
+function VisibleRows({ label, head, rows, drawRow, fixed }) {
+  const [step, setStep] = useState(0);
+  const drawn = useMemo(() => ({ rows: new Map() }), [drawRow]);
   const isLong = rows.length > ALL_ROWS_MAX;
   const count = isLong ? Math.ceil(innerHeight / ROW_PX) + 3 * STEP_ROWS : rows.length;
   const first = isLong ? Math.max(Math.min((step - 1) * STEP_ROWS, rows.length - count), 0) : 0;
-  const shown = ordered.slice(first, first + count);
+  drawn.rows = new Map(rows.slice(first, first + count).map((row, index) => [first + index, drawn.rows.get(first + index) ?? drawRow(row, first + index)]));
   const gap = (key, size) => size > 0 && html`<tr key=${key} aria-hidden="true" style=${{ height: `${size * ROW_PX}px` }} />`;
-  const onSort = firstSort !== undefined && ((next) => setQuery({ [sortParameter]: next }));
   return html`<div class="table ${isLong ? "long" : fixed ? "fixed" : ""}" tabindex="0" role="group" aria-label=${label}
     onScroll=${(event) => setStep(Math.floor(event.currentTarget.scrollTop / ROW_PX / STEP_ROWS))}>
     <table aria-label=${label} aria-rowcount=${rows.length + 1}>
-      <thead>
-        <tr>${columns.map((column) => html`<${Heading} column=${column} sort=${sort} onSort=${onSort} />`)}</tr>
-      </thead>
-      <tbody>
-        ${gap("before", first)}
-        ${shown.map(
-          (row, index) => html`<tr key=${rowKey(row)} class=${rowTone?.(row) || undefined} aria-rowindex=${first + index + 2}>
-            ${columns.map((column) => html`<td class=${classOf(column)}>${contentOf(row, column)}</td>`)}
-          </tr>`,
-        )}
-        ${gap("after", rows.length - first - shown.length)}
-      </tbody>
+      ${head}
+      <tbody>${gap("before", first)}${[...drawn.rows.values()]}${gap("after", rows.length - first - drawn.rows.size)}</tbody>
     </table>
   </div>`;
 }
