@@ -31,7 +31,6 @@ from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import CLUSTER
 from ottla.cluster.security.caller import Caller
-from ottla.errors import OttlaError
 from ottla.kraft.metadata.acls import CLUSTER_NAME
 from ottla.kraft.metadata.errors import ResourceNotFoundError
 from ottla.kraft.metadata_cache import Metadata
@@ -99,7 +98,7 @@ class LabRoutes:
         """Show each node with its role, its partitions and its fault."""
         self._admit(caller, "DescribeQuorum")
         nodes = sorted(self._parts.metadata.image.brokers)
-        states = await asyncio.gather(*map(self._state_of, nodes))
+        states = await asyncio.gather(*(self._peers.ask_or_none(each, LabCommand(), STATE_S) for each in nodes))
         image = self._parts.metadata.image
         leads, replicas, in_sync = Counter[int](), Counter[int](), Counter[int]()
         async for _, _, partition in in_slices(image.partitions()):
@@ -193,12 +192,6 @@ class LabRoutes:
             return await self._peers.ask(node_id, command, COMMAND_S)
         except PeerGoneError as error:
             raise PeerGoneError(f"node {node_id} does not answer ({error}): wait until it is back") from error
-
-    async def _state_of(self, node_id: int) -> OwnLabState | None:
-        try:
-            return await self._peers.ask(node_id, LabCommand(), STATE_S)
-        except OttlaError:
-            return None
 
     def _unended_fault(self, node_id: int) -> tuple[str, int]:
         """Return the fault that explains why a node does not answer, and its end."""
