@@ -57,7 +57,8 @@ def check(world: World) -> None:
 def test_each_key_keeps_its_order(rebalances: int, zombies_work: bool, together: bool, after: AfterExhaustion) -> None:
     retry = copy(RETRY)
     retry.after_exhaustion = after
-    for seed in range(histories(20)):
+    # Without zombies the check is stricter, and one of the mutants needs more than 20 seeds.
+    for seed in range(histories(20 if zombies_work else 50)):
         world = World(seed, retry, zombies_work=zombies_work, together=together, deadly=rebalances == 6)
         try:
             world.run(rebalances)
