@@ -20,11 +20,16 @@ PROTO = ROOT / "proto"
 
 
 class Programs(NamedTuple):
-    """Commands, to be run in the folder with an address and a topic."""
+    """Commands, to be run in the folder with an address and a topic.
+
+    source: the publisher's file. rebuild: the commands that compile it after a change.
+    """
 
     folder: Path
     publish: Sequence[str]
     consume: Sequence[str]
+    source: str
+    rebuild: Sequence[Sequence[str | Path]] = ()
 
 
 def blocks(language: str) -> list[str]:
@@ -54,7 +59,7 @@ def in_python(folder: Path) -> Programs:
     made = ["-Iproto", "--python_out=.", "--grpc_python_out=."]
     _run([sys.executable, "-m", "grpc_tools.protoc", *made, *protos], folder)
     _write(folder, "python", "publish.py", "consume.py")
-    return Programs(folder, [sys.executable, "publish.py"], [sys.executable, "consume.py"])
+    return Programs(folder, [sys.executable, "publish.py"], [sys.executable, "consume.py"], "publish.py")
 
 
 def in_node(folder: Path) -> Programs:
@@ -62,7 +67,7 @@ def in_node(folder: Path) -> Programs:
     command = node(PROXIES / "node", folder)
     shutil.copytree(PROTO, folder / "proto")
     _write(folder, "javascript", "publish.mjs", "consume.mjs")
-    return Programs(folder, [*command, "publish.mjs"], [*command, "consume.mjs"])
+    return Programs(folder, [*command, "publish.mjs"], [*command, "consume.mjs"], "publish.mjs")
 
 
 def in_typescript(folder: Path) -> Programs:
@@ -76,9 +81,9 @@ def in_typescript(folder: Path) -> Programs:
     buf = Path(sys.executable).with_name("buf")
     path = f"{binaries}:{os.environ['PATH']}"
     _run([buf, "generate", "proto", "--template", plugin], folder, PATH=path)
-    options = ["--strict", "--module", "nodenext", "--target", "es2023", "--skipLibCheck"]
-    _run([binaries / "tsc", *options, "publish.ts", "consume.ts"], folder)
-    return Programs(folder, [*command, "publish.js"], [*command, "consume.js"])
+    tsc = [str(binaries / "tsc"), "--strict", "--module", "nodenext", "--target", "es2023", "--skipLibCheck"]
+    _run([*tsc, "publish.ts", "consume.ts"], folder)
+    return Programs(folder, [*command, "publish.js"], [*command, "consume.js"], "publish.ts", [[*tsc, "publish.ts"]])
 
 
 def in_go(folder: Path) -> Programs:
@@ -92,7 +97,7 @@ def in_go(folder: Path) -> Programs:
     buf = Path(sys.executable).with_name("buf")
     _run([buf, "generate", "proto"], folder, PATH=f"{folder}:{os.environ['PATH']}")
     publish, consume = (go(folder, f"{name}.go", folder / name) for name in ("publish", "consume"))
-    return Programs(folder, publish, consume)
+    return Programs(folder, publish, consume, "publish.go", [["go", "build", "publish.go"]])
 
 
 def in_java(folder: Path) -> Programs:
@@ -106,7 +111,9 @@ def in_java(folder: Path) -> Programs:
     made = [*folder.glob("target/generated-sources/**/*.java"), *folder.glob(f"{sources}/*.java")]
     _run([tool("javac"), "-nowarn", "-d", "classes", "-cp", "jars/*", *made], folder)
     command = [tool("java"), "-Xmx256m", "-cp", "classes:jars/*"]
-    return Programs(folder, [*command, "Publish"], [*command, "Consume"])
+    source = f"{sources}/Publish.java"
+    rebuild = [tool("javac"), "-d", "classes", "-cp", "classes:jars/*", source]
+    return Programs(folder, [*command, "Publish"], [*command, "Consume"], source, [rebuild])
 
 
 def in_rust(folder: Path) -> Programs:
@@ -118,9 +125,11 @@ def in_rust(folder: Path) -> Programs:
     protoc = folder / "protoc"
     protoc.write_text(f'#!/bin/sh\nexec {sys.executable} -m grpc_tools.protoc "$@"\n', "utf-8")
     protoc.chmod(0o755)
-    build = ["cargo", "build", "--quiet", "--target-dir", "target"]
-    _run(build, folder, PROTOC=str(protoc), CARGO_PROFILE_DEV_DEBUG="false", CARGO_INCREMENTAL="0")
-    return Programs(folder, ["target/debug/publish"], ["target/debug/consume"])
+    variables = [f"PROTOC={protoc}", "CARGO_PROFILE_DEV_DEBUG=false", "CARGO_INCREMENTAL=0"]
+    build = ["env", *variables, "cargo", "build", "--quiet", "--target-dir", "target"]
+    _run(build, folder)
+    rebuild = [*build, "--features", "tonic/tls-ring", "--bin", "publish"]
+    return Programs(folder, ["target/debug/publish"], ["target/debug/consume"], "src/bin/publish.rs", [rebuild])
 
 
 def in_cpp(folder: Path) -> Programs:
@@ -138,10 +147,13 @@ def in_cpp(folder: Path) -> Programs:
     libraries = subprocess.check_output(
         [tool("pkg-config"), "--cflags", "--libs", "grpc++", "protobuf"], text=True
     ).split()
-    for name in ("publish", "consume"):
-        build = [compiler, "-std=c++17", "-I.", f"{name}.cc", *objects, *libraries, "-o", name]
+    builds: list[list[str | Path]] = [
+        [compiler, "-std=c++17", "-I.", f"{name}.cc", *objects, *libraries, "-o", name]
+        for name in ("publish", "consume")
+    ]
+    for build in builds:
         _run(build, folder)
-    return Programs(folder, ["./publish"], ["./consume"])
+    return Programs(folder, ["./publish"], ["./consume"], "publish.cc", builds[:1])
 
 
 def in_ruby(folder: Path) -> Programs:
@@ -151,7 +163,7 @@ def in_ruby(folder: Path) -> Programs:
     _write(folder, "ruby", "publish.rb", "consume.rb")
     protos = [each.relative_to(folder) for each in folder.glob("proto/ottla/v1/*.proto")]
     _run([protoc, "-Iproto", "--ruby_out=.", "--grpc_out=.", *protos], folder)
-    return Programs(folder, [ruby, "-I.", "publish.rb"], [ruby, "-I.", "consume.rb"])
+    return Programs(folder, [ruby, "-I.", "publish.rb"], [ruby, "-I.", "consume.rb"], "publish.rb")
 
 
 def in_php(folder: Path) -> Programs:
@@ -161,7 +173,7 @@ def in_php(folder: Path) -> Programs:
         pytest.skip("PHP has no extension curl (Debian's php-curl)")
     folder.mkdir()
     _write(folder, "php", "publish.php", "consume.php")
-    return Programs(folder, [php, "publish.php"], [php, "consume.php"])
+    return Programs(folder, [php, "publish.php"], [php, "consume.php"], "publish.php")
 
 
 def in_csharp(folder: Path) -> Programs:
@@ -172,9 +184,10 @@ def in_csharp(folder: Path) -> Programs:
     if dotnet is None:
         pytest.skip("there is no dotnet (conda-forge's dotnet-sdk)")
     # Servers of the compiler would outlive the test.
-    alone = {"MSBUILDDISABLENODEREUSE": "1", "UseSharedCompilation": "false", "HOME": str(folder)}
-    for name in ("publish", "consume"):
-        build = [dotnet, "build", "-nologo", "-v", "q", f"{name}.cs", "-o", f"made/{name}"]
-        _run(build, folder, **alone)
-    commands = ([dotnet, f"made/{each}/{each}.dll"] for each in ("publish", "consume"))
-    return Programs(folder, *commands)
+    alone = ["env", "MSBUILDDISABLENODEREUSE=1", "UseSharedCompilation=false", f"HOME={folder}"]
+    names = ("publish", "consume")
+    builds = [[*alone, dotnet, "build", "-nologo", "-v", "q", f"{name}.cs", "-o", f"made/{name}"] for name in names]
+    for build in builds:
+        _run(build, folder)
+    publish, consume = ([dotnet, f"made/{name}/{name}.dll"] for name in names)
+    return Programs(folder, publish, consume, "publish.cs", builds[:1])

@@ -1,4 +1,4 @@
-"""Runs the programs of docs/grpc.md verbatim while nodes and workers die."""
+"""Runs the programs of docs/grpc.md verbatim while nodes and workers die, and then securely."""
 
 import os
 import subprocess
@@ -24,6 +24,7 @@ from tests.compat.messaging.programs import (
     in_rust,
     in_typescript,
 )
+from tests.compat.messaging.secure_publishers import check_secure_publisher
 from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
@@ -140,3 +141,5 @@ def test_the_programs_of_the_page_go_on_when_nodes_and_workers_die(
     wanted = {f"customer-{number}": [*range(number, 100, 10)] * 2 for number in range(10)}
     assert by_key == wanted
     assert len(ottla_cluster.read(topic)) == 200
+    if built is not in_python:
+        check_secure_publisher(programs, "GRPC")

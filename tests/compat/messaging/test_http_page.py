@@ -1,4 +1,4 @@
-"""Runs the JSON-over-HTTP programs of docs/grpc.md verbatim while a node and a worker die."""
+"""Runs the JSON-over-HTTP programs of docs/grpc.md verbatim while a node and a worker die, and then securely."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -7,6 +7,7 @@ import pytest
 
 from tests.compat.messaging.balancer import balanced
 from tests.compat.messaging.programs import Programs, in_csharp, in_php
+from tests.compat.messaging.secure_publishers import check_secure_publisher
 from tests.compat.messaging.test_grpc_page import publishing, received, working
 from tests.compat.messaging.test_load_balancers import until
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
@@ -37,3 +38,4 @@ def test_the_programs_over_http_go_on_when_nodes_and_workers_die(
     for _, _, key, value in dict.fromkeys(received(output)):
         by_key.setdefault(key, []).append(int(value))
     assert by_key == {f"customer-{key}": [*range(key, 100, 10)] * 2 for key in range(10)}
+    check_secure_publisher(programs, "HTTP")

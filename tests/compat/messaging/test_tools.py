@@ -10,6 +10,7 @@ import pytest
 from ottla.lab.cluster import Cluster
 from tests.compat.clients.programs import go
 from tests.compat.messaging.programs import PAGE
+from tests.compat.messaging.secure_publishers import publish_securely
 from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
 
@@ -39,6 +40,10 @@ def test_grpcurl_publishes_and_reads_as_the_page_says(ottla_cluster: Cluster, tm
             assert any('"hello"' in line for line in reader.stdout)
         finally:
             reader.kill()
+    options = re.search(r"^\*\*grpcurl\*\* takes `(.*?)`", PAGE.read_text("utf-8"), re.MULTILINE)
+    assert options
+    secured = found[1].replace("grpcurl", grpcurl, 1).replace("-plaintext", options[1]).replace("127.0.0.1:19091", "$0")
+    assert publish_securely(["sh", "-c", secured], tmp_path, "GRPC") == 1
 
 
 def judged(checker: Sequence[str], text: str) -> str:
