@@ -1,31 +1,20 @@
 """The worker's operations for topics, groups, retries and dead letters, through the HTTP API of a secure node."""
 
-import asyncio
 import json
-import random
 import re
-import ssl
-import time
-from base64 import b64encode
-from collections.abc import Callable, Iterator
-from contextlib import closing
-from http.client import HTTPSConnection
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import pytest
 from playwright.sync_api import expect
 
 from ottla.client.security.acl_roles import allowing_acls
-from ottla.lab.waiting import ConditionWait
-from ottla.local.cluster import LocalCluster
-from ottla.local.ports import free_base_port
-from ottla.sync import Admin, Producer
+from ottla.sync import Admin
 from ottla.v1 import admin_pb2
 from tests.integration.console.failing_app import running_app
+from tests.integration.console.operations_client import OperationsClient, running_secure_node
 from tests.integration.console.tab import NEXT_FRAME, ConsoleTab
-from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
@@ -37,62 +26,11 @@ SETTINGS = {
 CARD = "4111222233334444"
 
 
-class OperationAnswer(NamedTuple):
-    """body: the JSON, or the list of a stream's events."""
-
-    status: int
-    body: Any
-
-
-class OperationsClient:
-    """Calls the API as one user."""
-
-    def __init__(self, cluster: LocalCluster, user: str, password: str) -> None:
-        self.cluster = cluster
-        self.login = "Basic " + b64encode(f"{user}:{password}".encode()).decode()
-        self._tls = ssl.create_default_context(cafile=cluster.security.ca)
-
-    def ask(self, method: str, path: str, **body: Any) -> OperationAnswer:
-        headers = {"Authorization": self.login, "Content-Type": "application/json"}
-        with closing(HTTPSConnection(self.cluster.nodes[0].http, timeout=LIMIT_S, context=self._tls)) as client:
-            client.request(method, f"/api/v1{path}", None if method == "GET" else json.dumps(body), headers)
-            response = client.getresponse()
-            text = response.read().decode()
-        if "json" in response.headers["Content-Type"]:
-            return OperationAnswer(response.status, json.loads(text))
-        events = [each.removeprefix("data:") for each in text.split("\n\n") if each.startswith("data:")]
-        return OperationAnswer(response.status, [json.loads(each) for each in events])
-
-    def do(self, method: str, path: str, **body: Any) -> Any:
-        answer = self.ask(method, path, **body)
-        assert answer.status == 200, answer.body
-        return answer.body
-
-    def get_when(self, path: str, holds: Callable[[Any], object]) -> Any:
-        wait = ConditionWait(f"GET {path} has the expected content", LIMIT_S)
-        while (answer := self.ask("GET", path)).status != 200 or not holds(answer.body):
-            wait.saw(str(answer.body))
-            time.sleep(wait.pause_s)
-        return answer.body
-
-    def send_orders(self, topic: str, orders: list[tuple[str, dict[str, Any]]]) -> None:
-        with Producer(self.cluster.admin_access()) as producer:
-            for key, order in orders:
-                producer.send(topic, json.dumps(order).encode(), key=key.encode())
-
-
 @pytest.fixture(scope="module")
 def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OperationsClient]:
-    port = free_base_port(1, random.Random())
-    cluster = LocalCluster.init(tmp_path_factory.mktemp("api"), nodes=1, base_port=port, settings=SETTINGS, secure=True)
-    try:
-        asyncio.run(cluster.up(cluster.start_stopped()))
-        client = OperationsClient(cluster, "admin", cluster.security.password_file.read_text().strip())
+    for client in running_secure_node(tmp_path_factory.mktemp("api"), SETTINGS):
         client.get_when("/dead-letters", lambda found: found["groups"] == [])
         yield client
-    finally:
-        cluster.down()
-        assert_quiet(node.log for node in cluster.nodes)
 
 
 def test_invalid_requests_change_nothing(api: OperationsClient) -> None:

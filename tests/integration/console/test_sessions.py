@@ -3,16 +3,13 @@
 import re
 from base64 import b64encode
 from collections.abc import Iterator
-from typing import Any
-from urllib.parse import urlencode
 
-import msgspec
 import pytest
 from playwright.sync_api import expect
 
 from docs.openapi import NODE, WORKER, routes_in
-from ottla.cluster.console.routes import PREFIX, ApiRoute
 from ottla.v1 import admin_pb2 as pb
+from tests.integration.console.route_samples import sample_request
 from tests.integration.console.secure_console import PASSWORD, READ_ONLY_NODE, SecureConsole, running_secure_console
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.console.threads import run_in_thread
@@ -22,9 +19,6 @@ pytestmark = [pytest.mark.integration, pytest.mark.extended]
 SESSION = "/api/v1/session"
 NODES = (1, 2, 3)
 TOPIC = "payroll"
-NEEDS_NO_RIGHT = ("/session", "/live", "/rights")
-FILTERED = ("/topics", "/groups", "/health")
-"""These show only what the caller may describe."""
 
 
 @pytest.fixture(scope="module")
@@ -118,49 +112,13 @@ def test_rights_follow_the_acls_and_the_read_only_mode(console: SecureConsole) -
     assert allowed(READ_ONLY_NODE, admin, "") == {"Fetch", "DescribeQuorum"}
 
 
-def sample_value(kind: msgspec.inspect.Type) -> Any:
-    """Return a valid value of a type."""
-    match kind:
-        case msgspec.inspect.Metadata():
-            return sample_value(kind.type)
-        case msgspec.inspect.StructType():
-            return {each.encode_name: sample_value(each.type) for each in kind.fields if each.required}
-        case msgspec.inspect.LiteralType():
-            return kind.values[0]
-        case msgspec.inspect.EnumType():
-            return next(iter(kind.cls)).value
-        case msgspec.inspect.IntType() | msgspec.inspect.FloatType():
-            return kind.ge or 1
-        case msgspec.inspect.ListType():
-            return [sample_value(kind.item_type)]
-        case _:
-            return TOPIC
-
-
-def ask_route(console: SecureConsole, node_id: int, route: ApiRoute, cookie: dict[str, str]) -> tuple[int, Any]:
-    fields = sample_value(msgspec.inspect.type_info(route.request))
-    path = PREFIX + route.pattern.format(**fields)
-    if route.method == "GET":
-        return console.ask(node_id, "GET", f"{path}?{urlencode(fields, doseq=True)}", cookie)[:2]
-    return console.ask(node_id, route.method, path, cookie, fields)[:2]
-
-
-def test_every_operation_of_the_node_checks_rights(console: SecureConsole) -> None:
-    cookie = console.log_in("nobody")
-    routes = [each for each in routes_in(NODE) if each.pattern not in NEEDS_NO_RIGHT]
-    answers = {(each.method, each.pattern): ask_route(console, 1, each, cookie) for each in routes}
-    served = {key: answer for key, answer in answers.items() if answer[0] != 403}
-    assert answers
-    assert {key: status for key, (status, _) in served.items()} == {("GET", each): 200 for each in FILTERED}, served
-    assert TOPIC not in str(served)
-
-
 def test_a_read_only_node_refuses_every_change(console: SecureConsole) -> None:
     cookie = console.log_in("admin", READ_ONLY_NODE, admin_password(console))
     routes = [it for it in (*routes_in(NODE), *routes_in(WORKER)) if it.method != "GET" and it.pattern != "/session"]
     assert routes
     for each in routes:
-        status, body = ask_route(console, READ_ONLY_NODE, each, cookie)
+        path, fields = sample_request(each, {"topic": TOPIC})
+        status, body, _ = console.ask(READ_ONLY_NODE, each.method, path, cookie, fields)
         assert (status, "console.read.only" in body["error"]) == (403, True), each.pattern
 
 

@@ -1,9 +1,11 @@
 """The files of `ottla local init --secure`."""
 
 import random
+import re
 import tomllib
 from pathlib import Path
 
+import pytest
 from typer.testing import CliRunner
 
 from ottla.cli.main.program import app
@@ -14,6 +16,7 @@ from ottla.cluster.settings.security_protocols import insecure_listeners
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.secret import Secret
+from tests.tracked import ROOT
 
 
 def init(folder: Path, *, secure: bool) -> LocalCluster:
@@ -48,3 +51,12 @@ def test_the_data_of_a_secure_cluster_is_private_in_a_public_folder(tmp_path: Pa
     tmp_path.chmod(0o755)
     data = load(init(tmp_path, secure=True).node(1).config, {}, ()).log_dir
     assert (tmp_path / data).stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["docker-compose.yml", "docker-compose.monitoring.yml", "ottla/cli/handlers/template/compose.yaml", "README.md"],
+)
+def test_insecure_containers_publish_their_ports_only_on_loopback(name: str) -> None:
+    text = (ROOT / name).read_text(encoding="utf-8").replace("${OTTLA_HOST:-127.0.0.1}", "127.0.0.1")
+    assert set(re.findall(r"""(?:- |-p |")([\d.]+:)?\d{4,5}:\d{4,5}\b""", text)) == {"127.0.0.1:"}
