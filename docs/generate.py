@@ -63,7 +63,7 @@ NODE = """
 
 These settings cannot be changed while the node runs, except that SIGHUP [reloads the `ssl.*` keys](tls.md#renewal).
 `listener.name.<name>.<key>` overrides a key for one listener, with its name in lower case. This works for the keys that
-begin with `ssl.`, `sasl.`, `max.connections`, `connections.max.` and `connection.failed.`.
+begin with `ssl.`, `sasl.`, `max.connection`, `connections.max.` and `connection.failed.`.
 
 """
 

@@ -3,6 +3,7 @@
 import asyncio
 from typing import TYPE_CHECKING
 
+from ottla.cluster.listeners.connection_gate import ConnectionGate
 from ottla.cluster.security.authentication.authenticator import Authenticator
 from ottla.cluster.security.authentication.settings import SaslSettings
 from ottla.cluster.settings.security_protocols import SecurityProtocol
@@ -19,11 +20,13 @@ class ListenerSecurity:
         protocol: SecurityProtocol = SecurityProtocol.PLAINTEXT,
         tls: "ListenerTls | None" = None,
         sasl: SaslSettings | None = None,
+        gate: ConnectionGate | None = None,
     ) -> None:
         assert protocol.uses_tls == (tls is not None)
         self.protocol = protocol
         self.tls = tls
         self.sasl = sasl or SaslSettings(())
+        self.gate = gate or ConnectionGate()
         self.authenticator: Authenticator | None = None
         """Set on a node with security once its broker exists. Until then a SASL listener accepts no login."""
 
@@ -33,10 +36,11 @@ class ListenerSecurity:
         return self.protocol.uses_sasl or (self.tls is not None and self.tls.requires_certificate)
 
     def socket_protocol(self, protocol: asyncio.BaseProtocol) -> asyncio.BaseProtocol:
-        """Return the protocol for a new socket: the listener's own, behind TLS if that is configured."""
-        return protocol if self.tls is None else self.tls.encrypting(protocol)
+        """Return the protocol for a new socket: the listener's own, behind the configured rate limits and TLS."""
+        return self.gate.gating(protocol if self.tls is None else self.tls.encrypting(protocol))
 
     def abort_handshakes(self) -> None:
         """Close the connections that the listener does not know yet: it stops."""
+        self.gate.abort_waiting()
         if self.tls is not None:
             self.tls.abort_handshakes()

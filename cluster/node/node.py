@@ -38,6 +38,7 @@ from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.platform import HostPlatform, Platform
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.standby_channels import keep_standby_channels
+from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, listeners, open_to_network
@@ -144,6 +145,7 @@ class Node:
         network: NodeNetwork,
     ) -> None:
         broker = self.broker = await Broker.open(self._config, environment, endpoints)
+        self.security.enforce_quotas(AddressQuotas(broker.metadata, broker.clock))
         watch.opened(broker, environment.disk, node_listeners.kafka)
         try:
             if self.security.is_configured:

@@ -5,8 +5,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ottla.cluster.counters import TlsCounters
+from ottla.cluster.listeners.connection_gate import ConnectionGate
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.access.first_admin import has_first_admin
+from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.settings.endpoints import PEER, Endpoint, is_loopback, listeners
 from ottla.cluster.settings.node_config import NodeConfig, SettingsSources
 from ottla.cluster.settings.sasl_mechanisms import sasl_settings
@@ -51,12 +53,13 @@ class NodeSecurity:
             or config.audit_log_destination in ("file", "topic")
         )
         """Whether the node has any security setting."""
-        self._warn_of_open_peers(listeners(config)[PEER])
+        self._warn_of_open_peers(config)
 
-    def _warn_of_open_peers(self, peer: Endpoint) -> None:
+    def _warn_of_open_peers(self, config: NodeConfig) -> None:
         """The image allows insecure listeners, so a forgotten peer listener does not stop the node."""
+        peer = listeners(config)[PEER]
         is_open = not (self._protocols[PEER].uses_tls or is_loopback(peer.host))
-        if is_open and any(each.requires_login for each in self.listeners.values()):
+        if is_open and (config.authorizer_class_name or any(each.requires_login for each in self.listeners.values())):
             log.warning(
                 "the peer listener has no TLS: whoever reaches it needs no login and has all rights",
                 address=peer.address,
@@ -76,7 +79,8 @@ class NodeSecurity:
             from ottla.cluster.security.tls.listener_tls import ListenerTls
 
             tls = ListenerTls(endpoint.name, own, is_grpc=endpoint.is_grpc)
-        return ListenerSecurity(protocol, tls, sasl_settings(endpoint.name, own, protocol))
+        gate = ConnectionGate(endpoint.name, own.max_connection_creation_rate)
+        return ListenerSecurity(protocol, tls, sasl_settings(endpoint.name, own, protocol), gate)
 
     def _peers(self, config: NodeConfig) -> "PeerTls | None":
         protocol = self._protocols[PEER]
@@ -86,6 +90,11 @@ class NodeSecurity:
 
         own = listener_config(config, PEER, protocol)
         return PeerTls(config.node_id, own, listens=protocol.uses_tls, migrates=config.peer_tls_migration)
+
+    def enforce_quotas(self, quotas: AddressQuotas) -> None:
+        """Apply the quotas of addresses to new connections from now on."""
+        for listener in self.listeners.values():
+            listener.gate.quotas = quotas
 
     def reload_soon(self, sources: SettingsSources) -> None:
         """Read the settings again, and apply their `ssl.*` keys and the files that these name."""

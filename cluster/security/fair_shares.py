@@ -1,4 +1,4 @@
-"""Finds what to evict when a limited resource is full, so that one client cannot keep the others out. Pure."""
+"""Chooses what to evict and what to serve next, so that one client cannot keep the others out. Pure."""
 
 from typing import Generic, TypeVar
 
@@ -29,6 +29,11 @@ class FairShares(Generic[T]):
             if not self._shares[owner]:
                 del self._items[owner], self._shares[owner]
 
+    @property
+    def owners(self) -> int:
+        """The number of owners with items."""
+        return len(self._items)
+
     def share_of(self, owner: str) -> int:
         """Return an owner's share."""
         return self._shares.get(owner, 0)
@@ -36,6 +41,12 @@ class FairShares(Generic[T]):
     def oldest_of_largest_share(self) -> T:
         """Return the item to evict. There must be one."""
         return next(iter(self._items[max(self._shares, key=self._shares.__getitem__)]))
+
+    def next_in_turn(self) -> T:
+        """Return the oldest item of the owner whose turn it is, and pass the turn on. There must be one."""
+        owner = next(iter(self._items))
+        items = self._items[owner] = self._items.pop(owner)
+        return next(iter(items))
 
     def all_items(self) -> list[T]:
         """Return the items of all owners."""

@@ -6,14 +6,15 @@ contains is throttled until the bucket is back at zero, so in the long run it ge
 
 import math
 from collections import OrderedDict
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Mapping
 from typing import Any, TypeVar
 
 from ottla.clock import Clock
 from ottla.cluster.event_loop.busy_timer import BusyTimer
 from ottla.cluster.security.caller import Caller
 from ottla.errors import ErrorCode, OttlaError
-from ottla.kraft.metadata.client_quotas import CONTROLLER_MUTATION_RATE, REQUEST_PERCENTAGE, quota_of
+from ottla.kraft.metadata.client_quotas import CONTROLLER_MUTATION_RATE, IP, REQUEST_PERCENTAGE, quota_of
+from ottla.kraft.metadata.records import QuotaEntity
 from ottla.kraft.metadata_cache import Metadata
 
 BURST_S = 10.0
@@ -63,6 +64,11 @@ class TokenBucket:
             self.throttled_s = now_s
         return max(0.0, -self.left / rate)
 
+    def has_token(self, rate: float, now_s: float) -> bool:
+        """Return whether one token can be taken without exceeding the quota."""
+        self.take_tokens(0, rate, now_s)
+        return self.left >= 1
+
 
 class ClientQuotas:
     """Counts the bytes, the request time and the partition changes of clients, and
@@ -75,11 +81,19 @@ class ClientQuotas:
         self._metadata = metadata
         self._now_s = clock.now_s
         self._buckets: OrderedDict[tuple[str, str, str], TokenBucket] = OrderedDict()
+        self._checked: Mapping[QuotaEntity, object] = {}
+        self._only_addresses = True
 
     @property
     def none(self) -> bool:
-        """Whether there are no quotas."""
-        return not self._metadata.image.quotas
+        """Whether there are no quotas of users or client ids. Those of addresses do not concern requests."""
+        quotas = self._metadata.image.quotas
+        if not quotas:
+            return True
+        if quotas is not self._checked:
+            self._checked = quotas
+            self._only_addresses = all(each[0].kind == IP for each in quotas)
+        return self._only_addresses
 
     def list_buckets(self) -> list[tuple[tuple[str, str, str], TokenBucket]]:
         """Return the buckets by quota, user and client id; the one that was used last comes last."""
@@ -88,7 +102,7 @@ class ClientQuotas:
     def charge_quota(self, caller: Caller, key: str, count: float) -> float:
         """Count an amount for the quota `key` of a client. Returns how many seconds the client must be throttled."""
         quotas = self._metadata.image.quotas
-        if not quotas:
+        if not quotas or self.none:
             return 0.0
         quota = quota_of(quotas, caller.principal.removeprefix("User:"), caller.client_id, key)
         if quota is None:
@@ -138,7 +152,7 @@ class ClientQuotas:
     def most(self, caller: Caller, key: str, wanted: int) -> int:
         """Return how many of the wanted bytes a client may get at once: no more than its burst."""
         quotas = self._metadata.image.quotas
-        if not quotas:
+        if not quotas or self.none:
             return wanted
         quota = quota_of(quotas, caller.principal.removeprefix("User:"), caller.client_id, key)
         return wanted if quota is None else min(wanted, int(quota.rate * BURST_S))

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from ottla.certificates.pem_sources import CHAIN_SOURCES, KEY_SOURCES, TRUST_SOURCES
 
 PREFIX = "listener.name."
-LISTENER_KEYS = ("ssl.", "sasl.", "max.connections", "connections.max.", "connection.failed.")
+LISTENER_KEYS = ("ssl.", "sasl.", "max.connection", "connections.max.", "connection.failed.")
 """A listener can override the settings of a node that begin with one of these."""
 _ALTERNATIVES = (frozenset({*KEY_SOURCES, *CHAIN_SOURCES}), frozenset(TRUST_SOURCES))
 

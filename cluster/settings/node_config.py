@@ -167,6 +167,15 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     max_connections_per_ip: Annotated[
         int, Meta(ge=1, description="How many of these connections may come from one IP address.")
     ] = 2**31 - 1
+    max_connection_creation_rate: Annotated[
+        int,
+        Meta(
+            ge=1,
+            le=2**31 - 1,
+            description="How many new connections per second one Kafka or HTTP listener accepts. Others wait for up to "
+            "a second and are then closed. It does not apply to gRPC listeners.",
+        ),
+    ] = 2**31 - 1
     connections_max_idle_ms: Annotated[
         int, Meta(ge=10, description="A Kafka client's connection is closed after this idle time.")
     ] = 600_000

@@ -1,9 +1,10 @@
 """Sets and removes client quotas in the metadata log (KIP-546), and finds the quota of a client. Pure.
 
-An entity is a user, a client id, or a client id of a user. Each part is a name, or None for all that have no quota of
-their own. Only quotas that are enforced are accepted.
+An entity is a user, a client id, a client id of a user, or an IP address (KIP-612). Each part is a name, or None for
+all that have no quota of their own.
 """
 
+import ipaddress
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
@@ -16,8 +17,9 @@ from ottla.kraft.metadata.requests import AlterClientQuotas, QuotaAlteration
 USER, CLIENT_ID, IP = "user", "client-id", "ip"
 PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE = "producer_byte_rate", "consumer_byte_rate"
 REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE = "request_percentage", "controller_mutation_rate"
-ENFORCED = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE)
-NOT_ENFORCED = ("connection_creation_rate",)
+CONNECTION_CREATION_RATE = "connection_creation_rate"
+OF_CLIENTS = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE)
+OF_ADDRESSES = (CONNECTION_CREATION_RATE,)
 FRACTION_MIN = 0.001
 """The smallest value of the quotas that need not be whole numbers."""
 RATE_MAX = 2**53
@@ -39,6 +41,15 @@ class Quota(NamedTuple):
 def entity(parts: Mapping[str, str | None]) -> QuotaEntity:
     """Return an entity in its canonical order."""
     return tuple(QuotaPart(kind, parts[kind]) for kind in sorted(parts))
+
+
+def canonical_address(host: str) -> str | None:
+    """Return the one spelling of an IP address under which its quota is stored. None: it is not an address."""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return None
+    return str(getattr(address, "ipv4_mapped", None) or address)
 
 
 def quota_of(quotas: Mapping[QuotaEntity, Mapping[str, float]], user: str, client_id: str, key: str) -> Quota | None:
@@ -80,7 +91,7 @@ def _alter(draft: Draft, wanted: QuotaAlteration) -> None:
     if len(set(keys)) < len(keys):
         raise InvalidRequestError(f"a quota of {shown(wanted.entity)} is given twice in one request")
     for key, rate in wanted.ops:
-        _check(key, rate)
+        _check(wanted.entity, key, rate)
     old = draft.delta.quotas(wanted.entity)
     for key, rate in wanted.ops:
         if old.get(key) != rate:
@@ -89,30 +100,28 @@ def _alter(draft: Draft, wanted: QuotaAlteration) -> None:
 
 def _check_entity(wanted: QuotaEntity) -> None:
     kinds = [each.kind for each in wanted]
-    if kinds == [IP]:
+    if kinds not in ([USER], [CLIENT_ID], [CLIENT_ID, USER], [IP]):
         raise InvalidRequestError(
-            "quotas of addresses are not enforced; max.connections.per.ip limits their connections"
-        )
-    if kinds not in ([USER], [CLIENT_ID], [CLIENT_ID, USER]):
-        raise InvalidRequestError(
-            f"{shown(wanted)} is not a valid entity: a quota belongs to a user, a client-id, or both"
+            f"{shown(wanted)} is not a valid entity: a quota belongs to a user, a client-id, both, or an ip"
         )
     if any(each.name == "" for each in wanted):
         raise InvalidRequestError("an entity has an empty name; use null for the default quota")
+    host = wanted[0].name
+    if kinds == [IP] and host is not None and (address := canonical_address(host)) != host:
+        advice = f"write it as {address}" if address else "give one IP address, not a name or a network"
+        raise InvalidRequestError(f"{host!r} is not a valid ip: {advice}")
 
 
-def _check(key: str, rate: float | None) -> None:
-    if key in NOT_ENFORCED:
-        raise InvalidRequestError(
-            f"{key} is not enforced and therefore not accepted; supported are {', '.join(ENFORCED)}"
-        )
-    if key not in ENFORCED:
-        raise InvalidRequestError(f"unknown quota {key!r}: supported are {', '.join(ENFORCED)}")
+def _check(owner: QuotaEntity, key: str, rate: float | None) -> None:
+    known = OF_ADDRESSES if owner[0].kind == IP else OF_CLIENTS
+    if key not in known:
+        raise InvalidRequestError(f"unknown quota {key!r} for {shown(owner)}: supported are {', '.join(known)}")
     if key in (REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE):
         if rate is not None and not FRACTION_MIN <= rate <= RATE_MAX:
             raise InvalidRequestError(f"{key}={rate}: must be a number of at least {FRACTION_MIN}")
     elif rate is not None and not (1 <= rate <= RATE_MAX and rate == int(rate)):
-        raise InvalidRequestError(f"{key}={rate}: must be a whole number of bytes per second, at least 1")
+        unit = "connections" if key == CONNECTION_CREATION_RATE else "bytes"
+        raise InvalidRequestError(f"{key}={rate}: must be a whole number of {unit} per second, at least 1")
 
 
 def shown(found: QuotaEntity) -> str:

@@ -161,6 +161,7 @@ class Admin(GroupAdmin):
 
         None is the default for users or clients without their own quota. Keys: producer_byte_rate, consumer_byte_rate,
         in bytes per second on each node; request_percentage; controller_mutation_rate, in partitions per second.
+        The entity `{"ip": "10.0.0.7"}` has only connection_creation_rate, in connections per second.
         """
         change = pb.ClientQuotaChange(
             entity=[pb.ClientQuotaPart(kind=kind, name=name) for kind, name in entity.items()],

@@ -1214,7 +1214,7 @@ Global___ListConfigResourcesResponse: _TypeAlias = ListConfigResourcesResponse  
 
 @_typing.final
 class ClientQuotaPart(_message.Message):
-    """The entity of a quota: a user, a client id, or a client id of a user (KIP-546)."""
+    """The entity of a quota: a user, a client id, a client id of a user (KIP-546), or an IP address (KIP-612)."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1325,7 +1325,9 @@ class ClientQuota(_message.Message):
     def entity(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClientQuotaPart]: ...
     @_builtins.property
     def rates(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
-        """On each node: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate."""
+        """On each node: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate.
+        For an ip: connection_creation_rate.
+        """
 
     def __init__(
         self,

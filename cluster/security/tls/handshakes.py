@@ -6,13 +6,13 @@ import asyncio
 import logging
 import re
 import ssl
-from collections import OrderedDict
 from time import perf_counter
 from typing import Protocol, cast
 
 from ottla.certificates.errors import CertificateError
 from ottla.cluster.counters import TlsCounters
 from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.caller import ANONYMOUS
 from ottla.cluster.security.fair_shares import FairShares
 from ottla.cluster.security.tls.tls_transport import CHUNK_BYTES, TlsSession, TlsTransport
@@ -22,7 +22,7 @@ log = get_logger("tls")
 
 HANDSHAKE_S = 10.0
 PENDING_MAX = 2048
-"""Unfinished handshakes of one listener. Above it, the oldest one of the host with the most is closed."""
+"""Unfinished handshakes of one listener. Above it, the oldest one of the address with the most is closed."""
 READ_BYTES = 8 << 10
 """This much is received at a time during a handshake. A waiting or refused connection keeps it in memory."""
 BURST_S = 0.005
@@ -59,21 +59,21 @@ class TlsAcceptor:
         self.scratch = memoryview(bytearray(CHUNK_BYTES))
         """The receive buffer of all connections."""
         self._pending = FairShares[TlsConnection]()
-        self._waiting: OrderedDict[TlsConnection, None] = OrderedDict()
+        self._waiting = FairShares[TlsConnection]()
         self._spent_s = 0.0
         self._pause: asyncio.TimerHandle | None = None
         self._lines = RepeatedLines(log, LASTING_S)
 
     def handshake_began(self, connection: "TlsConnection") -> None:
         """Count a new connection, and close another if there are too many."""
-        self._pending.add_item(connection.host, connection)
+        self._pending.add_item(connection.address, connection)
         if self._pending.total > PENDING_MAX:
             self._pending.oldest_of_largest_share().give_up(f"more than {PENDING_MAX} handshakes at once")
 
     def handshake_ended(self, connection: "TlsConnection") -> None:
         """Forget a connection that is established or closed."""
-        self._waiting.pop(connection, None)
-        self._pending.discard_item(connection.host, connection)
+        self._waiting.discard_item(connection.address, connection)
+        self._pending.discard_item(connection.address, connection)
 
     def handshake_failed(self, host: str, reason: str) -> None:
         """Count and log a failure."""
@@ -83,15 +83,16 @@ class TlsAcceptor:
         )
 
     def ask_turn(self, connection: "TlsConnection") -> None:
-        """Continue a handshake that has received data: now, or after the pause."""
-        self._waiting[connection] = None
+        """Continue a handshake that has received data: now, or after the pause. Waiting addresses take turns."""
+        self._waiting.add_item(connection.address, connection)
         if self._pause is None:
             self._give_turns()
 
     def _give_turns(self) -> None:
         self._pause = None
-        while self._waiting and self._spent_s < BURST_S:
-            connection, _ = self._waiting.popitem(last=False)
+        while self._waiting.total and self._spent_s < BURST_S:
+            connection = self._waiting.next_in_turn()
+            self._waiting.discard_item(connection.address, connection)
             began_s = perf_counter()
             connection.continue_handshake()
             self._spent_s += perf_counter() - began_s
@@ -117,12 +118,13 @@ class TlsConnection(asyncio.BufferedProtocol):
         self._session: TlsSession | None = None
         self._transport: TlsTransport | None = None
         self._has_data = self._refused = False
-        self.host = ""
+        self.host = self.address = ""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Wait for the client's first message."""
         self._socket = cast("asyncio.Transport", transport)
         self.host = (transport.get_extra_info("peername") or ("",))[0]
+        self.address = limited_address(self.host)
         reason = f"it took more than {HANDSHAKE_S:g} s"
         self._deadline = asyncio.get_running_loop().call_later(HANDSHAKE_S, self.give_up, reason)
         self._acceptor.handshake_began(self)

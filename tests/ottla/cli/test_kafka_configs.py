@@ -119,16 +119,27 @@ def test_quotas_of_users_and_of_their_clients(ottla: Ottla, tool: str) -> None:
     assert ottla(f"{tool} --user nobody --describe").out == ""
 
 
+def test_quotas_of_addresses_are_set_and_deleted(ottla: Ottla, tool: str) -> None:
+    for who in ("--ip 1.2.3.4", "--ip-defaults"):
+        assert ottla(f"{tool} {who} --alter --add-config connection_creation_rate=1000").code == 0
+    assert ottla(f"{tool} --entity-type ips --describe").out == (
+        "Quota configs for ip '1.2.3.4' are connection_creation_rate=1000.0\n"
+        "Quota configs for the default ip are connection_creation_rate=1000.0\n"
+    )
+    for who in ("--ip 1.2.3.4", "--ip-defaults"):
+        assert ottla(f"{tool} {who} --alter --delete-config connection_creation_rate").code == 0
+    assert ottla(f"{tool} --entity-type ips --describe").out == ""
+
+
 @pytest.mark.parametrize(
     ("who", "rate", "words"),
     [
-        ("--client c", "connection_creation_rate=50", "connection_creation_rate is not enforced"),
+        ("--client c", "connection_creation_rate=50", "unknown quota 'connection_creation_rate' for client-id c"),
         ("--client c", "nonsense=5", "unknown quota 'nonsense'"),
         ("--client c", "producer_byte_rate=x", "Cannot parse quota configuration value for producer_byte_rate: x"),
         ("--client c", "producer_byte_rate=-5", "producer_byte_rate=-5.0: must be a whole number"),
         ("--client c", "producer_byte_rate=nan", "producer_byte_rate=nan: must be a whole number"),
-        ("--ip 1.2.3.4", "connection_creation_rate=10", "quotas of addresses are not enforced"),
-        ("--ip-defaults", "connection_creation_rate=10", "quotas of addresses are not enforced"),
+        ("--ip-defaults", "producer_byte_rate=10", "supported are connection_creation_rate"),
     ],
 )
 def test_quotas_that_are_refused(ottla: Ottla, tool: str, who: str, rate: str, words: str) -> None:

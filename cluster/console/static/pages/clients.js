@@ -31,7 +31,11 @@ const MEANINGS = {
   ILLEGAL_GENERATION: "A member has missed a rebalance.",
   FENCED_MEMBER_EPOCH: "A member has missed a rebalance.",
 };
-const QUOTA_UNITS = { request_percentage: (value) => `${compact(value)}\u00a0%`, controller_mutation_rate: (value) => `${compact(value)} partitions/s` };
+const QUOTA_UNITS = {
+  request_percentage: (value) => `${compact(value)}\u00a0%`,
+  controller_mutation_rate: (value) => `${compact(value)} partitions/s`,
+  connection_creation_rate: (value) => `${compact(value)} connections/s`,
+};
 
 const orDash = (text) => text || html`<span class="muted">${UNKNOWN}</span>`;
 const limit = (quota, value) => (QUOTA_UNITS[quota] ?? byteRate)(value);

@@ -226,6 +226,9 @@ def test_an_invalid_pair_leaves_the_listener_working_and_a_valid_one_applies(cer
                 assert await served_certificate(listener.port, context) == first
             assert (tls.counters.failed_reloads, tls.counters.is_outdated) == (3, True)
             file.write_text(good, encoding="ascii")
+            with patch.object(listener_tls, "real_time", SimpleNamespace(time=lambda: 2.0**33)):
+                await tls.renew_certificates()
+            assert await served_certificate(listener.port, context) == first, "an expired certificate is not used"
             await tls.renew_certificates()
             await tls.renew_certificates()
             assert await served_certificate(listener.port, context) == certificate_in(file)
@@ -248,6 +251,10 @@ def test_a_reload_applies_new_settings(certs: CertificateFolder) -> None:
             node.reload_soon(SettingsSources(None, {}, settings_of(certs, "KAFKA")))
             await until(lambda: counters.failed_reloads == 2)
             assert (await principal(listener.port, client_context(certs.ca))).startswith("refused")
+            invalid = settings_of(certs, "KAFKA", REQUIRED, "ssl.principal.mapping.rules=RULE:(")
+            node.reload_soon(SettingsSources(None, {}, invalid))
+            await until(lambda: counters.failed_reloads == 3)
+            assert await principal(listener.port, context) == "User:anna"
             changed = settings_of(certs, "KAFKA", REQUIRED, "ssl.principal.mapping.rules=DEFAULT")
             node.reload_soon(SettingsSources(None, {}, changed))
             await until(lambda: counters.reloads)
@@ -323,11 +330,15 @@ def test_unfinished_handshakes_are_limited_in_number_and_time(
     asyncio.run(run())
 
 
-def test_handshakes_pause_after_their_share_of_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_handshakes_pause_after_their_share_of_the_event_loop_and_addresses_take_turns(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     done: list[object] = []
     monkeypatch.setattr(handshakes, "perf_counter", lambda: len(done) * handshakes.BURST_S * 0.4)
 
     class Handshake:
+        address = HOST
+
         def continue_handshake(self) -> None:
             done.append(self)
 
@@ -335,10 +346,12 @@ def test_handshakes_pause_after_their_share_of_the_event_loop(monkeypatch: pytes
         nobody: Any = None
         acceptor = handshakes.TlsAcceptor(nobody)
         asked: list[Any] = [Handshake() for _ in range(10)]
+        asked[-1].address = "127.0.0.2"
         for each in asked:
             acceptor.ask_turn(each)
         assert done == asked[:3]
-        await until(lambda: done == asked)
+        await until(lambda: len(done) == len(asked))
+        assert done == [*asked[:4], asked[-1], *asked[4:-1]]
 
     asyncio.run(run())
 
@@ -439,9 +452,10 @@ def test_a_refused_handshake_keeps_little_of_its_data(certs: CertificateFolder) 
     asyncio.run(run())
 
 
-def test_a_plain_peer_listener_next_to_logins_is_reported(certs: CertificateFolder) -> None:
+@pytest.mark.parametrize("setting", [REQUIRED, "authorizer.class.name=standard"])
+def test_a_plain_peer_listener_next_to_logins_or_acls_is_reported(certs: CertificateFolder, setting: str) -> None:
     for host, warnings in (("0.0.0.0", 1), (HOST, 0)):
         listeners = f"listeners=KAFKA://{HOST}:0,PEER://{host}:0"
         with patch("ottla.cluster.node.node_security.log") as log:
-            secured(certs, "KAFKA", REQUIRED, listeners, "allow.insecure.listeners=true")
+            secured(certs, "KAFKA", setting, listeners, "allow.insecure.listeners=true")
         assert log.warning.call_count == warnings
