@@ -8,7 +8,7 @@ from uuid import UUID
 from ottla.clock import Clock
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind, EventPartition
 from ottla.cluster.console.events.event_buffer import EventBuffer
-from ottla.cluster.console.events.guarded_callback import GuardedCallback
+from ottla.cluster.console.events.guarded_callback import attach_guarded
 from ottla.cluster.console.events.metadata_events import MetadataEvents
 from ottla.cluster.console.events.takeovers import TakeoverWatches
 from ottla.cluster.failover.metadata_follower import MetadataFollower
@@ -53,12 +53,12 @@ class EventRecorder:
         self._broken_ms: dict[int, int | None] = {}
         self._errors = Counter[str]()
         self._errors_since_ms = 0
-        GuardedCallback(sources.driver.on_leadership, self._note_leadership).attach_callback()
-        GuardedCallback(sources.links.on_change, self._note_links).attach_callback()
-        GuardedCallback(sources.links.on_death, self._note_death).attach_callback()
-        GuardedCallback(sources.controller.on_fence, self._note_fencing).attach_callback()
-        GuardedCallback(sources.metadata.on_entries, self._note_entries).attach_callback()
-        GuardedCallback(sources.produce.on_refusal, self._note_refusal).attach_callback()
+        attach_guarded(sources.driver.on_leadership, self._note_leadership)
+        attach_guarded(sources.links.on_change, self._note_links)
+        attach_guarded(sources.links.on_death, self._note_death)
+        attach_guarded(sources.controller.on_fence, self._note_fencing)
+        attach_guarded(sources.metadata.on_entries, self._note_entries)
+        attach_guarded(sources.produce.on_refusal, self._note_refusal)
 
     def record_counted_errors(self) -> None:
         """Turn the errors that were counted so far into events."""

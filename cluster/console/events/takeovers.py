@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from ottla.clock import Clock
 from ottla.cluster.console.events.cluster_event import PARTITIONS_LISTED, ClusterEvent, EventPartition
 from ottla.cluster.console.events.event_buffer import EventBuffer
-from ottla.cluster.console.events.guarded_callback import GuardedCallback
+from ottla.cluster.console.events.guarded_callback import attach_guarded
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 
@@ -30,9 +30,7 @@ class _TakeoverWatch:
         self._clock = clock
         self._end_offset = partition.log.log_end_offset
         self._is_watching = True
-        self._on_append = GuardedCallback(partition.on_append, self._note_append)
-        self._on_commit = GuardedCallback(partition.on_commit, self._note_commit)
-        self._on_append.attach_callback()
+        self._callback = attach_guarded(partition.on_append, self._note_append)
 
     @property
     def is_over(self) -> bool:
@@ -46,16 +44,16 @@ class _TakeoverWatch:
     def end_watch(self) -> None:
         """Remove the callbacks."""
         self._is_watching = False
-        self._on_append.detach_callback()
-        self._on_commit.detach_callback()
+        self._partition.on_append.discard(self._callback)
+        self._partition.on_commit.discard(self._callback)
 
     def _note_append(self) -> None:
         if self.is_over:
             self.end_watch()
         elif self._partition.log.log_end_offset > self._end_offset:
             self._buffer.add_event(replace(self._takeover, kind="first_append", time_ms=self._clock.wall_ms()))
-            self._on_append.detach_callback()
-            self._on_commit.attach_callback()
+            self._partition.on_append.discard(self._callback)
+            self._callback = attach_guarded(self._partition.on_commit, self._note_commit)
 
     def _note_commit(self) -> None:
         if self.is_over:

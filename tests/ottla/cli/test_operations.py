@@ -87,7 +87,7 @@ def test_every_command_does_what_the_page_says(
 def _a_cluster_on_this_machine(run: Operator, cluster: LocalCluster, tmp_path: Path) -> None:
     base_port = free_base_port(3, random.Random())
     run("local init", f"--dir {tmp_path / 'another'} --base-port {base_port}")
-    run("local up")
+    assert f"Console: {cluster.nodes[0].http_url}" in run("local up")
     run("cluster check --nodes 3 --wait 30s", **{"30s": f"{LIMIT_S}s"})
     assert "running" in run("local status")
     run("local kill 2")
