@@ -81,7 +81,7 @@ class ClusterSurvey:
         self.reporters = peers.register(ASK_REPORTER, reporter)
         self._metadata = metadata
         self._now_wall_ms = clock.wall_ms
-        self._facts = RecentResult(self._survey, FRESH_S)
+        self._facts = RecentResult(self, FRESH_S)
         self._timestamps = NextRecordTimestamps(self.reporters, TIMEOUT_S)
 
     async def facts(self) -> ClusterFacts:
@@ -100,7 +100,8 @@ class ClusterSurvey:
         replies = await asyncio.gather(*(self._ask(node_id, GetScrapeAge()) for node_id in lower))
         return is_first(window_s, [each.scrape_age_s for each in replies])
 
-    async def _survey(self) -> ClusterFacts:
+    async def fetch_result(self) -> ClusterFacts:
+        """Ask all unfenced nodes now."""
         image = self._metadata.image
         others = [each.node_id for each in image.brokers.values() if not each.fenced]
         reports = [await self._reporter.report()]

@@ -48,7 +48,7 @@ class EventExchange:
         self._peers = rpc.register(GET_EVENTS, self)
         self._buffer_id = uuid4().hex
         self._positions: dict[int, EventPosition] = {}
-        self._missing_nodes = RecentResult(self._fetch_from_others, FRESH_S)
+        self._missing_nodes = RecentResult(self, FRESH_S)
 
     async def handle_rpc(self, position: EventPosition) -> NewEvents:
         """Return the events after a position."""
@@ -60,7 +60,8 @@ class EventExchange:
         """Bring the buffer up to date, at most twice a second. Returns the nodes that have not answered."""
         return await self._missing_nodes.get_recent()
 
-    async def _fetch_from_others(self) -> list[int]:
+    async def fetch_result(self) -> list[int]:
+        """Fetch the events now, and return the nodes that have not answered."""
         self._recorder.record_counted_errors()
         others = sorted(self._metadata.image.brokers.keys() - {self._node_id})
         answered = await asyncio.gather(*map(self._fetch_from, others))

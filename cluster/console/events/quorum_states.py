@@ -32,7 +32,7 @@ class QuorumStates:
         self._driver = driver
         self._clock = clock
         self._peers = rpc.register(GET_QUORUM_STATE, self)
-        self._states = RecentResult(self._ask_all_members, FRESH_S)
+        self._states = RecentResult(self, FRESH_S)
 
     async def handle_rpc(self, _request: None) -> QuorumState:
         """Return this node's state."""
@@ -42,7 +42,8 @@ class QuorumStates:
         """Return the states of this node and of the members that answer, at most half a second old."""
         return await self._states.get_recent()
 
-    async def _ask_all_members(self) -> dict[int, QuorumState]:
+    async def fetch_result(self) -> dict[int, QuorumState]:
+        """Ask all members now."""
         nodes = {self._driver.node_id, *(each.node_id for each in self._driver.node.membership.members)}
         found = await asyncio.gather(*(self._peers.ask_or_none(each, None, TIMEOUT_S) for each in sorted(nodes)))
         return {each.status.node_id: each for each in found if each is not None}

@@ -38,7 +38,7 @@ class StateSurvey:
         self.node = observer.node
         self._observer = observer
         self._timestamps = timestamps
-        self._recent = RecentResult(self._refresh_state, FRESH_S)
+        self._recent = RecentResult(self, FRESH_S)
         self._state: SurveyedCluster | None = None
         self._answers: dict[int, _Answer] = {}
         self._asking: set[int] = set()
@@ -59,7 +59,8 @@ class StateSurvey:
         """Return a short timeout for a node that still owes its state, because it may be paused."""
         return WAIT_S if node_id in self._asking else 3 * WAIT_S
 
-    async def _refresh_state(self) -> SurveyedCluster:
+    async def fetch_result(self) -> SurveyedCluster:
+        """Ask all nodes now."""
         state = self._state = await self._survey()
         replicas = sum(len(it.replicas) for node in state.nodes.values() for it in node.topics.values())
         self._recent.max_age_s = max(FRESH_S, replicas / REPLICAS_PER_S)
