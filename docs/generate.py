@@ -46,7 +46,7 @@ prefix `OTTLA_`, use upper case, and replace `.` with `_`. In a TOML file write 
 (`[node]`, then `id = 1`).
 
 The settings of topics and brokers can also be changed at runtime; these values are stored in the cluster's metadata.
-The first value that is set takes effect, in this order: topic, this broker, all brokers (the cluster), the node's own
+The order of precedence, from highest to lowest, is: topic, this broker, all brokers (the cluster), the node's own
 sources, the default. `ottla topics configs TOPIC` shows each value with its source.
 
 These settings are read only from the metadata (topic, then cluster), and never from a single broker's settings or
@@ -55,7 +55,7 @@ file, because the controller and every replica must use the same value ([decisio
 {safety}.
 Their values in a node's file are used once, when that node forms the cluster.
 
-Ottla rejects values that Kafka has and Ottla does not support.
+Ottla rejects Kafka values that it does not support.
 """
 
 NODE = """
