@@ -191,8 +191,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     http_allowed_hosts: Annotated[
         str,
         Meta(
-            description="Comma-separated host names that browsers and proxies may use for the HTTP listener, "
-            "besides IP addresses, names without a dot and the advertised ones. Others get status 421."
+            description="Comma-separated host names that browsers and proxies may use for the HTTP listener. "
+            "IP addresses, advertised names and names without a dot always work. Others get status 421."
         ),
     ] = ""
     http_allowed_origins: Annotated[

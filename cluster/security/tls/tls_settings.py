@@ -47,7 +47,7 @@ class TlsSettings(Struct, frozen=True, kw_only=True, rename=lambda name: name.re
             pattern="^(none|requested|required)$",
             description="Whether clients must present a certificate. With `requested`, a client without one is "
             "`User:ANONYMOUS`; gRPC listeners do not support this value. As in Kafka, a SASL_SSL listener uses this "
-            "setting only when set with the listener's prefix.",
+            "setting only in the form `listener.name.<name>.ssl.client.auth`.",
         ),
     ] = "none"
     ssl_enabled_protocols: Annotated[
