@@ -46,8 +46,8 @@ prefix `OTTLA_`, use upper case, and replace `.` with `_`. In a TOML file write 
 (`[node]`, then `id = 1`).
 
 The settings of topics and brokers can also be changed at runtime; these values are stored in the cluster's metadata.
-The order of precedence, from highest to lowest, is: topic, this broker, all brokers (the cluster), the node's own
-sources, the default. `ottla topics configs TOPIC` shows each value with its source.
+The order of precedence, from highest to lowest, is: topic, this broker, all brokers (the cluster), the node's startup
+settings, the default. `ottla topics configs TOPIC` shows each value with its source.
 
 These settings are read only from the metadata (topic, then cluster), and never from a single broker's settings or
 file, because the controller and every replica must use the same value ([decision

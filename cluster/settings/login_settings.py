@@ -16,7 +16,7 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
         Meta(
             description="Comma-separated [mechanisms](authentication.md) of SASL listeners: SCRAM-SHA-256, "
             "SCRAM-SHA-512, PLAIN, OAUTHBEARER. Empty: both SCRAM mechanisms, PLAIN on SASL_SSL, and OAUTHBEARER if a "
-            "JWKS is set. gRPC and HTTP accept Basic for any of the first three, and Bearer for the last."
+            "JWKS is set. gRPC and HTTP accept Basic for SCRAM or PLAIN, and Bearer for OAUTHBEARER."
         ),
     ] = ""
     sasl_server_max_receive_size: Annotated[

@@ -64,7 +64,7 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     ] = DAY_MS
     follower_replication_throttled_replicas: Annotated[
         ThrottledReplicas,
-        Meta(description="Replicas that catch up no faster than `follower.replication.throttled.rate` of their node."),
+        Meta(description="Throttles these replicas to their node's `follower.replication.throttled.rate`."),
     ] = ""
     flush_policy: Annotated[
         FlushPolicy,
@@ -80,7 +80,7 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     leader_replication_throttled_replicas: Annotated[
         ThrottledReplicas,
         Meta(
-            description="Leaders that send to catching-up replicas no faster than "
+            description="Limits what these leaders send to catching-up replicas to "
             "`leader.replication.throttled.rate` of their node."
         ),
     ] = ""

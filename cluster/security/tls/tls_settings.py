@@ -16,7 +16,7 @@ class TlsSettings(Struct, frozen=True, kw_only=True, rename=lambda name: name.re
     """Configures TLS for the client listeners, or with `listener.name.<name>.` for one listener."""
 
     ssl_keystore_location: Annotated[
-        str, Meta(description="A PEM file with the private key and the certificate chain, the node's own first.")
+        str, Meta(description="A PEM file with the private key and certificate chain (node certificate first).")
     ] = ""
     ssl_key_location: Annotated[
         str, Meta(description="A PEM file with the private key, if it is not in `ssl.keystore.location`.")
