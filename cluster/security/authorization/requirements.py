@@ -138,7 +138,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "/api/v1/brokers": _DESCRIBE_CLUSTER,
     "/api/v1/clients": _DESCRIBE_CLUSTER._replace(note="Seeing quotas needs the rights of DescribeClientQuotas."),
     "/api/v1/topics": _LIST_TOPICS._replace(
-        note="Also one topic, its size and its history. The list leaves out denied topics."
+        note="Also covers a topic's page, size and history. The list leaves out denied topics."
     ),
     "/api/v1/groups": _READ_OFFSETS._replace(note="Also lag and history. Denied groups and topics are left out."),
     "/api/v1/support": _ALTER_CLUSTER._replace(note="Log lines may name all topics, groups and users."),
