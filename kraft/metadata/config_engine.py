@@ -58,7 +58,8 @@ class Definition(Struct, frozen=True):
     def allowed(self) -> str:
         """A description of the allowed values."""
         if self._choices:
-            return "one of " + ", ".join(self._choices)
+            separator = " or " if any("," in each for each in self._choices) else ", "
+            return "one of " + separator.join(self._choices)
         if self.list_of:
             return self.list_of
         plain = get_args(self.type)[0] if get_origin(self.type) is Annotated else self.type
