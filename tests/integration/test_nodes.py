@@ -99,6 +99,7 @@ def test_a_folder_in_use_by_another_process_is_refused(single: LocalCluster, por
     assert str(processes.pid(single.node(1))) in done.stderr
 
 
+@pytest.mark.extended
 def test_another_nodes_folder_is_refused(single: LocalCluster, port: int) -> None:
     folder = Path(str(single.node(1).settings()["log.dir"]))
     single.down()

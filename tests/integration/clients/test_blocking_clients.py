@@ -133,6 +133,7 @@ def _in_the_end(attempt: Callable[[], object]) -> None:
             return
 
 
+@pytest.mark.extended
 def test_records_without_a_key_are_spread(cluster: LocalCluster) -> None:
     _create(cluster, "keyless", partitions=3)
     with ottla.sync.Producer(cluster.bootstrap) as producer:

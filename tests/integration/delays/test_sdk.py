@@ -34,6 +34,7 @@ def test_delayed_records_arrive_later_and_in_order(ottla_cluster: Cluster) -> No
     assert [each.value for each in found] == [b"now", *(b"%d" % each for each in range(RECORDS))]
 
 
+@pytest.mark.extended
 def test_delayed_records_work_without_asyncio(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     with ottla.sync.Producer(ottla_cluster.grpc) as producer:

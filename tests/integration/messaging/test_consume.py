@@ -74,6 +74,7 @@ def test_a_nack_holds_back_its_key_alone(ottla_cluster: Cluster, listeners: list
     stream.cancel()
 
 
+@pytest.mark.extended
 def test_a_record_waits_in_the_retry_log_while_its_consumers_change(
     ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:
@@ -335,6 +336,7 @@ def test_a_record_that_ends_each_stream_is_given_up_and_its_neighbours_are_not(o
     assert max(seen.values()) <= 3
 
 
+@pytest.mark.extended
 def test_apps_and_streams_share_a_group(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """An app gets a stream's pending retries, in order per key."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()

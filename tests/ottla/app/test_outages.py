@@ -143,6 +143,7 @@ def _quiet() -> Iterator[None]:
 
 @pytest.mark.parametrize("method", METHODS)
 @pytest.mark.parametrize("after_s", [0.0, 1.0])
+@pytest.mark.extended
 def test_an_app_resumes_after_each_outage(method: str, after_s: float) -> None:
     for number, error in enumerate(OUTAGES):
         assert simulate(play(Fault(method, error, after_s))) == RECORDS, f"{method} raises {error()!r} ({number})"
@@ -150,6 +151,7 @@ def test_an_app_resumes_after_each_outage(method: str, after_s: float) -> None:
 
 @pytest.mark.parametrize("method", METHODS)
 @pytest.mark.parametrize("after_s", [0.0, 1.0])
+@pytest.mark.extended
 def test_other_errors_end_the_app_and_are_raised(method: str, after_s: float) -> None:
     for error in OTHERS:
         fault = Fault(method, error, after_s)

@@ -56,6 +56,7 @@ def test_every_replica_moves_off_a_node(ottla: Ottla) -> None:
     assert "there is no node 9" in unknown.err
 
 
+@pytest.mark.extended
 def test_topics_of_a_cluster_that_grew_get_their_replicas(ottla: Ottla) -> None:
     """As for one that began as one node: each command that is advised ends its advice."""
     before = ottla("cluster describe --json").facts["advice"]
@@ -133,6 +134,7 @@ def test_preferred_leaders_are_elected_at_once(ottla: Ottla) -> None:
         ottla("cluster configs --unset auto.leader.rebalance.enable")
 
 
+@pytest.mark.extended
 def test_an_unclean_election_needs_confirmation(ottla: Ottla, cluster: LocalCluster) -> None:
     """Node 4 holds everything and dies; node 3, which does not, may lead only when somebody says so."""
     ottla("topics create risky --replica-assignment 4:3 --config min.insync.replicas=1")

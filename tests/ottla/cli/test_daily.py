@@ -53,6 +53,7 @@ def test_a_missing_topic_does_not_prevent_other_deletions(ottla: Ottla) -> None:
         ("dead-letters list comp", "completers"),
     ],
 )
+@pytest.mark.extended
 def test_completion_uses_the_cluster_on_the_command_line(
     ottla: Ottla, cluster: LocalCluster, line: str, name: str
 ) -> None:

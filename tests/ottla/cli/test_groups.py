@@ -28,6 +28,7 @@ def _commit(cluster: LocalCluster, topic: str, group: str, offsets: dict[int, in
     asyncio.run(run())
 
 
+@pytest.mark.extended
 def test_a_group_without_members_is_listed_described_moved_and_deleted(
     cluster: LocalCluster, ottla: Ottla, tmp_path: Path
 ) -> None:

@@ -52,6 +52,7 @@ def test_a_wrong_address_is_named_in_one_line(bootstrap: str, words: str) -> Non
     assert done.stderr.count("\n") == 1
 
 
+@pytest.mark.extended
 def test_a_listener_of_another_protocol_is_reported() -> None:
     """Something that listens, takes a connection and says what no gRPC server says."""
     with socket.socket() as other:
@@ -104,6 +105,7 @@ def test_a_port_in_use_is_told_before_anything_is_made(tmp_path: Path, free: str
     assert not folder.exists()
 
 
+@pytest.mark.extended
 def test_a_setting_that_no_node_takes_is_told_before_anything_is_made(tmp_path: Path, free: str) -> None:
     folder = tmp_path / "cluster"
     made = ("local", "up", "--dir", str(folder), "--base-port", free)

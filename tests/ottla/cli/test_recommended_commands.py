@@ -178,6 +178,7 @@ def test_mentioned_commands_exist(mentioned: str) -> None:
 
 
 @pytest.mark.parametrize("example", [each.example for each in COMMANDS.values()])
+@pytest.mark.extended
 def test_recommended_commands_are_complete(example: str) -> None:
     parse(example.split()[1:])
 

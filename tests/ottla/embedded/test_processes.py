@@ -27,6 +27,7 @@ def test_processes_are_killed_and_paused(ottla_cluster: Cluster) -> None:
     assert len(ottla_cluster.read(topic)) == 1
 
 
+@pytest.mark.extended
 def test_process_logs_are_read_from_their_files(tmp_path: Path) -> None:
     embedded = ottla.Embedded(tmp_path, processes=True)
     with embedded as cluster:

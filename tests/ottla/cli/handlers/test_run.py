@@ -60,6 +60,7 @@ def test_a_running_handler_comes_to_its_end(service: Service, ottla_cluster: Clu
     assert "INFO    ottla: process" in service.text("said")
 
 
+@pytest.mark.extended
 def test_a_process_that_dies_is_replaced(service: Service, ottla_cluster: Cluster, topic: str) -> None:
     (service.folder / "deadly").touch()
     process = service.run("worker", "--workers", "2")
@@ -92,6 +93,7 @@ def handled(service: Service) -> int:
     return int(found[1]) if found else 0
 
 
+@pytest.mark.extended
 def test_health_and_metrics_are_those_of_all_processes(service: Service, ottla_cluster: Cluster, topic: str) -> None:
     process = service.run("worker", "--workers", "2", "--http", "127.0.0.1:0")
     service.until(lambda: page(service, "readyz")[0] == 200)
