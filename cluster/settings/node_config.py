@@ -183,7 +183,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         int,
         Meta(
             ge=1 << 20,
-            description="Maximum bytes per second sent over one connection of a librdkafka consumer. librdkafka "
+            description="Maximum bytes per second sent to a librdkafka consumer on one connection. librdkafka "
             "pauses for a second when records arrive faster than the program consumes them. Raise this limit together "
             "with the consumer's queued.max.messages.kbytes.",
         ),

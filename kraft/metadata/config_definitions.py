@@ -299,7 +299,7 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=64,
-            description="How many logs are compacted at a time. They share one thread, which works slowly so that it "
+            description="How many logs are compacted at a time. One thread compacts them all, slowly, so that it "
             "does not disturb requests. A higher number does not speed up compaction; it only keeps a large log "
             "from delaying the others.",
         ),
