@@ -49,7 +49,7 @@ The settings of topics and brokers can also be changed at runtime; these values 
 The order of precedence, from highest to lowest, is: topic, this broker, all brokers (the cluster), the node's startup
 settings, the default. `ottla topics configs TOPIC` shows each value with its source.
 
-These settings are read only from the metadata (topic, then cluster), and never from a single broker's settings or
+The following settings come only from the metadata (topic, then cluster), and never from a single broker's settings or
 file, because the controller and every replica must use the same value ([decision
 0006](decisions/0006-safety-keys.md)):
 {safety}.

@@ -88,7 +88,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         bool,
         Meta(
             description="Whether a listener without encryption or without authentication may be bound to an address "
-            "other than loopback. Otherwise the node refuses to start."
+            "other than loopback. If false, a node with such a listener refuses to start."
         ),
     ] = False
     peer_tls_migration: Annotated[
@@ -351,7 +351,7 @@ def _convert(values: Mapping[str, Any], origins: Mapping[str, str]) -> NodeConfi
     if len(missing) == 1:
         raise ConfigurationError(
             f"{missing[0]} must be set, too: in the file, as {_environment_name(missing[0])} or with --set; a node "
-            f"without both is a standalone cluster"
+            f"with neither node.id nor voters is a standalone cluster"
         )
     config = _typed(own, origins)
     parse_masking_rules(config.console_masking_rules)
