@@ -89,12 +89,12 @@ def _p99_ms(cluster: LocalCluster, seconds: float) -> float:
     return statistics.quantiles(RUNNER.run(_ack_times_s(cluster, seconds)), n=100)[98] * 1000
 
 
-def _watched_p99_ms(cluster: LocalCluster, seconds: float, tabs: Sequence[Sequence[str]], scrapers: int) -> float:
-    """Measure while another process has the tabs open and scrapes."""
+def _watched_p99_ms(cluster: LocalCluster, seconds: float, watched: LocalCluster, scrapers: int) -> float:
+    """Measure while another process has the tabs open and scrapes. watched: the same cluster, or another one."""
     context = multiprocessing.get_context("spawn")
     ready = context.Event()
     watcher = context.Process(
-        target=watch_cluster, args=([node.http_url for node in cluster.nodes], tabs, scrapers, ready)
+        target=watch_cluster, args=([node.http_url for node in watched.nodes], TABS, scrapers, ready)
     )
     watcher.start()
     try:
@@ -147,12 +147,26 @@ def _measure_clusters(on: LocalCluster, off: LocalCluster, parts: Sequence[str],
         _print_ratio(f"processor time of three nodes per message at {REQUESTS_PER_S}/s", "us", pairs, 1.03)
     if "acks" in parts:
         off.down()
-        found = [
-            (_watched_p99_ms(on, seconds, TABS, SCRAPERS), _watched_p99_ms(on, seconds, TABS, 0), _p99_ms(on, seconds))
-            for _ in range(rounds)
-        ]
-        _print_ratio("p99 of acks with three tabs and two scrapers", "ms", [(it[0], it[2]) for it in found], 1.2)
-        _print_ratio("p99 of acks with three tabs only", "ms", [(it[1], it[2]) for it in found], 1.2)
+        with tempfile.TemporaryDirectory() as folder, _cluster(Path(folder) / "other", has_console=True) as other:
+            RUNNER.run(_create_topic_and_group(other))
+            _p99_ms(other, 1)
+            _measure_acks(on, other, rounds, seconds)
+
+
+def _measure_acks(cluster: LocalCluster, other: LocalCluster, rounds: int, seconds: float) -> None:
+    """The control watches another cluster: it shows the delay that comes from sharing the machine's cores."""
+    cases = {
+        "three tabs and two scrapers": (cluster, SCRAPERS),
+        "three tabs only": (cluster, 0),
+        "the tabs and scrapers on another cluster (control)": (other, SCRAPERS),
+    }
+    pairs: dict[str, list[tuple[float, float]]] = {name: [] for name in cases}
+    for _ in range(rounds):
+        alone_ms = _p99_ms(cluster, seconds)
+        for name, case in cases.items():
+            pairs[name].append((_watched_p99_ms(cluster, seconds, *case), alone_ms))
+    for name, found in pairs.items():
+        _print_ratio(f"p99 of acks with {name}", "ms", found, 1.2)
 
 
 def main() -> None:

@@ -1,12 +1,13 @@
 """Keeps tabs open and scrapes metrics, in a process of its own."""
 
+import http.client
 import os
 import threading
 import time
 import urllib.request
 from collections.abc import Sequence
 from multiprocessing.synchronize import Event
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urlsplit
 
 
 def _keep_tab_open(url: str, paths: Sequence[str], is_open: threading.Barrier) -> None:
@@ -20,10 +21,14 @@ def _keep_tab_open(url: str, paths: Sequence[str], is_open: threading.Barrier) -
 
 
 def _scrape_every_second(urls: Sequence[str], is_open: threading.Barrier) -> None:
+    """Keep one connection for each page, as Prometheus does."""
+    pages = [(http.client.HTTPConnection(each.netloc, timeout=60), each.path) for each in map(urlsplit, urls)]
     is_open.wait()
     while True:
-        for url in urls:
-            with urllib.request.urlopen(url, timeout=60) as page:
+        for connection, path in pages:
+            connection.request("GET", path)
+            with connection.getresponse() as page:
+                assert page.status == 200, path
                 page.read()
             time.sleep(1 / len(urls))
 
