@@ -299,9 +299,9 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=64,
-            description="How many logs are compacted at a time. One thread compacts them all, slowly, so that it "
-            "does not disturb requests. A higher number does not speed up compaction; it only keeps a large log "
-            "from delaying the others.",
+            description="How many logs are compacted at a time. All compactions share a thread, which works "
+            "slowly so that it does not disturb requests. A higher number does not speed up compaction; it only keeps "
+            "a large log from delaying the others.",
         ),
     ] = 1
     num_partitions: Annotated[
