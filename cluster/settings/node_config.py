@@ -148,7 +148,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         Meta(
             ge=1 << 20,
             description="Maximum memory for requests of Kafka clients while they are being received, over all "
-            "connections of a listener. Data beyond it stays in the sockets. At most a sixteenth of a container's "
+            "connections of a listener. Data beyond it stays in the sockets. Capped at a sixteenth of a container's "
             "memory limit.",
         ),
     ] = 256 << 20
@@ -157,7 +157,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         Meta(
             ge=1 << 20,
             description="Maximum memory for responses that Kafka clients have not read yet, over "
-            "all connections of a listener. Beyond it, a fetch returns one batch. At most a sixteenth of a container's "
+            "all connections of a listener. Beyond it, a fetch returns one batch. Capped at a sixteenth of a container's "
             "memory limit.",
         ),
     ] = 256 << 20

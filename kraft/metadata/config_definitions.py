@@ -305,7 +305,7 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         ),
     ] = 1
     num_partitions: Annotated[
-        int, Meta(ge=1, le=INT32_MAX, description="The number of partitions of topics that are created without one.")
+        int, Meta(ge=1, le=INT32_MAX, description="The default number of partitions for new topics.")
     ] = 1
     offset_metadata_max_bytes: Annotated[
         int, Meta(ge=0, le=INT32_MAX, description="The maximum size of the metadata of a committed offset.")
