@@ -157,8 +157,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         Meta(
             ge=1 << 20,
             description="Maximum memory for responses that Kafka clients have not read yet, over "
-            "all connections of a listener. Beyond it, a fetch returns one batch. Capped at a sixteenth of a container's "
-            "memory limit.",
+            "all connections of a listener. Beyond it, a fetch returns one batch. Capped at a sixteenth of a "
+            "container's memory limit.",
         ),
     ] = 256 << 20
     max_connections: Annotated[
@@ -252,7 +252,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         ),
     ] = ""
     allow_everyone_if_no_acl_found: Annotated[
-        bool, Meta(description="Whether every client may use a resource to which no ACL of any principal applies.")
+        bool, Meta(description="Whether a resource without any ACL is open to every client.")
     ] = False
     metrics_names: Annotated[
         str,
