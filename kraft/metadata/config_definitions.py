@@ -81,7 +81,7 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         ThrottledReplicas,
         Meta(
             description="Throttles what these replicas, as leaders, send to lagging ones. The limit is "
-            "`leader.replication.throttled.rate` of their node."
+            "`leader.replication.throttled.rate` of the leader's node."
         ),
     ] = ""
     max_compaction_lag_ms: Annotated[
