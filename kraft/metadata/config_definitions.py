@@ -80,7 +80,7 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     leader_replication_throttled_replicas: Annotated[
         ThrottledReplicas,
         Meta(
-            description="Throttles what these replicas, as leaders, send to lagging ones. The limit is "
+            description="Throttles what these replicas, as leaders, send to lagging followers. The limit is "
             "`leader.replication.throttled.rate` of the leader's node."
         ),
     ] = ""
