@@ -37,12 +37,17 @@ def test_it(ottla_cluster, number):
 """
 
 
-def test_fresh_clusters_leave_nothing_behind(pytester: pytest.Pytester) -> None:
-    temporary = Path(tempfile.gettempdir())
+def test_fresh_clusters_leave_nothing_behind(
+    pytester: pytest.Pytester, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Other tests create folders in the machine's temporary folder at the same time. Only the reserved ports are shared.
+    ports = Path(tempfile.gettempdir(), f"ottla-ports-{os.getuid()}")
+    ports.touch(0o600)
+    (tmp_path / ports.name).hardlink_to(ports)
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
     pytester.makepyfile(TESTS)
-    before = {each.name for each in temporary.iterdir()}
     result = pytester.runpytest_subprocess("-n", "2", "-p", "no:asyncio")
     result.assert_outcomes(passed=200)
     assert result.stderr.str() == ""
-    made = {each.name for each in temporary.iterdir()} - before
-    assert not [each for each in made if each.startswith("ottla") and each != f"ottla-ports-{os.getuid()}"]
+    made = {each.name for each in tmp_path.iterdir()}
+    assert not [each for each in made if each.startswith("ottla") and each != ports.name]
