@@ -73,6 +73,7 @@ class _Context:
         self._loop = asyncio.get_running_loop()
         self._ends_s = self._loop.time() + call.max_wait_s
         self._taken = 0
+        self._trailing_metadata: object = ()
         self.status: grpc.StatusCode | None = None
 
     def time_remaining(self) -> float:
@@ -81,11 +82,14 @@ class _Context:
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
         return ()
 
+    def trailing_metadata(self) -> object:
+        return self._trailing_metadata
+
     def peer(self) -> str:
         return "ipv4:127.0.0.1:50000"
 
     async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: object = ()) -> NoReturn:
-        self.status = code
+        self.status, self._trailing_metadata = code, trailing_metadata
         raise grpc.aio.AbortError(f"{code} {details} {trailing_metadata}")
 
     async def read(self) -> object:
