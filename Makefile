@@ -50,7 +50,7 @@ simulate: setup  ## simulated nodes under random faults; SEEDS=... for how many,
 test: setup      ## a sample of all tests: 5 minutes on two cores, less on more
 	OTTLA_SOAK=0.1 $(TEST) -m "not slow and not extended" --ignore=tests/tidy $(MORE) tests
 
-test-all: setup  ## all tests: 45 minutes on two cores; tests skip without root or Docker
+test-all: setup  ## all tests: an hour on two cores; tests skip without root or Docker
 	$(MAKE) --no-print-directory test-extended test-slow test-compat
 test-extended: setup
 	$(TEST) -m "not slow" $(MORE) tests
