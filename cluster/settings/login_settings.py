@@ -46,7 +46,7 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
         int,
         Meta(
             ge=1,
-            description="How many logins from one address may fail per second, over all listeners. Beyond it, the "
+            description="How many logins from one address may fail per second, over all listeners. Above that, the "
             "logins of that address wait.",
         ),
     ] = 20

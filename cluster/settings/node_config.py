@@ -133,8 +133,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         int,
         Meta(
             ge=10,
-            description="How often logs are checked for segments to delete or compact. Kafka has 300000 here and "
-            "15000 for compaction.",
+            description="How often logs are checked for segments to delete or compact. Kafka uses 300000 for "
+            "deletion and 15000 for compaction.",
         ),
     ] = 30_000
     controlled_shutdown_timeout_ms: Annotated[
