@@ -1,7 +1,8 @@
 """Follows the new records of a topic. If they come faster than a person can read, it skips the older ones."""
 
 import asyncio
-from collections import deque
+import heapq
+import itertools
 
 from ottla.client.consumer import Consumer
 from ottla.client.errors import UnreadableRecordsError
@@ -33,7 +34,9 @@ class TopicTail:
         self._viewer = viewer
         self._matcher = RecordMatcher(selection, viewer)
         self._yield_budget = YieldBudget()
-        self._matches: deque[ConsumerRecord] = deque()
+        self._matches: list[tuple[int, int, ConsumerRecord]] = []
+        """A heap by timestamp and arrival. After a pause, one partition's old records may follow another's newest."""
+        self._arrivals = itertools.count()
         self._kept_bytes = 0
         self._skipped = 0
 
@@ -56,7 +59,7 @@ class TopicTail:
             await self._poll_once(left_s)
         self._skip_lag()
         views = []
-        for record in sorted(self._matches, key=lambda each: each.timestamp_ms):
+        for _, _, record in sorted(self._matches):
             views.append(await self._viewer.view_record(record, PREVIEW, self._selection.format))
             await self._yield_budget.pause()
         positions = {each.partition: self._consumer.position(each) or 0 for each in self._consumer.assignment}
@@ -78,10 +81,10 @@ class TopicTail:
                 self._keep(record)
 
     def _keep(self, record: ConsumerRecord) -> None:
-        self._matches.append(record)
+        heapq.heappush(self._matches, (record.timestamp_ms, next(self._arrivals), record))
         self._kept_bytes += memory_of(record)
         while len(self._matches) > SHOWN_MAX or (self._kept_bytes > KEPT_BYTES_MAX and len(self._matches) > 1):
-            self._kept_bytes -= memory_of(self._matches.popleft())
+            self._kept_bytes -= memory_of(heapq.heappop(self._matches)[2])
             self._skipped += 1
 
     def _skip_lag(self) -> None:

@@ -7,6 +7,9 @@ export const ROWS_MAX = 2000;
 const RECONNECT_MS = 2000;
 const EMPTY = { rows: [], held: 0, received: 0, skipped: 0, isSearching: true };
 
+/** A tail that catches up reads its partitions at different speeds, so its events overlap in time. */
+const newestFirst = (records) => records.sort((one, other) => other.timestamp_ms - one.timestamp_ms);
+
 /**
  * The records of one selection. Its `state` has: `last`, the latest event of the search; `received` and `skipped`,
  * counts of the tail; `held`, the new records that wait while the user has scrolled; `isTrimmed`, whether the tail has
@@ -103,7 +106,11 @@ export class MessageList {
   holdRows(isHolding) {
     this.#isHolding = isHolding;
     if (isHolding || !this.#heldRows.length) return;
-    const rows = [...this.#heldRows, ...this.state.value.rows];
+    const { rows: old, received, held } = this.state.value;
+    // A new record with an old timestamp must be shown, so only the tail's rows are sorted, after the cut.
+    const rows = [...this.#heldRows, ...old];
+    const sorted = Math.min(this.#heldRows.length + received - held, ROWS_MAX);
+    rows.splice(0, sorted, ...newestFirst(rows.slice(0, sorted)));
     this.#heldRows = [];
     this.#change({ rows: rows.slice(0, ROWS_MAX), held: 0, isTrimmed: this.state.value.isTrimmed || rows.length > ROWS_MAX });
   }
