@@ -7,7 +7,7 @@ from ottla.cluster.console.events.failover_story import FailoverAssembler, Failo
 
 T = 1_000_000
 BUSY = EventPartition("orders", 0, 2, 1, last_append_ms=T - 5)
-IDLE = EventPartition("archive", 0, 2, 1, last_append_ms=T - 60_000)
+IDLE = EventPartition("archive", 0, 3, 1, last_append_ms=T - 60_000)
 
 
 def event(after_ms: int, kind: EventKind, broker: int = 1, node: int = 2, **more: Any) -> ClusterEvent:
