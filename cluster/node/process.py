@@ -30,6 +30,7 @@ def load_modules() -> None:
         import ottla.cluster.event_loop.garbage
         import ottla.cluster.listeners.http.connection
         import ottla.cluster.logging.setup
+        import ottla.cluster.node.killable_process
         import ottla.cluster.node.node
         import ottla.storage.real_disk  # noqa: F401
     finally:

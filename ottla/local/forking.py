@@ -34,6 +34,9 @@ def fork_node(config: Path, log: Path, extra: Sequence[str]) -> int:
     from ottla.cluster.node.process import load_modules
 
     load_modules()
+    # A node imports this only if it has a console. Imported here, it is shared by all nodes.
+    import ottla.cluster.node.node_sampling  # noqa: F401
+
     for stream in (sys.stdout, sys.stderr):
         stream.flush()
     with log.open("ab") as output:
