@@ -9,6 +9,7 @@ from ottla.cluster.clocks.loop_clock import LoopClock
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.kafka.budget import ReceiveBudget, SendBudget
+from ottla.cluster.listeners.kafka.certified_connection import CertifiedConnection
 from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace
 from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
@@ -16,8 +17,7 @@ from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.sasl_connection import PendingLogins, SaslConnection
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import bind_socket, taken
-from ottla.cluster.security.authentication.authenticator import CERTIFICATE
-from ottla.cluster.security.caller import ANONYMOUS, Caller
+from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.node_log import get_logger
@@ -193,18 +193,13 @@ class KafkaListener(KafkaServer):
         self._pending = PendingLogins(max(1, limits.max_queued_bytes // (2 * self.security.sasl.max_frame_bytes)))
 
     def _new_connection(self) -> KafkaConnection:
-        if not self.security.protocol.uses_sasl:
+        security = self.security
+        if security.protocol.uses_sasl:
+            assert security.authenticator is not None, "a Kafka listener opens after its broker"
+            return SaslConnection(self, security.authenticator, self._pending)
+        if security.tls is None or security.authenticator is None:
             return KafkaConnection(self)
-        assert self.security.authenticator is not None, "a Kafka listener opens after its broker"
-        return SaslConnection(self, self.security.authenticator, self._pending)
-
-    def admit(self, connection: KafkaConnection) -> str | None:
-        """Register a new connection, and report its login with a certificate. Returns the reason for a refusal."""
-        refusal, security = super().admit(connection), self.security
-        is_certified = connection.caller.principal != ANONYMOUS and not security.protocol.uses_sasl
-        if refusal is None and is_certified and security.authenticator is not None:
-            security.authenticator.report_login(connection.caller, CERTIFICATE)
-        return refusal
+        return CertifiedConnection(self, security)
 
     @asynccontextmanager
     async def _accepting(self) -> AsyncIterator[None]:
