@@ -10,7 +10,7 @@ from typing import Any, cast
 import grpc
 import msgspec
 
-from ottla.cluster.listeners.grpc.caller import Context, set_forwarded_caller
+from ottla.cluster.listeners.grpc.caller import Context, set_caller
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import register_services
 from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
@@ -38,7 +38,7 @@ class _ForwardedService:
             caller = _named_caller(cast("Any", context.invocation_metadata()) or ())
             if caller is None:
                 await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"a forwarded call needs a user in {CALLER_KEY}")
-            set_forwarded_caller(caller)
+            set_caller(caller)
             return await method(request, context)
 
         return call

@@ -11,8 +11,8 @@ from ottla.cluster.security.caller import ANONYMOUS, Caller
 
 
 class PresentedCredentials(NamedTuple):
-    """The credentials of one call; each may be empty. connection: the client's address and port. certificate: one that
-    the TLS handshake has verified, as DER or PEM.
+    """The credentials of one call; each may be empty. connection: names its connection. certificate: one that
+    the TLS handshake has verified, as DER.
     """
 
     connection: str

@@ -1,4 +1,4 @@
-"""Limits the rate of new connections of a Kafka or HTTP listener (KIP-612), before their handshakes cost anything."""
+"""Limits the rate of new connections of a client listener (KIP-612), before their handshakes cost anything."""
 
 import asyncio
 import logging

@@ -9,7 +9,7 @@ from ottla.cluster.settings.endpoints import Endpoint
 from ottla.errors import ErrorCode, OttlaError
 
 if TYPE_CHECKING:
-    from ottla.cluster.security.tls.listener_tls import ListenerTls
+    from ottla.cluster.security.tls.peer_tls import PeerTls
 
 
 class ListenerError(OttlaError):
@@ -18,7 +18,7 @@ class ListenerError(OttlaError):
     code = ErrorCode.INVALID_REQUEST
 
 
-def bind_grpc(server: grpc.aio.Server, address: str, what: str, tls: "ListenerTls | None") -> int:
+def bind_grpc(server: grpc.aio.Server, address: str, what: str, tls: "PeerTls | None") -> int:
     """Bind a gRPC server to `host:port` (port 0: any) and return the port. Raises ListenerError."""
     try:
         port = (

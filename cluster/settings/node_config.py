@@ -172,8 +172,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         Meta(
             ge=1,
             le=2**31 - 1,
-            description="How many new connections per second one Kafka or HTTP listener accepts. Others wait for up to "
-            "a second and are then closed. It does not apply to gRPC listeners.",
+            description="How many new connections per second one client listener accepts. Excess connections wait, "
+            "and are closed after a second. A gRPC listener without TLS and logins has no limit.",
         ),
     ] = 2**31 - 1
     connections_max_idle_ms: Annotated[
@@ -192,7 +192,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         str,
         Meta(
             description="Comma-separated host names that browsers and proxies may use for the HTTP listener. "
-            "IP addresses, advertised names and names without a dot always work. Others get status 421."
+            "Unlisted names get status 421, except IP addresses, advertised names and names without a dot."
         ),
     ] = ""
     http_allowed_origins: Annotated[

@@ -10,15 +10,12 @@ from ottla.cluster.security.caller import ANONYMOUS, Caller
 
 Context = grpc.aio.ServicerContext[Any, Any]
 
-_PRINCIPAL: ContextVar[str] = ContextVar("ottla_principal", default=ANONYMOUS)
-"""The principal of the call that this task serves."""
-_FORWARDED: ContextVar[Caller | None] = ContextVar("ottla_forwarded_caller", default=None)
-"""The user in whose name another node makes the call that this task serves."""
+_CALLER: ContextVar[Caller | None] = ContextVar("ottla_caller", default=None)
 
 
 def caller_of(context: Context, listener: str) -> Caller:
     """Return the client's identity."""
-    return _FORWARDED.get() or Caller(_PRINCIPAL.get(), host_of(context.peer()), "", listener)
+    return _CALLER.get() or Caller(ANONYMOUS, host_of(context.peer()), "", listener)
 
 
 def host_of(peer: str) -> str:
@@ -26,11 +23,6 @@ def host_of(peer: str) -> str:
     return unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")
 
 
-def set_principal(principal: str) -> None:
-    """Name the client of the call that this task serves."""
-    _PRINCIPAL.set(principal)
-
-
-def set_forwarded_caller(caller: Caller) -> None:
-    """Serve the call of this task as one of a user whom another node has identified."""
-    _FORWARDED.set(caller)
+def set_caller(caller: Caller) -> None:
+    """Name the client of the call that this task serves, after its login or after another node has identified it."""
+    _CALLER.set(caller)

@@ -1,4 +1,4 @@
-"""Requires a login for the calls of a gRPC listener, before their first message is read.
+"""Identifies the client of each call to a gRPC listener with TLS or logins, before its first message is read.
 
 gRPC reads the message of a unary call before it runs the handler. So every method is registered as one that takes a
 stream of requests, which looks the same to clients, and its handler reads the message after the login.
@@ -7,18 +7,20 @@ stream of requests, which looks the same to clients, and its handler reads the m
 import asyncio
 import inspect
 from collections.abc import Awaitable, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import grpc
 import grpc.aio
 from grpc_health.v1 import health, health_pb2
 
 from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call
-from ottla.cluster.listeners.grpc.caller import Context, caller_of, set_principal
+from ottla.cluster.listeners.grpc.caller import Context, caller_of, set_caller
 from ottla.cluster.listeners.grpc.errors import abort
+from ottla.cluster.listeners.grpc_relay import GrpcRelay
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.security.authentication.errors import LoginFailedError
+from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
+from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 
@@ -30,31 +32,48 @@ WATCH_PAUSE_S = 0.5
 class AuthenticatingServer:
     """Stands in for a gRPC server while services are registered, and puts a login in front of each of their methods."""
 
-    def __init__(self, server: grpc.aio.Server, listener: str, security: ListenerSecurity) -> None:
+    def __init__(self, server: grpc.aio.Server, listener: str, security: ListenerSecurity, relay: GrpcRelay) -> None:
         self._server = server
-        self._listener = listener
-        self._security = security
+        self._logins = _CallLogins(listener, security, relay)
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         """Register services."""
-        protected = [_ProtectedService(each, self._listener, self._security) for each in handlers]
-        self._server.add_generic_rpc_handlers(protected)
+        self._server.add_generic_rpc_handlers([_ProtectedService(each, self._logins) for each in handlers])
 
     def add_registered_method_handlers(self, _service: str, _handlers: Mapping[str, Any]) -> None:
         """Do nothing: generated code also passes the same handlers to `add_generic_rpc_handlers`."""
 
 
+class _CallLogins(NamedTuple):
+    listener: str
+    security: ListenerSecurity
+    relay: GrpcRelay
+
+    async def log_in_call(self, context: Context) -> Login:
+        """Name the caller for the rest of the call. Raises LoginFailedError, LoginUnavailableError."""
+        connection = self.relay.find_connection(context.peer())
+        if connection is None:
+            raise LoginUnavailableError("the connection has ended, or it did not come through the listener's port")
+        metadata: Any = context.invocation_metadata() or ()
+        header = next((value for key, value in metadata if key == "authorization"), "")
+        caller = Caller(ANONYMOUS, connection.host, "", self.listener)
+        presented = PresentedCredentials(connection.name, header, connection.certificate)
+        login = await login_of_call(self.security, caller, presented)
+        self.relay.note_login(connection)
+        set_caller(caller._replace(principal=login.principal))
+        return login
+
+
 class _ProtectedService(grpc.GenericRpcHandler):
-    def __init__(self, service: grpc.GenericRpcHandler, listener: str, security: ListenerSecurity) -> None:
+    def __init__(self, service: grpc.GenericRpcHandler, logins: _CallLogins) -> None:
         self._service = service
-        self._listener = listener
-        self._security = security
+        self._logins = logins
         self._methods: dict[str, Any] = {}
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         name = handler_call_details.method
         if name not in self._methods and (found := self._service.service(handler_call_details)) is not None:
-            method = _ProtectedMethod(found, self._listener, self._security)
+            method = _ProtectedMethod(found, self._logins)
             streams = found.response_streaming
             wrap: Any = grpc.stream_stream_rpc_method_handler if streams else grpc.stream_unary_rpc_method_handler
             self._methods[name] = wrap(method.serve_call, found.request_deserializer, found.response_serializer)
@@ -62,21 +81,19 @@ class _ProtectedService(grpc.GenericRpcHandler):
 
 
 class _ProtectedMethod:
-    def __init__(self, handler: Any, listener: str, security: ListenerSecurity) -> None:
+    def __init__(self, handler: Any, logins: _CallLogins) -> None:
         self._method = handler.unary_unary or handler.unary_stream or handler.stream_unary or handler.stream_stream
         self._reads_stream = handler.request_streaming
         self._is_stream = handler.request_streaming or handler.response_streaming
-        self._listener = listener
-        self._security = security
+        self._logins = logins
 
     async def serve_call(self, requests: object, context: Context) -> object:
         refusal: OttlaError | None
         try:
-            login = await login_of_call(self._security, caller_of(context, self._listener), self._presented(context))
+            login = await self._logins.log_in_call(context)
         except OttlaError as error:
             refusal = error.with_traceback(None)
         else:
-            set_principal(login.principal)
             if not self._is_stream:
                 return await self._answer(requests, context)
             refusal = await self._answer_in_session(login, requests, context)
@@ -88,13 +105,6 @@ class _ProtectedMethod:
             # gRPC keeps this error in the context, so its traceback would form a reference cycle.
             del requests, context
             raise error.with_traceback(None)  # noqa: B904 - it is the same exception
-
-    def _presented(self, context: Context) -> PresentedCredentials:
-        metadata: Any = context.invocation_metadata() or ()
-        header = next((value for key, value in metadata if key == "authorization"), "")
-        tls = self._security.tls
-        certificates = context.auth_context().get("x509_pem_cert", ()) if tls and tls.requires_certificate else ()
-        return PresentedCredentials(context.peer(), header, next(iter(certificates), b""))
 
     async def _answer(self, requests: object, context: Context) -> object:
         request = requests if self._reads_stream else await context.read()
@@ -109,7 +119,7 @@ class _ProtectedMethod:
 
     async def _answer_in_session(self, login: Login, requests: object, context: Context) -> OttlaError | None:
         """Serve a stream. Returns the error for the client if the session ends first."""
-        authenticator = self._security.authenticator
+        authenticator = self._logins.security.authenticator
         if authenticator is None:
             await self._answer(requests, context)
             return None
@@ -121,7 +131,7 @@ class _ProtectedMethod:
             authenticator.sessions.forget_session(stream)
         if not stream.reason:
             return None
-        authenticator.report_ended_session(caller_of(context, self._listener), stream.reason)
+        authenticator.report_ended_session(caller_of(context, self._logins.listener), stream.reason)
         return LoginFailedError(f"{stream.reason}: open the stream again with valid credentials")
 
 

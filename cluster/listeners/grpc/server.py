@@ -1,6 +1,5 @@
 """The gRPC listeners: each has its own server with the log, admin, group, messaging, health and reflection services."""
 
-import resource
 from typing import Any
 
 import grpc.aio
@@ -15,6 +14,7 @@ from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AuthenticatingS
 from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.request_reader import ValidatingServer
+from ottla.cluster.listeners.grpc_relay import GrpcRelay
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import bind_grpc
 from ottla.cluster.settings.endpoints import Endpoint
@@ -31,6 +31,7 @@ from ottla.v1 import (
 
 # Maximum request size: enough for a batch with its envelope and for several partitions.
 MAX_MESSAGE_BYTES = 32 << 20
+RELAY_SLACK = 256
 
 OPTIONS = [
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
@@ -73,15 +74,6 @@ def register_services(
     messaging_pb2_grpc.add_MessagingServiceServicer_to_server(bounded(messaging, memory), careful)
 
 
-def secure_connections_max() -> int:
-    """Return how many connections a listener with TLS or logins accepts: a quarter of the files that may be open.
-
-    Clients without a login could otherwise use up the file descriptors that the logs need.
-    """
-    files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    return (files if 0 < files < 2**31 else 2**31) // 4
-
-
 class GrpcListener:
     """One gRPC listener. `serving` and `stopping` set its health status."""
 
@@ -94,21 +86,26 @@ class GrpcListener:
         self._memory = memory or RequestMemory()
         self.endpoint = endpoint
         self.security = security or ListenerSecurity()
-        options = list(OPTIONS)
+        self._relay: GrpcRelay | None = None
         if self.security.requires_login or self.security.tls is not None:
-            options.append(("grpc.max_allowed_incoming_connections", secure_connections_max()))
-        self._server = grpc.aio.server(options=options)
-        what = f"the listener {endpoint.name}"
-        self.port = bind_grpc(self._server, endpoint.address, what, self.security.tls)
+            self._relay = GrpcRelay(endpoint, self.security)
+            # Other local processes can connect to the relay's target. The server sees the relay's own closes late.
+            limit = ("grpc.max_allowed_incoming_connections", self._relay.connections_max + RELAY_SLACK)
+            self._server = grpc.aio.server(options=[*OPTIONS, limit])
+            self._server.add_insecure_port(self._relay.target_address)
+            self.port = self._relay.port
+        else:
+            self._server = grpc.aio.server(options=OPTIONS)
+            self.port = bind_grpc(self._server, endpoint.address, f"the listener {endpoint.name}", None)
         self._health = health.aio.HealthServicer()
         self._messaging: GrpcMessaging | None = None
 
     async def start(self, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging) -> None:
-        """Register the services and start serving."""
+        """Register the services and start serving. Raises ListenerError."""
         self._messaging = messaging
         server: Any = self._server
-        if self.security.requires_login:
-            server = AuthenticatingServer(self._server, self.endpoint.name, self.security)
+        if self._relay is not None:
+            server = AuthenticatingServer(self._server, self.endpoint.name, self.security, self._relay)
         register_services(server, self._memory, log, admin, groups, messaging)
         if self.security.requires_login:
             self._server.add_generic_rpc_handlers((AnonymousHealth(self._health).generic_handler(),))
@@ -119,6 +116,8 @@ class GrpcListener:
         add_reflection(reflection.aio.ReflectionServicer(names), server)
         await self._say(health_pb2.HealthCheckResponse.NOT_SERVING)
         await self._server.start()
+        if self._relay is not None:
+            await self._relay.start_relay()
 
     async def serving(self, ready: bool) -> None:
         """Set whether this node serves clients from now on."""
@@ -133,7 +132,11 @@ class GrpcListener:
         """End all calls."""
         if self._messaging is not None:
             await self._messaging.end_messaging_calls()
+        if self._relay is not None:
+            self._relay.stop_accepting()
         await self._server.stop(grace=None)
+        if self._relay is not None:
+            self._relay.close_connections()
 
     async def _say(self, status: int) -> None:
         for name in ("", *SERVICES):

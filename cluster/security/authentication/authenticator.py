@@ -95,7 +95,7 @@ class Authenticator:
             raise
 
     async def check_header(self, caller: Caller, connection: str, header: str) -> Login:
-        """Return the identity that an `authorization` header proves. connection: the client's address and port.
+        """Return the identity that an `authorization` header proves. connection: names the client's connection.
 
         Only a header that has already succeeded on this connection skips the limits; otherwise the cache would let
         anybody test passwords without them. A proxy or a reused port gives a guesser the connection of somebody else,

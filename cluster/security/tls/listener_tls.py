@@ -7,10 +7,8 @@ would break all later handshakes, and a CA cannot be removed from a context.
 import asyncio
 import ssl
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import grpc
-import grpc.aio
 from cryptography import x509
 
 from ottla.callbacks import Callbacks
@@ -24,7 +22,7 @@ from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.security.tls.distinguished_names import subject_of
 from ottla.cluster.security.tls.handshakes import TlsAcceptor, TlsConnection
 from ottla.cluster.security.tls.principal_mapper import PrincipalMapper
-from ottla.cluster.security.tls.server_context import check_grpc_can_apply, server_context
+from ottla.cluster.security.tls.server_context import server_context
 from ottla.cluster.security.tls.tls_settings import TlsSettings
 from ottla.node_log import get_logger
 
@@ -55,14 +53,13 @@ class ListenerTls:
     """Encrypts the connections of one listener, and identifies clients by their certificates."""
 
     def __init__(self, name: str, settings: TlsSettings, *, is_grpc: bool = False) -> None:
-        """name: that of the listener. Raises ConfigurationError."""
+        """name: that of the listener. is_grpc: whether to negotiate HTTP/2. Raises ConfigurationError."""
         self.name = name
         self.counters = TlsCounters()
         self.on_renewal: Callbacks[str, str] = Callbacks()
         """Runs with the listener's name, and with the reason if changed files were refused."""
         self._is_grpc = is_grpc
         self._failure = ""
-        self._given_to_grpc: LoadedTls | None = None
         try:
             self._use(self._load(settings, settings.pem_sources().read_pems()))
         except CertificateError as error:
@@ -90,29 +87,9 @@ class ListenerTls:
         """Close the connections that are not established: the listener stops."""
         self._acceptor.abort_handshakes()
 
-    def grpc_credentials(self) -> grpc.ServerCredentials:
-        """Return the credentials for the listener's gRPC server. They follow renewals."""
-        self._given_to_grpc = self._loaded
-        first = _grpc_configuration(self._loaded)
-        return grpc.dynamic_ssl_server_credentials(first, self._renewed_for_grpc, self.requires_certificate)
-
-    def _renewed_for_grpc(self) -> grpc.ServerCertificateConfiguration:
-        """Return the certificates if they have changed, or None. gRPC calls this in a thread before each handshake."""
-        loaded = self._loaded
-        if loaded is self._given_to_grpc:
-            return None  # type: ignore[return-value]  # gRPC documents None, but its type hints lack it
-        self._given_to_grpc = loaded
-        return _grpc_configuration(loaded)
-
     def principal_of(self, certificate: bytes) -> str:
         """Return the principal of a verified certificate. Raises CertificateError if it is refused."""
         return self.client_of(certificate).principal
-
-    def grpc_client_of(self, context: "grpc.aio.ServicerContext[Any, Any]") -> CertifiedClient:
-        """Return the owner of the certificate of a gRPC call. Raises CertificateError."""
-        for certificate in context.auth_context().get("x509_pem_cert", ()):
-            return self.client_of(certificate)
-        raise CertificateError("the client has presented no certificate")
 
     def client_of(self, certificate: bytes) -> CertifiedClient:
         """Return the owner of a certificate that a handshake has verified, as DER or PEM. Raises CertificateError.
@@ -187,11 +164,11 @@ class ListenerTls:
             raise CertificateError(
                 f"client certificates need a CA: set listener.name.{self.name.lower()}.ssl.truststore.location"
             )
-        if self._is_grpc:
-            check_grpc_can_apply(settings)
         mapper = PrincipalMapper(settings.ssl_principal_mapping_rules)
         material = KeyMaterial(texts, real_time.time())
         context = server_context(settings)
+        if self._is_grpc:
+            context.set_alpn_protocols(["h2"])
         material.load_into(context)
         return LoadedTls(settings, texts, material, context, mapper, {})
 
@@ -205,10 +182,3 @@ class ListenerTls:
                 self.counters.expiry_s[kind] = min(valid)
             else:
                 self.counters.expiry_s.pop(kind, None)
-
-
-def _grpc_configuration(loaded: LoadedTls) -> grpc.ServerCertificateConfiguration:
-    material = loaded.material
-    assert material.key_pem is not None
-    assert material.chain_pem is not None
-    return grpc.ssl_server_certificate_configuration([(material.key_pem, material.chain_pem)], material.trusted_pem)

@@ -43,14 +43,11 @@ def server_context(settings: TlsSettings) -> ssl.SSLContext:
 def check_grpc_can_apply(settings: TlsSettings) -> None:
     """Raise CertificateError for settings that gRPC's Python API cannot apply. Ignoring them would not be safe."""
     for key, is_set in (
-        ("ssl.client.auth=requested", settings.ssl_client_auth == "requested"),
         ("ssl.enabled.protocols", any(name not in settings.ssl_enabled_protocols for name in VERSIONS)),
         ("ssl.cipher.suites", bool(settings.ssl_cipher_suites.strip())),
     ):
         if is_set:
-            raise CertificateError(
-                f"gRPC does not support {key}: set it only for Kafka and HTTP listeners, as listener.name.kafka.{key}"
-            )
+            raise CertificateError(f"the peer listener does not support {key}: remove listener.name.peer.{key}")
 
 
 def _suites(text: str) -> tuple[list[str], bool]:

@@ -46,7 +46,7 @@ class TlsSettings(Struct, frozen=True, kw_only=True, rename=lambda name: name.re
         Meta(
             pattern="^(none|requested|required)$",
             description="Whether clients must present a certificate. With `requested`, a client without one is "
-            "`User:ANONYMOUS`; gRPC listeners do not support this value. As in Kafka, a SASL_SSL listener uses this "
+            "`User:ANONYMOUS`. As in Kafka, a SASL_SSL listener uses this "
             "setting only in the form `listener.name.<name>.ssl.client.auth`.",
         ),
     ] = "none"
@@ -55,14 +55,14 @@ class TlsSettings(Struct, frozen=True, kw_only=True, rename=lambda name: name.re
         Meta(
             pattern=r"^ *TLSv1\.[23]( *, *TLSv1\.[23])? *$",
             title="`TLSv1.2`, `TLSv1.3` or both",
-            description="The versions of TLS that Kafka and HTTP listeners accept. gRPC and peers always accept both.",
+            description="The versions of TLS that client listeners accept. The peer listener always accepts both.",
         ),
     ] = "TLSv1.2,TLSv1.3"
     ssl_cipher_suites: Annotated[
         str,
         Meta(
-            description="Comma-separated IANA names of the cipher suites that Kafka and HTTP listeners accept. Empty: "
-            "those of TLS 1.3, and ECDHE with AES-GCM or ChaCha20. Others are not supported."
+            description="Comma-separated IANA names of the cipher suites that client listeners accept. Empty means all "
+            "supported suites: the TLS 1.3 suites, and ECDHE with AES-GCM or ChaCha20."
         ),
     ] = ""
     ssl_principal_mapping_rules: Annotated[

@@ -1,28 +1,22 @@
-"""Kafka, HTTP and gRPC listeners with TLS, over real sockets: principals, renewal, and the limits of handshakes."""
+"""Kafka and HTTP listeners with TLS, over real sockets: principals, renewal, and the limits of handshakes."""
 
 import asyncio
 import random
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
-import grpc
-import grpc.aio
 import pytest
 import trustme
 import uvloop
-from grpc.experimental.session_cache import ssl_session_cache_lru
 
 from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.certificates.errors import CertificateError
-from ottla.cluster.listeners.grpc.caller import caller_of
-from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
-from ottla.cluster.listeners.grpc.server import GrpcListener
 from ottla.cluster.listeners.http.router import HttpResponse
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
@@ -31,9 +25,9 @@ from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.security.tls import handshakes, listener_tls
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import SettingsSources, load
-from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc
 from ottla.wire.headers import RequestHeader
 from tests.certificates import certificate_in, client_context, new_certificates
+from tests.cluster.security.authentication.logins_lab import LoginsLab, WallLoopClock
 from tests.timeouts import LIMIT_S
 
 HOST = "127.0.0.1"
@@ -308,6 +302,25 @@ def test_a_known_certificate_is_refused_once_it_has_expired(
         tls.client_of(anna)
 
 
+def test_a_kafka_connection_ends_when_its_certificate_expires(certs: CertificateFolder) -> None:
+    security, anna = secured(certs, "KAFKA", REQUIRED), certs.create_client("anna")
+    assert security.tls is not None
+    expires_ms = int(security.tls.client_of(certificate_in(anna)).expires_s * 1000)
+
+    async def run() -> None:
+        lab = LoginsLab(security.sasl)
+        security.authenticator = lab.authenticator
+        async with kafka(security) as listener:
+            assert await principal(listener.port, client_context(certs.ca, anna)) == "User:anna"
+            with patch.object(WallLoopClock, "wall_ms", return_value=expires_ms - 10):
+                async with connection(listener.port, client_context(certs.ca, anna)) as (reader, _):
+                    with suppress(OSError):
+                        assert await reader.read() == b""
+        assert [each["event"] for each in await lab.audited()] == ["login", "session_ended"]
+
+    asyncio.run(run())
+
+
 def test_unfinished_handshakes_are_limited_in_number_and_time(
     certs: CertificateFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -352,87 +365,6 @@ def test_handshakes_pause_after_their_share_of_the_event_loop_and_addresses_take
         assert done == asked[:3]
         await until(lambda: len(done) == len(asked))
         assert done == [*asked[:4], asked[-1], *asked[4:-1]]
-
-    asyncio.run(run())
-
-
-class _SaysPrincipal(admin_pb2_grpc.AdminServiceServicer):
-    async def DescribeCluster(self, _request: Any, context: Any) -> Any:  # noqa: N802
-        return admin_pb2.DescribeClusterResponse(cluster_id=caller_of(context, "GRPC").principal)
-
-
-def test_grpc_callers_have_principals_and_certificates_are_renewed(certs: CertificateFolder, tmp_path: Path) -> None:
-    other = new_certificates(tmp_path / "other")
-    trusted = certs.ca.read_bytes()
-    sessions = ssl_session_cache_lru(8)  # type: ignore[no-untyped-call]
-
-    async def ask(port: int, ca: bytes, pem: bytes | None) -> str:
-        credentials = grpc.ssl_channel_credentials(ca, pem, pem)
-        options = [("grpc.ssl_session_cache", sessions), ("grpc.use_local_subchannel_pool", 1)]
-        async with grpc.aio.secure_channel(f"{HOST}:{port}", credentials, options) as channel:
-            stub: Any = admin_pb2_grpc.AdminServiceStub(channel)
-            try:
-                return str((await stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), timeout=LIMIT_S)).cluster_id)
-            except grpc.aio.AioRpcError as error:
-                return error.code().name
-
-    async def run() -> None:
-        security = secured(certs, "GRPC", REQUIRED)
-        assert security.tls is not None
-        listener, anna = GrpcListener(Endpoint("GRPC", HOST, 0), security), certs.create_client("anna").read_bytes()
-        kinds: Any = (log_pb2_grpc.LogServiceServicer, _SaysPrincipal, groups_pb2_grpc.GroupServiceServicer)
-        nobody: Any = None
-        log, admin, groups = [kind() for kind in kinds]
-        await listener.start(log, admin, groups, GrpcMessaging("GRPC", nobody, nobody, nobody))
-        try:
-            assert await ask(listener.port, trusted, None) == "UNAVAILABLE"
-            assert await ask(listener.port, trusted, anna) == "User:anna"
-            certs.ca.write_bytes(other.ca.read_bytes())
-            certs.node_file(1).write_bytes(other.node_file(1).read_bytes())
-            await security.tls.renew_certificates()
-            assert await ask(listener.port, trusted + other.ca.read_bytes(), anna) == "UNAVAILABLE"
-            assert (
-                await ask(listener.port, other.ca.read_bytes(), other.create_client("bob").read_bytes()) == "User:bob"
-            )
-        finally:
-            await listener.close_listener()
-
-    asyncio.run(run())
-
-
-def test_a_grpc_listener_limits_connections_and_frees_those_that_have_ended(certs: CertificateFolder) -> None:
-    async def is_accepted(port: int) -> bool:
-        context = client_context(certs.ca)
-        context.set_alpn_protocols(["h2"])
-        try:
-            _, writer = await asyncio.open_connection(HOST, port, ssl=context)
-        except OSError:
-            return False
-        writer.transport.abort()
-        return True
-
-    async def run() -> None:
-        with patch("resource.getrlimit", return_value=(8, 8)):
-            listener = GrpcListener(Endpoint("GRPC", HOST, 0), secured(certs, "GRPC"))
-        kinds: Any = (log_pb2_grpc.LogServiceServicer, _SaysPrincipal, groups_pb2_grpc.GroupServiceServicer)
-        nobody: Any = None
-        log, admin, groups = [kind() for kind in kinds]
-        await listener.start(log, admin, groups, GrpcMessaging("GRPC", nobody, nobody, nobody))
-        try:
-            for _ in range(3):
-                async with asyncio.timeout(LIMIT_S):
-                    while not await is_accepted(listener.port):
-                        pass
-                with ExitStack() as silent:
-                    async with asyncio.timeout(LIMIT_S):
-                        for _ in range(5):
-                            silent.enter_context(socket.create_connection((HOST, listener.port)))
-                            if not await is_accepted(listener.port):
-                                break
-                        else:
-                            pytest.fail("five connections without a handshake were accepted")
-        finally:
-            await listener.close_listener()
 
     asyncio.run(run())
 

@@ -1,0 +1,263 @@
+"""Accepts the connections of a gRPC listener with TLS or logins, and relays their bytes to the gRPC library's server.
+
+The library accepts connections in its own threads and cannot limit them by address, so one client could stall the node
+with handshakes. The relay gives a gRPC listener the limits and the TLS of the other listeners. The library's server
+listens on a Unix socket, and serves only the calls of the relay's connections (docs/decisions, 0045).
+"""
+
+import asyncio
+import logging
+import os
+import resource
+import secrets
+import shutil
+import socket
+import sys
+import tempfile
+from typing import cast
+from urllib.parse import unquote
+
+from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.peers.ports import bind_socket, taken
+from ottla.cluster.security.authentication.failure_budget import limited_address
+from ottla.cluster.security.fair_shares import FairShares
+from ottla.cluster.settings.endpoints import Endpoint
+from ottla.node_log import get_logger
+
+log = get_logger("grpc")
+
+BACKLOG = 1024
+CHUNK_BYTES = 256 << 10
+"""This much is relayed at a time. A connection holds at most about as much for each direction."""
+PENDING_MAX = 4096
+"""Connections without a login. Above it, the oldest one of the address with the most is closed."""
+FILES_PER_CONNECTION = 3
+READS_MAX = 4
+"""Reads of one connection at a time. Together they take more than a Unix socket holds."""
+HAS_ABSTRACT_SOCKETS = sys.platform == "linux"
+
+
+def relayed_connections_max() -> int:
+    """Return how many connections a listener accepts. They may use a quarter of the files that the process may open."""
+    files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    return (files if 0 < files < 2**31 else 2**31) // (4 * FILES_PER_CONNECTION)
+
+
+class GrpcRelay:
+    """Owns the port of one listener and its connections."""
+
+    def __init__(self, endpoint: Endpoint, security: ListenerSecurity) -> None:
+        """Bind the port; connections are refused until `start_relay`. Raises ListenerError."""
+        self._endpoint = endpoint
+        self._security = security
+        self._socket = bind_socket(endpoint)
+        self.port: int = self._socket.getsockname()[1]
+        self._folder = "" if HAS_ABSTRACT_SOCKETS else tempfile.mkdtemp(prefix="ottla-")
+        self._target = self._new_socket_name()
+        self._server: asyncio.Server | None = None
+        self.connections_max = relayed_connections_max()
+        self._connections: dict[str, RelayedConnection] = {}
+        self._pending = FairShares[RelayedConnection]()
+        self._lines = RepeatedLines(log, LASTING_S)
+        self.scratch = memoryview(bytearray(CHUNK_BYTES))
+        """The receive buffer of all connections."""
+
+    @property
+    def target_address(self) -> str:
+        """The address on which the library's server must listen."""
+        return _grpc_address(self._target)
+
+    async def start_relay(self) -> None:
+        """Accept connections. Raises ListenerError if another process now listens on the port."""
+        try:
+            self._server = await asyncio.get_running_loop().create_server(
+                lambda: self._security.socket_protocol(RelayedConnection(self)), sock=self._socket, backlog=BACKLOG
+            )
+        except OSError as error:
+            raise taken(self._endpoint, error) from None
+
+    def stop_accepting(self) -> None:
+        """Release the port. Call it before the library's server stops."""
+        (self._server or self._socket).close()
+        self._security.abort_handshakes()
+
+    def close_connections(self) -> None:
+        """Pass on the last bytes of the library's server, which has stopped, and close all connections."""
+        for connection in tuple(self._connections.values()):
+            connection.flush_and_close()
+        if self._folder:
+            shutil.rmtree(self._folder, ignore_errors=True)
+
+    def find_connection(self, peer: str) -> "RelayedConnection | None":
+        """Return the connection of a call; None if it has ended or is not the relay's. peer: as gRPC reports it."""
+        return self._connections.get(unquote(peer))
+
+    def connect_to_server(self, connection: "RelayedConnection") -> socket.socket | None:
+        """Register a new connection, and return its socket to the library's server. None: it is refused."""
+        if len(self._connections) >= self.connections_max or self._pending.total >= PENDING_MAX:
+            if not self._pending.total:
+                self._log_refusal(connection, f"the listener has {self.connections_max} connections: raise ulimit -n")
+                return None
+            evicted = self._pending.oldest_of_largest_share()
+            self._log_refusal(evicted, "too many connections have no login")
+            evicted.abort_connection()
+        name = self._new_socket_name()
+        try:
+            inner = self._connected_socket(name)
+        except OSError as error:
+            self._log_refusal(connection, f"the node cannot open a socket: {error.strerror}")
+            return None
+        connection.name = _grpc_address(name)
+        self._connections[connection.name] = connection
+        self._pending.add_item(connection.address, connection)
+        return inner
+
+    def note_login(self, connection: "RelayedConnection") -> None:
+        """Keep a connection even if the listener is full."""
+        self._pending.discard_item(connection.address, connection)
+
+    def forget_connection(self, connection: "RelayedConnection") -> None:
+        """Stop serving the calls of a connection. Call it before its socket closes, which frees the socket's name."""
+        self._pending.discard_item(connection.address, connection)
+        self._connections.pop(connection.name, None)
+
+    def _new_socket_name(self) -> str:
+        """Any process may connect to an abstract socket, but it cannot guess a name or take one that is in use."""
+        token = secrets.token_hex(12)
+        return f"{self._folder}/{token}" if self._folder else f"\0ottla-{token}"
+
+    def _connected_socket(self, name: str) -> socket.socket:
+        """A Unix socket connects at once, or fails if the server's backlog is full."""
+        inner = socket.socket(socket.AF_UNIX)
+        try:
+            inner.setblocking(False)
+            inner.bind(name)
+            if self._folder:
+                os.unlink(name)
+            inner.connect(self._target)
+        except OSError:
+            inner.close()
+            raise
+        return inner
+
+    def _log_refusal(self, connection: "RelayedConnection", reason: str) -> None:
+        listener = self._endpoint.name
+        self._lines.write(logging.WARNING, "connection closed", listener=listener, peer=connection.host, reason=reason)
+
+
+def _grpc_address(socket_name: str) -> str:
+    return f"unix-abstract:{socket_name[1:]}" if socket_name.startswith("\0") else f"unix:{socket_name}"
+
+
+class RelayedConnection(asyncio.BufferedProtocol):
+    """Copies bytes between a client and the library's server. It reads from one only while the other accepts more."""
+
+    def __init__(self, relay: GrpcRelay) -> None:
+        self._relay = relay
+        self._loop = asyncio.get_running_loop()
+        self._client: asyncio.Transport
+        self._inner: socket.socket | None = None
+        self._unsent = memoryview(b"")
+        self._is_paused = False
+        self.name = self.host = self.address = ""
+        self.certificate = b""
+        """The client's verified certificate as DER, if it has presented one."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Connect to the library's server, or refuse the client."""
+        self._client = cast("asyncio.Transport", transport)
+        self.host = (transport.get_extra_info("peername") or ("",))[0]
+        self.address = limited_address(self.host)
+        tls = transport.get_extra_info("ssl_object")
+        self.certificate = (tls and tls.getpeercert(True)) or b""
+        self._inner = self._relay.connect_to_server(self)
+        if self._inner is None:
+            self._client.abort()
+        else:
+            self.resume_writing()
+
+    def get_buffer(self, _sizehint: int) -> memoryview:
+        """Return the buffer for the client's bytes."""
+        return self._relay.scratch
+
+    def buffer_updated(self, nbytes: int) -> None:
+        """Pass the client's bytes on."""
+        data = self._relay.scratch[:nbytes]
+        if self._unsent:
+            self._unsent = memoryview(b"".join((self._unsent, data)))
+        elif (sent := self._send_to_server(data)) < nbytes:
+            assert self._inner is not None
+            self._unsent = memoryview(bytes(data[sent:]))
+            self._client.pause_reading()
+            self._loop.add_writer(self._inner.fileno(), self._send_rest)
+
+    def _send_rest(self) -> None:
+        assert self._inner is not None
+        self._unsent = self._unsent[self._send_to_server(self._unsent) :]
+        if not self._unsent:
+            self._unsent = memoryview(b"")
+            self._loop.remove_writer(self._inner.fileno())
+            if not self._client.is_closing():
+                self._client.resume_reading()
+
+    def _send_to_server(self, data: memoryview) -> int:
+        """Return how many bytes are done. After the server has closed they are dropped, and the reader sees the end."""
+        try:
+            return len(data) if self._inner is None else self._inner.send(data)
+        except BlockingIOError:
+            return 0
+        except OSError:
+            return len(data)
+
+    def _receive_from_server(self) -> None:
+        """Pass the server's bytes on. After a reset, uvloop calls this only once, so it must read up to the end."""
+        for _ in range(READS_MAX):
+            if self._is_paused or self._inner is None:
+                return
+            try:
+                count = self._inner.recv_into(self._relay.scratch)
+            except BlockingIOError:
+                return
+            except OSError:
+                count = 0
+            if count and not self._client.is_closing():
+                self._client.write(bytes(self._relay.scratch[:count]))
+            else:
+                self.pause_writing()
+                self._client.close()
+
+    def pause_writing(self) -> None:
+        """Leave the server's bytes in its socket: the client reads too slowly."""
+        self._is_paused = True
+        if self._inner is not None:
+            self._loop.remove_reader(self._inner.fileno())
+
+    def resume_writing(self) -> None:
+        """Read the server's bytes."""
+        self._is_paused = False
+        if self._inner is not None:
+            self._loop.add_reader(self._inner.fileno(), self._receive_from_server)
+
+    def connection_lost(self, _exc: Exception | None) -> None:
+        """Close the socket to the library's server, which then cancels the client's calls."""
+        self._relay.forget_connection(self)
+        inner, self._inner = self._inner, None
+        if inner is not None:
+            self._loop.remove_reader(inner.fileno())
+            self._loop.remove_writer(inner.fileno())
+            inner.close()
+
+    def flush_and_close(self) -> None:
+        """Send what the server has written, as far as the client accepts it without waiting, and close."""
+        self._receive_from_server()
+        if self._client.get_write_buffer_size():
+            self._client.abort()
+        else:
+            self._client.close()
+        self.connection_lost(None)
+
+    def abort_connection(self) -> None:
+        """Close at once."""
+        self._client.abort()
+        self.connection_lost(None)

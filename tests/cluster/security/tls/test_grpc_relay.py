@@ -1,0 +1,256 @@
+"""A gRPC listener with TLS, over real sockets: callers, renewal, flow control, and the limits of connections."""
+
+import asyncio
+import hashlib
+import random
+import select
+import socket
+import sys
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import grpc
+import grpc.aio
+import pytest
+from grpc.experimental.session_cache import ssl_session_cache_lru
+
+from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.cluster.listeners import grpc_relay
+from ottla.cluster.listeners.grpc.caller import caller_of
+from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
+from ottla.cluster.listeners.grpc.server import GrpcListener
+from ottla.cluster.listeners.grpc_relay import GrpcRelay
+from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.settings.endpoints import Endpoint
+from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc
+from tests.certificates import client_context, new_certificates
+from tests.cluster.security.tls.test_tls_listeners import HOST, LOOPS, REQUIRED, secured, until
+from tests.timeouts import LIMIT_S
+
+ENDPOINT = Endpoint("GRPC", HOST, 0)
+OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class _SaysCaller(admin_pb2_grpc.AdminServiceServicer):
+    async def DescribeCluster(self, _request: Any, context: Any) -> Any:  # noqa: N802
+        caller = caller_of(context, "GRPC")
+        return admin_pb2.DescribeClusterResponse(cluster_id=f"{caller.principal} at {caller.host}")
+
+
+@asynccontextmanager
+async def serving(security: ListenerSecurity) -> AsyncIterator[GrpcRelay]:
+    listener = GrpcListener(ENDPOINT, security)
+    kinds: Any = (log_pb2_grpc.LogServiceServicer, _SaysCaller, groups_pb2_grpc.GroupServiceServicer)
+    nobody: Any = None
+    log, admin, groups = [kind() for kind in kinds]
+    await listener.start(log, admin, groups, GrpcMessaging("GRPC", nobody, nobody, nobody))
+    assert listener._relay is not None
+    try:
+        async with asyncio.timeout(LIMIT_S):
+            yield listener._relay
+    finally:
+        await listener.close_listener()
+
+
+def channel_to(relay: GrpcRelay, ca: bytes, pem: bytes | None = None, *options: Any) -> grpc.aio.Channel:
+    credentials = grpc.ssl_channel_credentials(ca, pem, pem)
+    return grpc.aio.secure_channel(f"{HOST}:{relay.port}", credentials, [*OWN_CONNECTION, *options])
+
+
+async def caller_on(channel: grpc.aio.Channel) -> str:
+    stub: Any = admin_pb2_grpc.AdminServiceStub(channel)
+    try:
+        return str((await stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), timeout=LIMIT_S)).cluster_id)
+    except grpc.aio.AioRpcError as error:
+        return error.code().name
+
+
+async def read_to_end(reader: asyncio.StreamReader) -> None:
+    with suppress(OSError):
+        await reader.read()
+
+
+@pytest.mark.parametrize("is_abstract", [sys.platform == "linux", False], ids=["default", "socket files"])
+def test_grpc_callers_have_principals_and_certificates_are_renewed(
+    certs: CertificateFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_abstract: bool
+) -> None:
+    monkeypatch.setattr(grpc_relay, "HAS_ABSTRACT_SOCKETS", is_abstract)
+    other, trusted = new_certificates(tmp_path / "other"), certs.ca.read_bytes()
+    sessions = ssl_session_cache_lru(8)  # type: ignore[no-untyped-call]
+
+    async def ask(relay: GrpcRelay, ca: bytes, pem: bytes | None) -> str:
+        async with channel_to(relay, ca, pem, ("grpc.ssl_session_cache", sessions)) as channel:
+            return await caller_on(channel)
+
+    async def run() -> None:
+        security, anna = secured(certs, "GRPC", REQUIRED), certs.create_client("anna").read_bytes()
+        assert security.tls is not None
+        async with serving(security) as relay:
+            assert await ask(relay, trusted, None) == "UNAVAILABLE"
+            assert await ask(relay, trusted, anna) == f"User:anna at {HOST}"
+            certs.ca.write_bytes(other.ca.read_bytes())
+            certs.node_file(1).write_bytes(other.node_file(1).read_bytes())
+            await security.tls.renew_certificates()
+            assert await ask(relay, trusted + other.ca.read_bytes(), anna) == "UNAVAILABLE"
+            bob = other.create_client("bob").read_bytes()
+            assert await ask(relay, other.ca.read_bytes(), bob) == f"User:bob at {HOST}"
+        assert is_abstract or not await asyncio.to_thread(Path(relay._folder).exists)
+
+    asyncio.run(run())
+
+
+def test_a_call_that_bypasses_the_relay_is_refused(certs: CertificateFolder) -> None:
+    async def run() -> None:
+        ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
+        async with (
+            serving(secured(certs, "GRPC", "ssl.client.auth=requested")) as relay,
+            channel_to(relay, ca, anna) as certified,
+            channel_to(relay, ca) as anonymous,
+            grpc.aio.insecure_channel(relay.target_address) as direct,
+        ):
+            assert await caller_on(certified) == f"User:anna at {HOST}"
+            assert await caller_on(anonymous) == f"User:ANONYMOUS at {HOST}"
+            assert await caller_on(direct) == "UNAVAILABLE"
+
+    asyncio.run(run())
+
+
+async def copy_bytes(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with suppress(OSError):
+        while data := await reader.read(1 << 16):
+            writer.write(data)
+    writer.close()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has abstract sockets")
+@pytest.mark.parametrize("forgery", ["{name}\0", "{name}\0x", "{name}?", "{name}#", "%6f{rest}", "/{name}"])
+def test_a_local_process_cannot_pose_as_another_connection(certs: CertificateFolder, forgery: str) -> None:
+    """Every local user can read the names of the sockets in /proc/net/unix."""
+
+    async def run() -> None:
+        ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
+        async with serving(secured(certs, "GRPC", REQUIRED)) as relay, channel_to(relay, ca, anna) as victim:
+            assert await caller_on(victim) == f"User:anna at {HOST}"
+            (name,) = (each.removeprefix("unix-abstract:") for each in relay._connections)
+            forged = socket.socket(socket.AF_UNIX)
+            forged.bind("\0" + forgery.format(name=name, rest=name[1:]))
+            forged.connect(relay._target)
+            inner = await asyncio.open_connection(sock=forged)
+            accepted: asyncio.Queue[Streams] = asyncio.Queue()
+            proxy = await asyncio.start_server(lambda *streams: accepted.put_nowait(streams), HOST, 0)
+            port = proxy.sockets[0].getsockname()[1]
+            async with asyncio.TaskGroup() as tasks, grpc.aio.insecure_channel(f"{HOST}:{port}") as channel:
+                answer = tasks.create_task(caller_on(channel))
+                outer = await accepted.get()
+                proxy.close()
+                tasks.create_task(copy_bytes(outer[0], inner[1]))
+                tasks.create_task(copy_bytes(inner[0], outer[1]))
+                assert await answer == "UNAVAILABLE"
+
+    asyncio.run(run())
+
+
+def test_one_address_without_a_login_cannot_hold_all_connections(certs: CertificateFolder) -> None:
+    context, ca = client_context(certs.ca), certs.ca.read_bytes()
+    writers: list[asyncio.StreamWriter] = []
+
+    async def run() -> None:
+        async with AsyncExitStack() as stack:
+            with patch.object(grpc_relay, "relayed_connections_max", return_value=3):
+                relay = await stack.enter_async_context(serving(secured(certs, "GRPC")))
+
+            async def connect() -> asyncio.StreamReader:
+                reader, writer = await asyncio.open_connection(HOST, relay.port, ssl=context)
+                writers.append(writer)
+                stack.callback(writer.transport.abort)
+                return reader
+
+            channels = [await stack.enter_async_context(channel_to(relay, ca)) for _ in range(3)]
+            assert "ANONYMOUS" in await caller_on(channels[0])
+            (first,) = relay._connections
+            flood = [await connect() for _ in range(6)]
+            for channel in channels[1:]:
+                assert "ANONYMOUS" in await caller_on(channel)
+            for reader in flood:
+                await read_to_end(reader)
+            # All three connections have a login now, so a fourth is refused.
+            kept = set(relay._connections)
+            with suppress(OSError):
+                await read_to_end(await connect())
+            assert first in kept == set(relay._connections)
+            await channels[0].close()
+            await until(lambda: len(relay._connections) == 2)
+
+    asyncio.run(run())
+
+
+@LOOPS
+@pytest.mark.parametrize("has_tls", [True, False], ids=["TLS", "plain"])
+def test_bytes_arrive_whole_and_a_slow_reader_stops_the_sender(
+    certs: CertificateFolder, loop: Any, has_tls: bool
+) -> None:
+    data = random.Random(1).randbytes(1 << 20) * 32
+
+    async def run() -> None:
+        relay = GrpcRelay(ENDPOINT, secured(certs, "GRPC") if has_tls else ListenerSecurity())
+        accepted: asyncio.Queue[Streams] = asyncio.Queue()
+        listening = socket.socket(socket.AF_UNIX)
+        listening.bind(relay._target)
+        server = await asyncio.start_unix_server(lambda *streams: accepted.put_nowait(streams), sock=listening)
+        await relay.start_relay()
+        async with asyncio.timeout(LIMIT_S):
+            client = await asyncio.open_connection(HOST, relay.port, ssl=client_context(certs.ca) if has_tls else None)
+            inner = await accepted.get()
+            (relayed,) = relay._connections.values()
+            client[1].write(data)
+            inner[1].write(data)
+            await until(lambda: relayed._unsent and relayed._client.get_write_buffer_size())
+            for reader in (inner[0], client[0]):
+                digest = hashlib.sha256()
+                for _ in range(len(data) >> 16):
+                    digest.update(await reader.readexactly(1 << 16))
+                    assert max(len(relayed._unsent), relayed._client.get_write_buffer_size()) <= 1 << 20
+                assert digest.digest() == hashlib.sha256(data).digest()
+            # The server's last bytes reach the client, although the listener closes at once.
+            inner[1].write(b"GOAWAY")
+            server.close()
+            relay.stop_accepting()
+            relay.close_connections()
+            assert await client[0].read() == b"GOAWAY"
+            assert await inner[0].read() == b""
+            client[1].transport.abort()
+            inner[1].close()
+
+    loop.run(run())
+
+
+@LOOPS
+@pytest.mark.parametrize("unread_bytes", [10, 8 << 20])
+def test_the_client_is_disconnected_when_the_server_resets(loop: Any, unread_bytes: int) -> None:
+    async def run() -> None:
+        running, failures = asyncio.get_running_loop(), list[object]()
+        running.set_exception_handler(lambda _, context: failures.append(context))
+        relay = GrpcRelay(ENDPOINT, ListenerSecurity())
+        with socket.socket(socket.AF_UNIX) as listening:
+            listening.bind(relay._target)
+            listening.listen()
+            await relay.start_relay()
+            reader, writer = await asyncio.open_connection(HOST, relay.port)
+            writer.write(bytes(unread_bytes))
+            await until(lambda: relay._connections)
+            with listening.accept()[0] as inner:
+                await until(lambda: select.select([inner], [], [], 0)[0])
+                inner.send(b"GOAWAY")
+            async with asyncio.timeout(LIMIT_S):
+                await read_to_end(reader)
+            await until(lambda: not relay._connections)
+        writer.transport.abort()
+        relay.stop_accepting()
+        relay.close_connections()
+        assert not failures
+
+    loop.run(run())
