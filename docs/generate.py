@@ -53,7 +53,7 @@ The following settings come only from the metadata (topic, then cluster), and ne
 file, because the controller and every replica must use the same value ([decision
 0006](decisions/0006-safety-keys.md)):
 {safety}.
-Their values in a node's file are used once, when that node forms the cluster.
+There is one exception: the node that forms the cluster copies them from its file into the metadata.
 
 Ottla rejects Kafka values that it does not support.
 """
@@ -136,9 +136,21 @@ def _patterns() -> dict[str, str]:
     return found
 
 
+def _allowed(text: str) -> str:
+    """Show a choice of words as code, because a word may contain a comma."""
+    words = text.removeprefix("one of ")
+    return text if words == text else "one of " + ", ".join(map(_code, words.split(" or ")))
+
+
 def _topic_rows() -> Iterator[Sequence[str]]:
     for key, each in sorted(TOPIC_KEYS.items()):
-        yield (_code(key), _default(each), _code(TOPIC_SYNONYMS.get(key, "")), each.allowed, each.documentation)
+        yield (
+            _code(key),
+            _default(each),
+            _code(TOPIC_SYNONYMS.get(key, "")),
+            _allowed(each.allowed),
+            each.documentation,
+        )
 
 
 def _broker_rows() -> Iterator[Sequence[str]]:
@@ -146,7 +158,7 @@ def _broker_rows() -> Iterator[Sequence[str]]:
     for key, each in sorted(BROKER_KEYS.items()):
         if key not in synonyms:
             scope = "*cluster*" if key in CLUSTER_ONLY_KEYS else ""
-            yield _code(key), _default(each), scope, each.allowed, each.documentation
+            yield _code(key), _default(each), scope, _allowed(each.allowed), each.documentation
 
 
 def _group_rows() -> Iterator[Sequence[str]]:

@@ -24,7 +24,7 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
         Meta(
             ge=1024,
             le=1 << 20,
-            description="The largest request of a Kafka client that is not logged in. Kafka has 524288, for Kerberos.",
+            description="The largest request of a Kafka client before its login. Kafka's default is 524288.",
         ),
     ] = 32 << 10
     sasl_server_login_timeout_ms: Annotated[
@@ -68,10 +68,7 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
     ] = 3_600_000
     sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms: Annotated[
         int,
-        Meta(
-            ge=10,
-            description="The shortest time between two reads of the JWKS, after a failure or for an unknown key id.",
-        ),
+        Meta(ge=10, description="The minimum time between JWKS reads caused by a failed read or an unknown key id."),
     ] = 10_000
     first_admin_name: Annotated[
         str,

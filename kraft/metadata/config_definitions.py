@@ -98,8 +98,8 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
             ge=62,
             le=MAX_MESSAGE_BYTES,
             description="The largest accepted record batch, after compression. While a node copies a large batch, "
-            "other requests wait: some milliseconds per megabyte. Retry logs and dead-letter topics "
-            "accept every record that another topic accepts.",
+            "other requests wait: some milliseconds per megabyte. The limit never stops a record from moving to "
+            "retry logs and dead-letter topics.",
         ),
     ] = 1_048_588
     message_timestamp_after_max_ms: Annotated[
@@ -123,7 +123,9 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     ] = "CreateTime"
     min_cleanable_dirty_ratio: Annotated[
         float,
-        Meta(ge=0, le=1, description="A log is compacted when this share of its closed segments was never compacted."),
+        Meta(
+            ge=0, le=1, description="Compaction starts when at least this fraction of a log's closed segments is dirty."
+        ),
     ] = 0.5
     min_compaction_lag_ms: Annotated[
         int, Meta(ge=0, le=INT64_MAX, description="A record younger than this is never removed by compaction.")
@@ -280,8 +282,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=INT32_MAX,
-            description="How often the controller checks for leaders that are not the preferred ones, and how long a "
-            "broker must have been back before it gets leaderships. Kafka waits 300 s; moving a "
+            description="How often the controller checks for non-preferred leaders. A broker that rejoins "
+            "also waits this long before it gets leaderships. Kafka waits 300 s; moving a "
             "leadership is cheap here.",
         ),
     ] = 5
