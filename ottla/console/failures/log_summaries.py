@@ -167,8 +167,13 @@ async def _read_topic(
     for where in list(summaries)[:1]:
         # This fetch checks the caller's right, even if all records were read for somebody else.
         await logs.read(*where, ends[where], 1)
+    has_read = False
     for where, summary in summaries.items():
-        while summary.read_to < ends[where] and len(summary) < LOG_RECORDS_MAX and loop.time() < deadline_s:
+        while summary.read_to < ends[where] and len(summary) < LOG_RECORDS_MAX:
+            # On a slow node, the check of the right may have used up the time. Each request must still make progress.
+            if has_read and loop.time() >= deadline_s:
+                return
+            has_read = True
             try:
                 records = await logs.read(*where, summary.read_to)
             except RecordGoneError:

@@ -9,9 +9,11 @@ from typing import Literal
 
 from playwright.sync_api import Browser, ConsoleMessage, Request, expect, sync_playwright
 
+from tests.timeouts import LIMIT_S
+
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or ""
 AXE = Path(__file__).parent / "axe" / "axe.min.js"
-TIMEOUT_MS = 60_000
+TIMEOUT_MS = LIMIT_S * 1000
 """Generous, because a busy machine may need it."""
 TIME_ZONE = "Europe/Berlin"
 DESKTOP = (1360, 860)

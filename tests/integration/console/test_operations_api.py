@@ -96,9 +96,9 @@ def test_dead_letters_are_paged_and_redriven_in_order(api: OperationsClient, tmp
         assert api.do("POST", f"{base}/redrive", key="a")[-1] == {"done": 115, "total": 115}
         app.wait_until_handled(list(range(0, 230, 2)))
         assert api.do("POST", f"{base}/redrive", key="a")[-1] == {"done": 0, "total": 0}
-        left = api.do("GET", base)["rows"]
+        left = api.get_when(base, lambda found: found["matching"] == 115)["rows"]
         assert api.do("POST", f"{base}/discard", up_to=left[9]["number"])[-1]["done"] == 10
-        assert api.do("GET", base)["matching"] == 105
+        api.get_when(base, lambda found: found["matching"] == 105)
     api.do("POST", "/topics/billing.dead-letters/truncate", everything=True)
     assert api.do("GET", base)["matching"] == 0, "deleted records leave the summary"
 

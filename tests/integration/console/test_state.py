@@ -104,11 +104,16 @@ def run_command(console: SecureConsole, *words: str) -> str:
 
 
 def test_any_node_shows_topics_lag_and_dead_letters(console: SecureConsole, admin: Mapping[str, str]) -> None:
-    group = until(console, admin, f"/groups/{GROUP}/lag", lambda it: it["summary"]["dead_letters"] is not None)
-    assert (group["summary"]["lag"], group["summary"]["dead_letters"]) == (27, 2)
-    topic = until(console, admin, "/topics/orders", lambda it: it["summary"].get("records") == 25)
-    assert [each["high_watermark"] for each in topic["partitions"]] == [15, 10, 0]
-    assert [(each["group"], each["lag"]) for each in topic["groups"]] == [(GROUP, 20), (f"{HIDDEN}-group", 20)]
+    def is_complete(topic: Any) -> bool:
+        """A view leaves out the part of a node that answers late."""
+        ends = [each.get("high_watermark") for each in topic["partitions"]]
+        lags = [(each["group"], each["lag"]) for each in topic["groups"]]
+        return ends == [15, 10, 0] and lags == [(GROUP, 20), (f"{HIDDEN}-group", 20)]
+
+    path = f"/groups/{GROUP}/lag"
+    until(console, admin, path, lambda it: (it["summary"]["lag"], it["summary"]["dead_letters"]) == (27, 2))
+    topic = until(console, admin, "/topics/orders", is_complete)
+    assert topic["summary"]["records"] == 25
     until(console, admin, f"/groups/{GROUP}/history", lambda it: it["lag"][-1] == 27)
     until(console, admin, "/topics/orders/history", lambda it: it["size_bytes"][-1] == topic["summary"]["size_bytes"])
     until(console, admin, "/history", lambda it: it["groups"]["lag"][-1] == 54 and any(it["ack_p99_ms"]))
@@ -120,7 +125,7 @@ def test_views_leave_out_what_the_caller_may_not_describe(console: SecureConsole
     for path in ("/overview", "/topics", "/topics/orders", "/groups", f"/groups/{GROUP}/lag"):
         until(console, admin, path, lambda it: HIDDEN in str(it))
         assert HIDDEN not in str(until(console, anna, path, bool)), path
-    assert until(console, anna, "/groups", bool)["groups"][0]["dead_letters"] is None
+    assert until(console, anna, "/groups", lambda it: it["groups"])["groups"][0]["dead_letters"] is None
     assert until(console, anna, "/clients", bool)["quotas"] is None
     for path in (f"/topics/{HIDDEN}", f"/topics/{HIDDEN}/history", f"/groups/{HIDDEN}-group/history", "/support/1"):
         assert console.ask(2, "GET", f"/api/v1{path}", anna).status == 403, path

@@ -34,6 +34,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     """A cluster with a group that is stuck from the start, because it takes half a minute to count as stuck."""
     folder = tmp_path_factory.mktemp("pages")
     settings = {"offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0"}
+    # On a busy machine, a fenced node would move the leaders and the coordinator that the tests have just looked up.
+    settings |= {"broker.session.timeout.ms": "10000"}
     for made in running(folder / "cluster", settings):
         send_orders(made, "parcels", [("a", {"id": 0}), ("a", {"id": 1, "fail": "hang"}), ("a", {"id": 2})])
         with running_app(folder / "shipping", made, "shipping", "parcels"):
@@ -275,8 +277,9 @@ def test_a_stuck_group_stands_out_and_leads_to_its_record(cluster: LocalCluster,
     expect(rows(page, "Groups").first).to_contain_text(re.compile(r"shipping\s*Stuck"))
     tab.check_page()
     page.locator(".notice").get_by_role("link", name="shipping").click()
-    expect(page.locator(".notice")).to_contain_text(re.compile("This group is stuck.*past offset 1 of parcels-0"))
-    expect(page.locator(".notice p")).to_have_count(2)
+    notice = page.locator(".notice", has_text="This group is stuck")
+    expect(notice).to_contain_text("past offset 1 of parcels-0")
+    expect(notice.locator("p")).to_have_count(2)
     expect(rows(page, "Members")).to_contain_text("parcels 0")
     tab.check_page()
     send_orders(cluster, "parcels", [("a", {})] * 200)

@@ -162,6 +162,7 @@ def test_a_killed_worker_fails_its_requests_and_is_replaced(console: SecureConso
         for each in worker_ids(console.cluster.node(1)):
             os.kill(each, signal.SIGKILL)
         assert list(events)[-1]["status"] == 503
+    console.until_status(200, 1, "GET", MESSAGES, anna)
     assert values_for(console, anna) == ["salary"] * 3
 
 

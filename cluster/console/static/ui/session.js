@@ -33,18 +33,18 @@ export async function loadSession() {
   session.set(await request("GET", "/session"));
 }
 
-async function probe(origin) {
-  await fetch(`${origin}/livez`, { mode: "no-cors", cache: "no-store", signal: AbortSignal.timeout(PROBE_MS) });
+async function probe(origin, timeoutMs = PROBE_MS) {
+  await fetch(`${origin}/livez`, { mode: "no-cors", cache: "no-store", signal: AbortSignal.timeout(timeoutMs) });
   return origin;
 }
 
 /** Shows the same view on another node that answers. Returns false if there is none. */
-export async function moveToOtherNode({ avoid = session.value.node_id, url = location.pathname + location.search } = {}) {
+export async function moveToOtherNode({ avoid = session.value.node_id, url = location.pathname + location.search, probeMs } = {}) {
   const { node_id, nodes, handover } = session.value;
   const others = nodes.filter((each) => each.node_id !== avoid && each.node_id !== node_id && each.url);
   for (const fenced of [false, true]) {
     const origins = others.filter((each) => each.fenced === fenced).map((each) => each.url);
-    const origin = await Promise.any(origins.map(probe)).catch(() => null);
+    const origin = await Promise.any(origins.map((each) => probe(each, probeMs))).catch(() => null);
     if (!origin) continue;
     const passed = { from: node_id, handover, theme: localStorage.getItem("theme"), zone: localStorage.getItem("zone") };
     location.replace(origin + url + withQuery("", passed).replace("?", "#"));
