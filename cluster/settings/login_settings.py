@@ -16,7 +16,7 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
         Meta(
             description="Comma-separated [mechanisms](authentication.md) of SASL listeners: SCRAM-SHA-256, "
             "SCRAM-SHA-512, PLAIN, OAUTHBEARER. Empty: both SCRAM mechanisms, PLAIN on SASL_SSL, and OAUTHBEARER if a "
-            "JWKS is set. gRPC and HTTP accept Basic for SCRAM or PLAIN, and Bearer for OAUTHBEARER."
+            "JWKS is set. On gRPC and HTTP, SCRAM or PLAIN enables Basic auth, and OAUTHBEARER enables Bearer."
         ),
     ] = ""
     sasl_server_max_receive_size: Annotated[
@@ -68,7 +68,10 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
     ] = 3_600_000
     sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms: Annotated[
         int,
-        Meta(ge=10, description="The minimum time between JWKS reads caused by a failed read or an unknown key id."),
+        Meta(
+            ge=10,
+            description="How long a node waits to reread the JWKS after a failure or an unknown key id.",
+        ),
     ] = 10_000
     first_admin_name: Annotated[
         str,

@@ -173,7 +173,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             ge=1,
             le=2**31 - 1,
             description="How many new connections per second one client listener accepts. Excess connections wait, "
-            "and are closed after a second. A gRPC listener without TLS and logins has no limit.",
+            "and are closed after a second. A gRPC listener with neither TLS nor logins has no limit.",
         ),
     ] = 2**31 - 1
     connections_max_idle_ms: Annotated[
@@ -239,8 +239,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         str,
         Meta(
             pattern=r"^(|standard|org\.apache\.kafka\.metadata\.authorizer\.StandardAuthorizer)$",
-            description="`standard`, or the name of Kafka's StandardAuthorizer: requests need the rights that "
-            "[ACLs](authorization.md) give. Empty: every client may do everything. Use the same value on all nodes.",
+            description="Set it to `standard` (or Kafka's class name) to check every request against "
+            "[ACLs](authorization.md). Empty: every client may do everything. Use the same value on all nodes.",
         ),
     ] = ""
     super_users: Annotated[
