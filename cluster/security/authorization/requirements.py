@@ -117,7 +117,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "CreateAcls": _ALTER_CLUSTER,
     "DeleteAcls": _ALTER_CLUSTER,
     "DescribeUserScramCredentials": _DESCRIBE_CLUSTER,
-    "AlterUserScramCredentials": _ALTER_CLUSTER._replace(note="Only a super user may change those of a super user."),
+    "AlterUserScramCredentials": _ALTER_CLUSTER._replace(note="Only a super user may change a super user's password."),
     "DescribeLogDirs": _DESCRIBE_CLUSTER,
     "ReadStrayLog": _ALTER_CLUSTER,
     "DeleteStrayLog": _ALTER_CLUSTER,
