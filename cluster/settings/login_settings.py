@@ -67,11 +67,7 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
         int, Meta(ge=10, description="How often the JWKS is read. A removed key works for at most this long.")
     ] = 3_600_000
     sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms: Annotated[
-        int,
-        Meta(
-            ge=10,
-            description="How long a node waits to reread the JWKS after a failure or an unknown key id.",
-        ),
+        int, Meta(ge=10, description="How long a node waits to reread the JWKS after a failure or an unknown key id.")
     ] = 10_000
     first_admin_name: Annotated[
         str,

@@ -5,6 +5,7 @@ import hashlib
 import random
 import select
 import socket
+import ssl
 import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -188,23 +189,37 @@ def test_one_address_without_a_login_cannot_hold_all_connections(certs: Certific
     asyncio.run(run())
 
 
+@asynccontextmanager
+async def relaying(
+    security: ListenerSecurity, context: ssl.SSLContext | None = None
+) -> AsyncIterator[tuple[GrpcRelay, Streams, socket.socket]]:
+    """Yield a relay without a gRPC server, a client's connection, and its socket at the server's side."""
+    loop, relay = asyncio.get_running_loop(), GrpcRelay(ENDPOINT, security)
+    async with asyncio.timeout(LIMIT_S), AsyncExitStack() as stack:
+        listening = stack.enter_context(socket.socket(socket.AF_UNIX))
+        listening.setblocking(False)
+        listening.bind(relay._target)
+        listening.listen()
+        stack.callback(relay.close_connections)
+        stack.callback(relay.stop_accepting)
+        await relay.start_relay()
+        client = await asyncio.open_connection(HOST, relay.port, ssl=context)
+        stack.callback(client[1].transport.abort)
+        yield relay, client, stack.enter_context((await loop.sock_accept(listening))[0])
+
+
 @LOOPS
 @pytest.mark.parametrize("has_tls", [True, False], ids=["TLS", "plain"])
 def test_bytes_arrive_whole_and_a_slow_reader_stops_the_sender(
     certs: CertificateFolder, loop: Any, has_tls: bool
 ) -> None:
     data = random.Random(1).randbytes(1 << 20) * 32
+    ends = (secured(certs, "GRPC"), client_context(certs.ca)) if has_tls else (ListenerSecurity(), None)
 
     async def run() -> None:
-        relay = GrpcRelay(ENDPOINT, secured(certs, "GRPC") if has_tls else ListenerSecurity())
-        accepted: asyncio.Queue[Streams] = asyncio.Queue()
-        listening = socket.socket(socket.AF_UNIX)
-        listening.bind(relay._target)
-        server = await asyncio.start_unix_server(lambda *streams: accepted.put_nowait(streams), sock=listening)
-        await relay.start_relay()
-        async with asyncio.timeout(LIMIT_S):
-            client = await asyncio.open_connection(HOST, relay.port, ssl=client_context(certs.ca) if has_tls else None)
-            inner = await accepted.get()
+        async with relaying(*ends) as (relay, client, accepted), AsyncExitStack() as stack:
+            inner = await asyncio.open_connection(sock=accepted.dup())
+            stack.callback(inner[1].transport.abort)
             (relayed,) = relay._connections.values()
             client[1].write(data)
             inner[1].write(data)
@@ -216,14 +231,10 @@ def test_bytes_arrive_whole_and_a_slow_reader_stops_the_sender(
                     assert max(len(relayed._unsent), relayed._client.get_write_buffer_size()) <= 1 << 20
                 assert digest.digest() == hashlib.sha256(data).digest()
             # The server's last bytes reach the client, although the listener closes at once.
-            inner[1].write(b"GOAWAY")
-            server.close()
-            relay.stop_accepting()
+            accepted.send(b"GOAWAY")
             relay.close_connections()
             assert await client[0].read() == b"GOAWAY"
             assert await inner[0].read() == b""
-            client[1].transport.abort()
-            inner[1].close()
 
     loop.run(run())
 
@@ -231,26 +242,17 @@ def test_bytes_arrive_whole_and_a_slow_reader_stops_the_sender(
 @LOOPS
 @pytest.mark.parametrize("unread_bytes", [10, 8 << 20])
 def test_the_client_is_disconnected_when_the_server_resets(loop: Any, unread_bytes: int) -> None:
+    failures: list[object] = []
+
     async def run() -> None:
-        running, failures = asyncio.get_running_loop(), list[object]()
-        running.set_exception_handler(lambda _, context: failures.append(context))
-        relay = GrpcRelay(ENDPOINT, ListenerSecurity())
-        with socket.socket(socket.AF_UNIX) as listening:
-            listening.bind(relay._target)
-            listening.listen()
-            await relay.start_relay()
-            reader, writer = await asyncio.open_connection(HOST, relay.port)
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: failures.append(context))
+        async with relaying(ListenerSecurity()) as (relay, (reader, writer), accepted):
             writer.write(bytes(unread_bytes))
-            await until(lambda: relay._connections)
-            with listening.accept()[0] as inner:
-                await until(lambda: select.select([inner], [], [], 0)[0])
-                inner.send(b"GOAWAY")
-            async with asyncio.timeout(LIMIT_S):
-                await read_to_end(reader)
+            await until(lambda: select.select([accepted], [], [], 0)[0])
+            accepted.send(b"GOAWAY")
+            accepted.close()
+            await read_to_end(reader)
             await until(lambda: not relay._connections)
-        writer.transport.abort()
-        relay.stop_accepting()
-        relay.close_connections()
-        assert not failures
 
     loop.run(run())
+    assert not failures
