@@ -62,9 +62,9 @@ def test_a_long_topic_shows_its_newest_records_and_says_so(monkeypatch: pytest.M
     assert log.view() == (list(range(92, 100)), LogCoverage(skipped=92))
 
 
-def test_a_request_without_time_says_what_is_unread(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_request_without_time_reads_one_batch_and_says_what_is_unread(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_summaries, "READ_S", 0)
-    assert CountedLog(10).view() == ([], LogCoverage(unread=10))
+    assert CountedLog(10).view() == ([0, 1, 2], LogCoverage(unread=7))
 
 
 def test_a_partition_without_a_leader_is_named() -> None:
