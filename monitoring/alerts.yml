@@ -1,4 +1,4 @@
-# Alerts. docs/OPERATIONS.md describes what to do about each.
+# Alerts. docs/operations/monitoring.md describes what to do about each.
 groups:
   - name: ottla
     rules:

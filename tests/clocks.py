@@ -1,7 +1,16 @@
 """Clocks for tests."""
 
+import asyncio
+
 from ottla.cluster.clocks.loop_clock import LoopClock
 from tests.storage.batches import NOW_MS
+
+
+def skip_loop_time(seconds: float) -> None:
+    """Move the running asyncio loop's clock forward. A test can then use a deadline that no busy host reaches early."""
+    loop = asyncio.get_running_loop()
+    time = loop.time
+    loop.time = lambda: time() + seconds  # type: ignore[method-assign]
 
 
 class SetClock:

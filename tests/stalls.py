@@ -6,7 +6,6 @@ It moves the clock of real event loops forward at random moments, as if the proc
 import asyncio
 import random
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 
@@ -15,21 +14,18 @@ STALLS_MAX = 3
 
 
 class StallingLoop(asyncio.SelectorEventLoop):
-    """Stalls more often in its first iterations, so that short and long tests both get some stalls."""
+    """May stall whenever its clock is read: more often at first, so that short and long tests both get some stalls."""
 
     def __init__(self) -> None:
-        self._stalls = self._iterations = 0
+        self._stalls = self._reads = 0
         self._rng = random.Random()
         super().__init__()
 
     def time(self) -> float:
-        return super().time() + self._stalls * STALL_S
-
-    def _process_events(self, events: Any) -> None:
-        self._iterations += 1
-        if self._stalls < STALLS_MAX and self._rng.random() < 1 / (self._iterations + 3):
+        self._reads += 1
+        if self._stalls < STALLS_MAX and self._rng.random() < 1 / (self._reads + 10):
             self._stalls += 1
-        super()._process_events(events)  # type: ignore[misc]
+        return super().time() + self._stalls * STALL_S
 
 
 @pytest.fixture(autouse=True)

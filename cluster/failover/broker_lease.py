@@ -76,7 +76,8 @@ class BrokerLease:
         """Whether other nodes count on this broker: it has a lease, is not fenced, and has not asked to be."""
         self._look_at_end = asyncio.Event()
         self._unknown = False
-        self._unreported = False
+        self._logged_failure = False
+        self._logged_expiry = False
         self._asking: dict[asyncio.Task[None], None] = {}
         self.full_brokers: Collection[int] = ()
         """The brokers whose disks are full, as of the controller's last answer."""
@@ -213,6 +214,9 @@ class BrokerLease:
         while True:
             if self.holds is not self._held:
                 self._held = not self._held
+                if not self._held and not self._leaving:
+                    self._logged_expiry = True
+                    log.warning("lease expired", effect="this node rejects reads and writes until it is renewed")
                 (self.on_begin if self._held else self.on_end).run()
                 self._reckon_service()
             # If the lease was renewed meanwhile, check again when it would have ended.
@@ -281,8 +285,8 @@ class BrokerLease:
                 log.warning("registering again", reason=str(error))
                 self._unknown = True
                 self._soon.set()
-            elif not self._unreported:
-                self._unreported = True
+            elif not self._logged_failure:
+                self._logged_failure = True
                 log.warning("lease not renewed", reason=str(error))
             return
         assert isinstance(reply, HeartbeatReply), reply
@@ -297,8 +301,8 @@ class BrokerLease:
     def _take(self, reply: HeartbeatReply, asked_ms: int) -> None:
         if self._overtaken(asked_ms):
             return
-        if self._unreported:
-            self._unreported = False
+        if self._logged_failure or self._logged_expiry:
+            self._logged_failure = self._logged_expiry = False
             log.info("lease renewed")
         # Counted from the time of the request: the controller's session begins no earlier.
         self._confirmed_ms = asked_ms

@@ -46,8 +46,8 @@ def no_leader(node_id: int, voters: Collection[int], gone: Collection[int], empt
         return f"there is no controller: node {node_id} is new and has not joined a metadata quorum yet"
     needed = len(voters) // 2 + 1
     missing = sorted(set(voters) & set(gone))
-    found = f"there is no controller: node {node_id} knows no leader of the metadata quorum; "
-    found += f"its voters are nodes {in_words(sorted(voters))}, {needed} of them must be up"
+    found = f"there is no controller: node {node_id} knows no leader of the metadata quorum. "
+    found += f"Of the quorum's voters ({in_words(sorted(voters))}), {needed} must be up"
     lost = sorted(set(voters) & set(emptied))
     if len(voters) - len(lost) < needed:
         return (
@@ -56,9 +56,9 @@ def no_leader(node_id: int, voters: Collection[int], gone: Collection[int], empt
         )
     if len(voters) - len(missing) < needed:
         return (
-            f"{found}, and nodes {in_words(missing)} do not answer; start voters, and the cluster recovers by itself"
+            f"{found}, but nodes {in_words(missing)} do not answer. Start them, and the cluster recovers by itself"
             if len(missing) > 1
-            else f"{found}, and node {missing[0]} does not answer; start it, and the cluster recovers by itself"
+            else f"{found}, but node {missing[0]} does not answer. Start it, and the cluster recovers by itself"
         )
     absent = f" (no answer from {in_words(missing)})" if missing else ""
     return (

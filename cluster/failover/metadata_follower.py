@@ -14,6 +14,7 @@ from ottla.callbacks import Callbacks
 from ottla.clock import Clock
 from ottla.cluster.failover.local_changes import LocalChanges, LocalReplica, local_changes, unassigned_logs
 from ottla.cluster.failover.log_settings import TopicSettings
+from ottla.cluster.failover.pending_logs import PendingLogs
 from ottla.cluster.failover.throttles import throttle
 from ottla.cluster.logging.repeated_lines import RepeatedLines
 from ottla.cluster.replication.partition import TopicIdPartition
@@ -59,6 +60,7 @@ class MetadataFollower:
     def __init__(self, node_id: int, replicas: ReplicaManager, static: Mapping[str, str], clock: Clock) -> None:
         self.on_roles: Callbacks[MetadataImage] = Callbacks()
         """Runs after the replicas have taken the roles in an image."""
+        self.pending_logs = PendingLogs()
         self._node_id = node_id
         self._replicas = replicas
         self._static = static
@@ -157,12 +159,14 @@ class MetadataFollower:
                 leading.append((replica, cause))
             else:
                 self._missing[replica.identity] = _Missing(replica.topic, cause, now_ms, self._image.offset)
+                self.pending_logs.add_pending(replica.identity)
         if changes.leaders or changes.followers:
             self._wake.set()
         self._tell(leading, 0)
 
     def _leave(self, identity: TopicIdPartition, reason: str, *, stray: bool = False) -> None:
         self._missing.pop(identity, None)
+        self.pending_logs.end_pending([identity])
         self._replicas.retire(identity)
         self._leaving[identity] = _Leaving(reason, stray)
         self._wake.set()
@@ -200,7 +204,9 @@ class MetadataFollower:
         begun = []
         since_ms = min((each.since_ms for each in self._missing.values()), default=0)
         for first in range(0, len(missing), AT_ONCE):
-            begun += await self._make_some(missing[first : first + AT_ONCE], saved)
+            some = missing[first : first + AT_ONCE]
+            begun += await self._make_some(some, saved)
+            self.pending_logs.end_pending(some)
         self._tell(begun, self._now_ms() - since_ms)
         if not await saved:
             return

@@ -58,7 +58,7 @@ class Readiness:
         if self._lease.holds:
             return ""
         if self._lease.registered.is_set():
-            found = "its lease has expired, other nodes may lead by now: "
+            found = "the node's lease has expired, so other nodes may lead its partitions; "
         else:
             found = "not in the cluster yet: "
         leader_id = self._driver.node.leader_id

@@ -37,7 +37,7 @@ class ListenerSecurity:
 
     def socket_protocol(self, protocol: asyncio.BaseProtocol) -> asyncio.BaseProtocol:
         """Return the protocol for a new socket: the listener's own, behind the configured rate limits and TLS."""
-        return self.gate.gating(protocol if self.tls is None else self.tls.encrypting(protocol))
+        return self.gate.gating(protocol if self.tls is None else self.tls.socket_protocol(protocol))
 
     def abort_handshakes(self) -> None:
         """Close the connections that the listener does not know yet: it stops."""

@@ -10,7 +10,7 @@ _COUNTED = (
     ("reloads_total", "reloads", MetricKind.COUNTER, "Renewals of certificates or TLS settings."),
     ("failed_reloads_total", "failed_reloads", MetricKind.COUNTER, "Renewals that were refused as invalid."),
     ("outdated", "is_outdated", MetricKind.GAUGE, "1 while the files are invalid and older certificates are in use."),
-    ("failed_handshakes_total", "failed_handshakes", MetricKind.COUNTER, "Failed handshakes, except those of gRPC."),
+    ("failed_handshakes_total", "failed_handshakes", MetricKind.COUNTER, "Failed handshakes."),
 )
 
 

@@ -266,10 +266,12 @@ class Broker:
             isr_changes=self.environment.counters.isr_changes,
             controller=IsrChannel(self.controller_client, self.incarnation, self.metadata),
         )
-        self.partitions = ServedPartitions(self.node_id, self.metadata, self.lease, self.replicas, self.authorizer)
+        self.follower = MetadataFollower(self.node_id, self.replicas, self.config.static, self.clock)
+        self.partitions = ServedPartitions(
+            self.node_id, self.metadata, self.lease, self.replicas, self.follower.pending_logs, self.authorizer
+        )
         self.readiness = Readiness(self.lease, self.driver, self.replicas, self.controller_location)
         self.disk_stalls = DiskStallDetector(self.driver, self.replicas.group_commit, self.lease)
-        self.follower = MetadataFollower(self.node_id, self.replicas, self.config.static, self.clock)
         self.housekeeping = Housekeeping(
             self.replicas,
             self.clock,

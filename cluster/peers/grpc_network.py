@@ -19,6 +19,7 @@ from ottla.certificates.errors import CertificateError
 from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
 from ottla.cluster.peers.connecting import connect
 from ottla.cluster.peers.grpc_departures import cancelled, until_caller_leaves
+from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.peers.network import (
     FRAME_BYTES_MAX,
     ClusterIdSource,
@@ -33,7 +34,9 @@ from ottla.cluster.peers.network import (
     check_greeting,
 )
 from ottla.cluster.peers.ports import bind_grpc
+from ottla.cluster.peers.tcp_streams import detect_unreachable_host
 from ottla.cluster.peers.tls_detection import listens_with_tls
+from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.concurrency import cancelled_by_us, run_uncancelled
 from ottla.errors import OttlaError
 from ottla.node_log import get_logger
@@ -59,7 +62,10 @@ confirmations of the other host, so a busy process does not look like a network 
 """
 
 KEEPALIVE_MS = 5000
-"""Both ends ping this often. gRPC sets TCP_USER_TIMEOUT only on connections with a keepalive time."""
+"""Both ends ping this often. gRPC sets TCP_USER_TIMEOUT only on connections with a keepalive time.
+
+A listener with TLS answers pings through its relay, so only while its event loop runs.
+"""
 
 CHANNEL_OPTIONS = [
     ("grpc.keepalive_timeout_ms", STUCK_MS),
@@ -127,6 +133,7 @@ class GrpcPeerNetwork:
         self._lines = RepeatedLines(log, LASTING_S)
         self._channels: dict[_PeerChannel, grpc.aio.Channel] = {}
         self._server: grpc.aio.Server | None = None
+        self._relay: GrpcRelay | None = None
         self._other_services: list[grpc.GenericRpcHandler] = []
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
@@ -135,11 +142,19 @@ class GrpcPeerNetwork:
 
     async def serve(self, service: PeerService) -> None:
         """Listen on the peer address. Raises ListenerError."""
-        server = grpc.aio.server(options=SERVER_OPTIONS)
+        if self.listener_tls is None:
+            server = grpc.aio.server(options=SERVER_OPTIONS)
+            bind_grpc(server, self._listen, "the peer listener")
+        else:
+            host, _, port = self._listen.rpartition(":")
+            self._relay = GrpcRelay(Endpoint(PEER, host, int(port)), self.listener_tls)
+            detect_unreachable_host(self._relay.listening.socket)
+            server = self._relay.create_grpc_server(SERVER_OPTIONS)
         server.add_generic_rpc_handlers((_Handlers(self, service), *self._other_services))
-        bind_grpc(server, self._listen, "the peer listener", self.listener_tls)
         self._server = server
         await run_uncancelled(server.start())
+        if self._relay is not None:
+            await self._relay.start_relay()
 
     async def call(
         self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: TrafficClass = TrafficClass.CONTROL
@@ -211,7 +226,7 @@ class GrpcPeerNetwork:
     async def close_network(self) -> None:
         """Stop listening and break all connections."""
         if self._server is not None:
-            await self._server.stop(grace=0)
+            await (self._server.stop(grace=0) if self._relay is None else self._relay.stop_relay(self._server))
         for channel in self._channels.values():
             await channel.close(grace=0)
         self._channels.clear()
@@ -238,8 +253,13 @@ class GrpcPeerNetwork:
         tls = self.listener_tls
         if tls is None:
             return None
+        assert self._relay is not None
+        connection = self._relay.find_connection(context.peer())
+        if connection is None:
+            reason = "the connection has ended, or it did not come through the peer listener's port"
+            await context.abort(grpc.StatusCode.UNAVAILABLE, reason)
         try:
-            principal = tls.grpc_client_of(context).principal
+            principal = tls.principal_of(connection.certificate)
         except CertificateError as error:
             # After this code the caller opens a new channel, with a renewed certificate if it has one.
             await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))

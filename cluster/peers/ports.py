@@ -1,15 +1,16 @@
-"""Binds listeners. The errors name the address and a remedy."""
+"""Binds listeners and accepts their connections. The errors name the address and a remedy."""
 
+import asyncio
 import socket
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import Protocol
 
 import grpc.aio
 
-from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.errors import ErrorCode, OttlaError
 
-if TYPE_CHECKING:
-    from ottla.cluster.security.tls.peer_tls import PeerTls
+BACKLOG = 1024
 
 
 class ListenerError(OttlaError):
@@ -18,14 +19,82 @@ class ListenerError(OttlaError):
     code = ErrorCode.INVALID_REQUEST
 
 
-def bind_grpc(server: grpc.aio.Server, address: str, what: str, tls: "PeerTls | None") -> int:
-    """Bind a gRPC server to `host:port` (port 0: any) and return the port. Raises ListenerError."""
-    try:
-        port = (
-            server.add_insecure_port(address)
-            if tls is None
-            else server.add_secure_port(address, tls.grpc_credentials())
+class SocketSecurity(Protocol):
+    """The TLS and the limits that a new connection must pass before a listener sees it."""
+
+    def socket_protocol(self, protocol: asyncio.BaseProtocol) -> asyncio.BaseProtocol:
+        """Return the protocol for a new socket. `protocol` is connected when the socket has passed."""
+        ...
+
+    def abort_handshakes(self) -> None:
+        """Close the connections that have not passed yet."""
+        ...
+
+
+class ListeningPort:
+    """The TCP port of a listener. It refuses connections until `start_accepting`."""
+
+    def __init__(self, endpoint: Endpoint, security: SocketSecurity | None) -> None:
+        """Bind the port. Raises ListenerError."""
+        self._endpoint = endpoint
+        self._security = security
+        self._server: asyncio.Server | None = None
+        try:
+            self.socket = _bound_socket(endpoint)
+        except OSError as error:
+            raise self._taken(error) from None
+        self.number: int = self.socket.getsockname()[1]
+
+    async def start_accepting(self, new_protocol: Callable[[], asyncio.BaseProtocol]) -> None:
+        """Give each connection a new protocol. Raises ListenerError if another process now listens on the port."""
+        security = self._security
+        factory = new_protocol if security is None else lambda: security.socket_protocol(new_protocol())
+        try:
+            self._server = await asyncio.get_running_loop().create_server(factory, sock=self.socket, backlog=BACKLOG)
+        except OSError as error:
+            raise self._taken(error) from None
+
+    def stop_accepting(self) -> None:
+        """Release the port, and close the connections that are not established."""
+        (self._server or self.socket).close()
+        if self._security is not None:
+            self._security.abort_handshakes()
+
+    def _taken(self, error: OSError) -> ListenerError:
+        return ListenerError(
+            f"the listener {self._endpoint.name} cannot listen on {self._endpoint.address}: {error.strerror}; "
+            f"choose another in `listeners`, or stop what holds it (ss -ltnp)"
         )
+
+
+def _bound_socket(endpoint: Endpoint) -> socket.socket:
+    """Bind one address of the host: an IPv4 address if it has one, as Kafka does.
+
+    For the peer listener, 0.0.0.0 includes IPv6, as it does when the gRPC library binds that listener.
+    """
+    host = endpoint.host.strip("[]")
+    is_dual_stack = endpoint.name == PEER and host in ("0.0.0.0", "::") and socket.has_dualstack_ipv6()
+    found = socket.getaddrinfo(
+        "::" if is_dual_stack else host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    )
+    family, kind, protocol, _, address = min(found, key=lambda each: each[0] != socket.AF_INET)
+    listening = socket.socket(family, kind, protocol)
+    try:
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if is_dual_stack:
+            listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        listening.setblocking(False)
+        listening.bind(address)
+    except OSError:
+        listening.close()
+        raise
+    return listening
+
+
+def bind_grpc(server: grpc.aio.Server, address: str, what: str) -> int:
+    """Bind a gRPC server without TLS to `host:port` (port 0: any) and return the port. Raises ListenerError."""
+    try:
+        port = server.add_insecure_port(address)
     except RuntimeError:
         port = 0
     if port == 0:
@@ -34,27 +103,3 @@ def bind_grpc(server: grpc.aio.Server, address: str, what: str, tls: "PeerTls | 
             f"choose another in `listeners`, or stop what holds it (ss -ltnp)"
         )
     return port
-
-
-def bind_socket(endpoint: Endpoint) -> socket.socket:
-    """Bind a TCP socket to a listener's address without listening yet. Raises ListenerError."""
-    try:
-        found = socket.getaddrinfo(
-            endpoint.host.strip("[]"), endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )
-        family, kind, protocol, _, address = found[0]
-        listening = socket.socket(family, kind, protocol)
-        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listening.setblocking(False)
-        listening.bind(address)
-    except OSError as error:
-        raise taken(endpoint, error) from None
-    return listening
-
-
-def taken(endpoint: Endpoint, error: OSError) -> ListenerError:
-    """Return the error for a listener address that cannot be bound."""
-    return ListenerError(
-        f"the listener {endpoint.name} cannot listen on {endpoint.address}: {error.strerror}; "
-        f"choose another in `listeners`, or stop what holds it (ss -ltnp)"
-    )

@@ -27,7 +27,9 @@ from ottla.cluster.peers.network import (
     PeerService,
     check_greeting,
 )
+from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.security.tls.tls_transport import certified_principal
+from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.node_log import get_logger
 
 if TYPE_CHECKING:
@@ -41,10 +43,8 @@ UNCONFIRMED_MS = 2000
 """The kernel closes a connection if sent data is not confirmed for this long."""
 IDLE_S = 5
 """Idle time in seconds after which the kernel sends TCP keepalive probes."""
-BACKLOG = 128
 READ_AHEAD_BYTES = 1 << 20
 """Read buffer of a connection: a long frame then needs few iterations of the event loop."""
-ANY_ADDRESS = ("", "0.0.0.0", "::")
 _LENGTH = struct.Struct(">I")
 
 
@@ -112,13 +112,13 @@ class TcpStreams:
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._tls = tls
-        self._server: asyncio.Server | None = None
+        self._listening: ListeningPort | None = None
         self._serving: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
         self.port = 0
         """The port of this node's streams; 0 before `serve`."""
 
     async def serve(self, host: str, service: PeerService) -> None:
-        """Listen on a free port. Raises OSError."""
+        """Listen on a free port. Raises ListenerError."""
 
         async def accepted(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             task = asyncio.current_task()
@@ -138,16 +138,14 @@ class TcpStreams:
                 del self._serving[task]
                 writer.close()
 
-        def protocol() -> asyncio.BaseProtocol:
-            streams = asyncio.StreamReaderProtocol(asyncio.StreamReader(READ_AHEAD_BYTES), accepted)
-            return streams if self._tls is None else self._tls.encrypting(streams)
-
-        listening = await _listening(host.strip("[]"))
-        self._server = await asyncio.get_running_loop().create_server(protocol, sock=listening)
-        self.port = listening.getsockname()[1]
+        self._listening = ListeningPort(Endpoint(PEER, host, 0), self._tls)
+        detect_unreachable_host(self._listening.socket)
+        await self._listening.start_accepting(
+            lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(READ_AHEAD_BYTES), accepted)
+        )
+        self.port = self._listening.number
 
     async def _accepted(self, service: PeerService, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        _watch(writer)
         unidentified = TcpStream(Peer(-1, str(writer.get_extra_info("peername"))), reader, writer)
         try:
             async with asyncio.timeout(CONNECT_S):
@@ -199,15 +197,13 @@ class TcpStreams:
                 server_hostname=None if tls is None else tls.name_of(peer.node_id),
                 limit=READ_AHEAD_BYTES,
             )
-        _watch(writer)
+        detect_unreachable_host(writer.get_extra_info("socket"))
         return reader, writer
 
     async def close_streams(self) -> None:
         """Stop listening and end all served streams."""
-        if self._server is not None:
-            self._server.close()
-        if self._tls is not None:
-            self._tls.abort_handshakes()
+        if self._listening is not None:
+            self._listening.stop_accepting()
         serving = dict(self._serving)
         for task, writer in serving.items():
             writer.transport.abort()
@@ -216,19 +212,10 @@ class TcpStreams:
             await asyncio.wait(serving)
 
 
-async def _listening(host: str) -> socket.socket:
-    """Bind a free port. For any-address hosts it accepts IPv4 and IPv6, as gRPC does."""
-    if host in ANY_ADDRESS and socket.has_dualstack_ipv6():
-        return socket.create_server(("", 0), family=socket.AF_INET6, dualstack_ipv6=True, backlog=BACKLOG)
-    loop = asyncio.get_running_loop()
-    found = await loop.getaddrinfo(host or None, 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    family, _, _, _, address = found[0]
-    return socket.create_server(address, family=family, backlog=BACKLOG)
-
-
-def _watch(writer: asyncio.StreamWriter) -> None:
-    """Let the kernel detect an unreachable host. Systems other than Linux lack some of these options."""
-    opened = writer.get_extra_info("socket")
+def detect_unreachable_host(opened: socket.socket) -> None:
+    """Let the kernel detect an unreachable host. The connections of a listening socket inherit the options. Systems
+    other than Linux lack some of them.
+    """
     opened.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (("TCP_USER_TIMEOUT", UNCONFIRMED_MS), ("TCP_KEEPIDLE", IDLE_S), ("TCP_KEEPINTVL", 1)):
         if hasattr(socket, name):

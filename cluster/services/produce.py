@@ -7,6 +7,7 @@ appends nothing more until `append_records_in_steps` returns.
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from time import perf_counter_ns
 from typing import NamedTuple
@@ -32,6 +33,8 @@ from ottla.storage.validated_batches import ValidatedBatches, may_take_long, tak
 ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
 AT_ONCE_PARTITIONS = 10
 """Partitions validated without yielding to the event loop. Some topics require a check of every record."""
+PENDING_LOGS_WAIT_S = 2.0
+"""The longest time that one request waits for the logs of new partitions."""
 
 
 class PartitionBatches(NamedTuple):
@@ -77,6 +80,8 @@ class ProduceService:
         self.slow_requests = SlowRequestLog()
         self.traffic = traffic or TrafficCounters()
         self._find = partitions.find
+        self._find_pending = partitions.find_pending
+        self._pending_logs = partitions.pending_logs
         self._request_flush = partitions.request_flush
         self._now_ms = clock.now_ms
         self._now_wall_ms = clock.wall_ms
@@ -86,7 +91,13 @@ class ProduceService:
         return [self._append_to_partition(caller, each, acks) for each in requests]
 
     def takes_long(self, caller: Caller, requests: Sequence[PartitionBatches]) -> bool:
-        """Whether appending would block the event loop: for many partitions, or batches that take long to validate."""
+        """Whether the request needs `append_records_in_steps`: for many partitions, for batches that take long to
+        validate, or for a new partition whose log does not exist yet.
+        """
+        if self._pending_logs.identities and any(
+            self._find_pending(caller, "Produce", each.topic, each.partition) for each in requests[:AT_ONCE_PARTITIONS]
+        ):
+            return True
         return len(requests) > AT_ONCE_PARTITIONS or any(
             may_take_long(each.batches) and self._slow_validation(caller, each) is not None for each in requests
         )
@@ -99,7 +110,9 @@ class ProduceService:
         """
         results: list[Produced] = []
         yield_budget = YieldBudget()
+        deadline_s = asyncio.get_running_loop().time() + PENDING_LOGS_WAIT_S
         for each in requests:
+            await self._wait_for_pending_log(caller, each, deadline_s)
             validate = self._slow_validation(caller, each) if may_take_long(each.batches) else None
             try:
                 found = None if validate is None else await run_in_cpu_thread(validate)
@@ -109,6 +122,16 @@ class ProduceService:
                 results.append(self._append_to_partition(caller, each, acks, found))
             await yield_budget.pause()
         return results
+
+    async def _wait_for_pending_log(self, caller: Caller, request: PartitionBatches, deadline_s: float) -> None:
+        """Wait for the log of a new partition, instead of refusing the first batch and accepting the next one. That
+        would reorder the records of a producer without idempotence. After the deadline, the append reports the error.
+        """
+        pending = self._find_pending(caller, "Produce", request.topic, request.partition)
+        if pending is not None:
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(deadline_s):
+                    await self._pending_logs.wait_while_pending(pending)
 
     def _slow_validation(self, caller: Caller, request: PartitionBatches) -> Callable[[], ValidatedBatches] | None:
         """Return the slow validation of these batches. None if there is none to do; the append finds all errors."""

@@ -2,6 +2,7 @@
 
 from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownTopicOrPartitionError
 from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.failover.pending_logs import PendingLogs
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.authorization.authorizer import Authorizer
@@ -17,8 +18,15 @@ class ServedPartitions:
     """
 
     def __init__(
-        self, node_id: int, metadata: Metadata, lease: BrokerLease, replicas: ReplicaManager, authorizer: Authorizer
+        self,
+        node_id: int,
+        metadata: Metadata,
+        lease: BrokerLease,
+        replicas: ReplicaManager,
+        pending_logs: PendingLogs,
+        authorizer: Authorizer,
     ) -> None:
+        self.pending_logs = pending_logs
         self._node_id = node_id
         self._metadata = metadata
         self._lease = lease
@@ -39,6 +47,18 @@ class ServedPartitions:
         """
         self._authorizer.authorize(caller, request, TOPIC, topic)
         return self.serve(topic, index)
+
+    def find_pending(self, caller: Caller, request: str, topic: str, index: int) -> TopicIdPartition | None:
+        """Return the partition if this broker leads it and is still creating its log. A client without the right gets
+        None: a wait would tell it that the topic exists.
+        """
+        found = self._metadata.image.topics_by_name.get(topic)
+        if found is None or (registration := found.partitions.get(index)) is None:
+            return None
+        identity = TopicIdPartition(found.topic_id, index)
+        if registration.leader != self._node_id or identity not in self.pending_logs.identities:
+            return None
+        return identity if self._authorizer.allows(caller, request, TOPIC, topic) else None
 
     def serve(self, topic: str, index: int) -> Partition:
         """Return a partition of this broker without authorization. Raises UnknownTopicOrPartitionError,

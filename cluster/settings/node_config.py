@@ -350,8 +350,8 @@ def _convert(values: Mapping[str, Any], origins: Mapping[str, str]) -> NodeConfi
     missing = [key for key in ("node.id", "controller.quorum.voters") if not str(own.get(key, ""))]
     if len(missing) == 1:
         raise ConfigurationError(
-            f"{missing[0]} must be set, too: in the file, as {_environment_name(missing[0])} or with --set; a node "
-            f"with neither node.id nor voters is a standalone cluster"
+            f"{missing[0]} is missing: set it in the file, as {_environment_name(missing[0])} or with --set. For a "
+            f"standalone node, set neither node.id nor controller.quorum.voters"
         )
     config = _typed(own, origins)
     parse_masking_rules(config.console_masking_rules)

@@ -282,6 +282,12 @@ class PartitionWorkers:
                 self._member.resume(where)
         return False
 
+    def is_full(self, where: TopicPartition) -> bool:
+        """Return whether a partition gets no more records until some of its records have finished."""
+        are_all_full = self.are_full()
+        owned = self.owned.get(where)
+        return owned is not None and owned.worker.is_ready and (are_all_full or where in self.paused)
+
     def running(self) -> list[tuple[str, Message]]:
         """Return the records that are being handled, with the name of the handler."""
         return [(each.counts.handler, call) for each in self.all.values() for call in each.lease.running.values()]

@@ -264,11 +264,10 @@ class MemoryMember:
         self._paused: set[TopicPartition] = set()
         self.more = asyncio.Event()
 
-    @property
-    def unread(self) -> int:
-        """The number of records that the member has not received."""
-        return sum(
-            self._cluster.topics[where.topic][where.partition].end - position
+    def will_receive_records(self) -> bool:
+        """Return whether a partition has unread records, and its worker has room for them."""
+        return any(
+            position < self._cluster.topics[where.topic][where.partition].end and not self._listener.is_full(where)
             for where, position in self._positions.items()
         )
 

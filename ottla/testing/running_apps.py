@@ -24,8 +24,6 @@ from ottla.testing.memory_cluster import MemoryCluster
 
 STILL = 5
 """After this many iterations of the event loop without activity, the apps are considered idle."""
-STUCK_S = 0.05
-"""How often a full partition is checked again."""
 HANDLER_S = 30.0
 SENDER_S = 5.0
 """A producer that delivers nothing for so long is not running: its event loop has ended."""
@@ -132,9 +130,10 @@ class RunningApps:
             clock.go_on(clock.next_due_ms)
 
     async def _until_still(self) -> None:
-        """Wait until no handler is running, no record is being sent, and nothing changes."""
+        """Wait until no handler is running, no record is being sent or read, and nothing changes."""
         cluster = self.cluster
-        moves, still, since_s = -1, 0, real_time.monotonic()
+        moves, still = -1, 0
+        since_s = sending_since_s = real_time.monotonic()
         while True:
             for runner in self._runners.values():
                 runner.check()
@@ -142,7 +141,9 @@ class RunningApps:
             waited_s = real_time.monotonic() - since_s
             workers = [each for runner in self._runners.values() for each in runner.workers]
             busy = any(each.partitions.busy for each in workers)
-            sending = self._are_sending(waited_s)
+            sending = self._are_sending(real_time.monotonic() - sending_since_s)
+            if not sending or cluster.moves != moves:
+                sending_since_s = real_time.monotonic()
             if busy or sending or cluster.moves != moves or not all(each.partitions.ready.is_set() for each in workers):
                 if waited_s > HANDLER_S and busy:
                     raise TimedOutError(f"a handler has not finished within {HANDLER_S:g} s of real time")
@@ -153,8 +154,10 @@ class RunningApps:
                     await asyncio.sleep(0.0005)
                 continue
             still += 1
-            unread = any(each.unread for each in cluster.members)
-            if still >= STILL and (not unread or waited_s > STUCK_S):
+            if any(each.will_receive_records() for each in cluster.members):
+                if waited_s > HANDLER_S:
+                    raise TimedOutError(f"an app has not read its records within {HANDLER_S:g} s of real time")
+            elif still >= STILL:
                 await _until_outboxes_are_empty()
                 if cluster.moves == moves:
                     return

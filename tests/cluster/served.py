@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from ottla.cluster.failover.pending_logs import PendingLogs
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.served_partitions import ServedPartitions
@@ -12,10 +13,14 @@ class Served(ServedPartitions):
 
     def __init__(self, found: Callable[[str, int], Partition]) -> None:
         self._found = found
+        self.pending_logs = PendingLogs()
         self.flushed: list[Partition] = []
 
     def find(self, caller: Caller, request: str, topic: str, index: int) -> Partition:
         return self.serve(topic, index)
+
+    def find_pending(self, caller: Caller, request: str, topic: str, index: int) -> None:
+        return None
 
     def serve(self, topic: str, index: int) -> Partition:
         return self._found(topic, index)

@@ -12,10 +12,11 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.differences import DIFFERENCES
 from tests.compat.oracle import SCENARIOS, ask, recorded
+from tests.compat.settings import KAFKA_TIMEOUTS
 
 pytestmark = pytest.mark.integration
 
-SETTINGS = {"group.initial.rebalance.delay.ms": "0"}
+SETTINGS = {**KAFKA_TIMEOUTS, "group.initial.rebalance.delay.ms": "0"}
 
 
 @pytest.fixture(scope="module")
@@ -38,12 +39,14 @@ def different(answers: dict[str, Any], expected: dict[str, Any]) -> dict[str, An
     }
 
 
+@pytest.mark.extended
 def test_everything_is_answered_as_apache_kafka_does(bootstrap: str) -> None:
     expected = recorded() | {name: answer for name, (answer, _) in DIFFERENCES.items()}
     assert len(SCENARIOS) > 100
     assert different(ask(bootstrap), expected) == {}
 
 
+@pytest.mark.extended
 def test_listed_differences_still_differ_from_kafka() -> None:
     """A difference that no longer exists must be removed from the list."""
     known = recorded()

@@ -16,6 +16,7 @@ import pytest
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
+from tests.compat.settings import KAFKA_TIMEOUTS
 
 LIMIT_S = 45 * 60.0
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(LIMIT_S)]
@@ -25,6 +26,7 @@ COMPARE = ROOT.parent / "shared" / "suites" / "compare"
 SUITES = ("kcat", "kafka-python", "java-tools", "librdkafka")
 # The settings of the baselines, except those for share groups.
 SETTINGS = {
+    **KAFKA_TIMEOUTS,
     "num.partitions": "4",
     "auto.create.topics.enable": "true",
     "default.replication.factor": "3",

@@ -255,6 +255,7 @@ def test_highly_compressed_records_arrive_within_client_size_limits(
     play(story)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("read", [_streamed, _polled])
 def test_a_record_above_the_client_limit_ends_the_call_with_a_remedy(
     play: Play, cluster: LocalCluster, read: Callable[..., AsyncIterator[pb.PartitionFetched]]

@@ -17,7 +17,9 @@ async def _loaded(cluster: LocalCluster, admin: Admin, topic: str) -> Load:
     return Load(cluster.bootstrap, topic)
 
 
-@pytest.mark.parametrize("role", ["leader", "follower", "controller"])
+@pytest.mark.parametrize(
+    "role", ["leader", *(pytest.param(each, marks=pytest.mark.extended) for each in ("follower", "controller"))]
+)
 def test_sigkill_of_every_role_loses_nothing(cluster: LocalCluster, role: str) -> None:
     async def run() -> None:
         async with Admin(cluster.bootstrap) as admin:

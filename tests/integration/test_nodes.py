@@ -280,7 +280,7 @@ def test_without_a_majority_clients_are_told_what_is_missing(own_cluster: LocalC
                     async with Producer(own_cluster.bootstrap, max_block_s=3) as producer:
                         await producer.send("t", b"x")
                 said = str(told.value)
-        assert "voters are nodes 1, 2 and 3, 2 of them must be up" in said
+        assert "voters (1, 2 and 3), 2 must be up" in said
         assert "connection refused" in said
 
     asyncio.run(run())

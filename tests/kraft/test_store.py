@@ -192,6 +192,7 @@ def test_r10_after_a_crash_a_snapshot_is_installed_completely_or_not_at_all(term
     assert _after_every_crash(before, work, check) >= 4
 
 
+@pytest.mark.extended
 def test_r10_a_crash_during_a_snapshot_or_compaction_loses_nothing() -> None:
     entries = entries_of(*(1 for _ in range(60)))
     snapshot = snapshot_of(50, 1, 1, data=b"fifty")

@@ -141,6 +141,7 @@ SCHEDULES = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", list(SCHEDULES)[: histories(len(SCHEDULES))])
 def test_schedule(name: str) -> None:
     for seed in SEEDS:

@@ -6,13 +6,17 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.produce import ACKS_ALL
 from ottla.kraft import recovery
 from ottla.kraft.metadata.recovery import LEADER_EPOCHS
+from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.raft.ready import LeadershipFact, Role
 from ottla.kraft.store import RaftStore
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
+from tests.callers import ANYBODY
+from tests.simulation import one_partition
 from tests.simulation.scenario import check_end, peace
 from tests.simulation.workload import History, create_topic, produce
 from tests.soak import histories
@@ -106,6 +110,30 @@ def test_one_node_grows_to_three_by_an_edit_of_the_list(seed: int) -> None:
         assert _clusters(cluster) == founded
 
     _run(work, seed)
+
+
+@pytest.mark.parametrize("seed", range(histories(10)))
+def test_two_more_nodes_do_not_interrupt_a_producer(seed: int) -> None:
+    """The procedure of docs/operations/changes.md. No record is refused, and none waits for an election."""
+
+    async def work(cluster: SimCluster) -> None:
+        old = cluster.nodes[:3]
+        for node in old:
+            node.voters = (1, 2, 3)
+            node.start()
+        await until(lambda: all(_serves(node) for node in old), 20, "a cluster of three")
+        topic = NewTopic(name=TOPIC, partitions=1, replication_factor=3)
+        await _broker(old[0]).admin.change(ANYBODY, CreateTopics(topics=(topic,)), MENDED_S)
+        leader = await one_partition.leading(cluster)
+        await one_partition.produce(leader, ACKS_ALL, MENDED_S)
+        # The leader's sync and the followers' can each wait for one that is running.
+        limit_s = 4 * cluster.sync_seconds[1] + 0.1
+        cluster.start_all()
+        async with asyncio.timeout(QUIET_S):
+            while not (cluster.is_whole() and all(_serves(node) for node in cluster.nodes)):
+                await one_partition.produce(leader, ACKS_ALL, limit_s)
+
+    _run(work, seed, nodes=5)
 
 
 @pytest.mark.parametrize("lost", [(1, 2), (1, 3), (2, 3)])

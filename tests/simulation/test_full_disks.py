@@ -36,6 +36,7 @@ def fill_up(node: SimNode) -> None:
     node.disk.capacity = node.disk.used_bytes()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_a_leader_with_a_full_disk_hands_on_to_one_that_has_room(seed: int) -> None:
     """Row 17: it stays in the ISR until there is something that it cannot take, and leads again once it can."""

@@ -51,6 +51,7 @@ async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, se
     return members.acknowledged, sum(each.result() for each in loners)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("first", range(3000, 3000 + histories(40), CHUNK))
 def test_commits_survive_random_faults(first: int) -> None:
     for seed in range(first, first + CHUNK):

@@ -140,6 +140,7 @@ def test_a_broker_that_dies_with_very_many_partitions_holds_nobody_up(monkeypatc
     simulate(run())
 
 
+@pytest.mark.extended
 def test_a_new_incarnation_does_not_inherit_isr_membership(monkeypatch: pytest.MonkeyPatch) -> None:
     """It comes back before the fencing of the last one is over, without what that one had not synced."""
     settle = QuorumController._settle_some

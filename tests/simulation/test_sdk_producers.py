@@ -33,5 +33,6 @@ def test_a_given_up_record_never_arrives_after_a_later_one(seed: int) -> None:
     run(seed)
 
 
+@pytest.mark.extended
 def test_equal_seeds_make_equal_runs_of_producers() -> None:
     assert run(1) == run(1)

@@ -34,6 +34,7 @@ def test_nothing_acknowledged_is_lost_under_random_faults(first: int) -> None:
     assert sum(run(seed).acked for seed in range(first, first + CHUNK)) > 0
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("first", range(1000, 1000 + histories(3 * CHUNK), CHUNK))
 def test_a_single_node_keeps_what_it_acknowledged_through_power_losses(first: int) -> None:
     """R12, S5: there is nobody else who has it."""
@@ -45,6 +46,7 @@ def test_five_nodes_keep_acknowledged_records(seed: int) -> None:
     run(seed, nodes=5)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [3, 17][: histories(2)])
 def test_equal_seeds_make_equal_runs(seed: int) -> None:
     assert run(seed) == run(seed)

@@ -16,8 +16,8 @@ from grpc_health.v1 import health, health_pb2
 from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call
 from ottla.cluster.listeners.grpc.caller import Context, caller_of, set_caller
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc_relay import GrpcRelay
 from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.caller import ANONYMOUS, Caller

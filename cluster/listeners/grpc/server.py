@@ -14,8 +14,8 @@ from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AuthenticatingS
 from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.request_reader import ValidatingServer
-from ottla.cluster.listeners.grpc_relay import GrpcRelay
 from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.peers.ports import bind_grpc
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import (
@@ -31,7 +31,6 @@ from ottla.v1 import (
 
 # Maximum request size: enough for a batch with its envelope and for several partitions.
 MAX_MESSAGE_BYTES = 32 << 20
-RELAY_SLACK = 256
 
 OPTIONS = [
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
@@ -89,14 +88,11 @@ class GrpcListener:
         self._relay: GrpcRelay | None = None
         if self.security.requires_login or self.security.tls is not None:
             self._relay = GrpcRelay(endpoint, self.security)
-            # Other local processes can connect to the relay's target. The server sees the relay's own closes late.
-            limit = ("grpc.max_allowed_incoming_connections", self._relay.connections_max + RELAY_SLACK)
-            self._server = grpc.aio.server(options=[*OPTIONS, limit])
-            self._server.add_insecure_port(self._relay.target_address)
-            self.port = self._relay.port
+            self._server = self._relay.create_grpc_server(OPTIONS)
+            self.port = self._relay.listening.number
         else:
             self._server = grpc.aio.server(options=OPTIONS)
-            self.port = bind_grpc(self._server, endpoint.address, f"the listener {endpoint.name}", None)
+            self.port = bind_grpc(self._server, endpoint.address, f"the listener {endpoint.name}")
         self._health = health.aio.HealthServicer()
         self._messaging: GrpcMessaging | None = None
 
@@ -132,11 +128,10 @@ class GrpcListener:
         """End all calls."""
         if self._messaging is not None:
             await self._messaging.end_messaging_calls()
-        if self._relay is not None:
-            self._relay.stop_accepting()
-        await self._server.stop(grace=None)
-        if self._relay is not None:
-            self._relay.close_connections()
+        if self._relay is None:
+            await self._server.stop(grace=None)
+        else:
+            await self._relay.stop_relay(self._server)
 
     async def _say(self, status: int) -> None:
         for name in ("", *SERVICES):

@@ -141,10 +141,8 @@ class HttpConnection:
             if answer.undelivered is not None and self._reader.at_eof():
                 raise ConnectionResetError("the client has disconnected")
             async with asyncio.timeout(ANSWER_S):
-                response.send_head(answer.status, answer.content_type, headers)
-                for part in () if head_only else answer.body:
-                    await response.send_part(part)
-                await response.send_end()
+                body = () if head_only else answer.body
+                await response.send_response(answer.status, answer.content_type, headers, body)
         except BaseException:
             if answer.undelivered is not None:
                 answer.undelivered()

@@ -8,6 +8,7 @@ from ottla.cluster.listeners.http.connect_errors import refused
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
+from ottla.cluster.security.tls.tls_transport import client_certificate
 
 if TYPE_CHECKING:
     from ottla.cluster.listeners.http.peer import HttpPeer
@@ -39,9 +40,8 @@ class HttpLogins:
 
 def presented_credentials(request: HttpRequest, sender: "HttpPeer") -> PresentedCredentials:
     """Return the `authorization` header of a request and the certificate of its connection."""
-    tls = sender.transport.get_extra_info("ssl_object")
     return PresentedCredentials(
         str(sender.transport.get_extra_info("peername")),
         request.headers.get("authorization", ""),
-        (tls and tls.getpeercert(True)) or b"",
+        client_certificate(sender.transport),
     )

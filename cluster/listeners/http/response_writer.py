@@ -7,6 +7,9 @@ from http import HTTPStatus
 
 import h11
 
+ONE_WRITE_BYTES = 64 << 10
+"""A body up to this size is written together with its head. Each write is a system call, and wakes the client."""
+
 
 class ResponseWriter:
     """Writes the head, the parts of the body and the end of a response."""
@@ -19,8 +22,27 @@ class ResponseWriter:
         self.has_begun = False
         """Whether the head was written."""
 
+    async def send_response(
+        self, status: int, content_type: str, headers: Sequence[tuple[str, str]], body: Sequence[bytes]
+    ) -> None:
+        """Write a whole response. Raises OSError, including TimeoutError."""
+        if sum(map(len, body)) <= ONE_WRITE_BYTES:
+            parts = [h11.Data(data=each) for each in body if each]
+            self._write(self._head(status, content_type, headers), *parts, h11.EndOfMessage())
+            await self._drain()
+            # Other connections must get their turn between pipelined requests.
+            await asyncio.sleep(0)
+            return
+        self.send_head(status, content_type, headers)
+        for part in body:
+            await self.send_part(part)
+        await self.send_end()
+
     def send_head(self, status: int, content_type: str, headers: Sequence[tuple[str, str]]) -> None:
         """Write the head. Without a Content-Length among the headers, the body is sent in chunks."""
+        self._write(self._head(status, content_type, headers))
+
+    def _head(self, status: int, content_type: str, headers: Sequence[tuple[str, str]]) -> h11.Response:
         standard = {
             "Date": formatdate(usegmt=True),
             "Content-Type": content_type,
@@ -30,7 +52,7 @@ class ResponseWriter:
         given = dict(headers)
         all_headers = [*(each for each in standard.items() if each[0] not in given), *headers]
         self.has_begun = True
-        self._write(h11.Response(status_code=status, headers=all_headers, reason=HTTPStatus(status).phrase.encode()))
+        return h11.Response(status_code=status, headers=all_headers, reason=HTTPStatus(status).phrase.encode())
 
     async def send_part(self, part: bytes) -> None:
         """Write a part of the body. Raises OSError, including TimeoutError."""
@@ -49,8 +71,8 @@ class ResponseWriter:
         async with asyncio.timeout(self._read_within_s):
             await self._writer.drain()
 
-    def _write(self, event: h11.Event) -> None:
+    def _write(self, *events: h11.Event) -> None:
         if self._writer.is_closing():
             raise ConnectionResetError("the client has disconnected")
-        if data := self._http.send(event):
+        if data := b"".join(self._http.send(each) or b"" for each in events):
             self._writer.write(data)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.router import HttpRouter
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers.ports import bind_socket, taken
+from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.node_log import get_logger
 
@@ -17,7 +17,6 @@ log = get_logger("http")
 
 CONNECTIONS_MAX = 1216
 """Slightly more than all calls and requests of the console together, to leave room for Prometheus and health checks."""
-BACKLOG = 1024
 BUFFER_BYTES = 16 << 10
 """Up to twice this size is read ahead from a connection."""
 
@@ -29,8 +28,8 @@ class HttpListener:
         """Bind the port. Raises ListenerError."""
         self.endpoint = endpoint
         self.security = security or ListenerSecurity()
-        self._socket = bind_socket(endpoint)
-        self.port: int = self._socket.getsockname()[1]
+        self._listening = ListeningPort(endpoint, self.security)
+        self.port = self._listening.number
         self._budget = BodyBudget()
         self._exchanges: dict[HttpConnection, asyncio.WriteTransport] = {}
         self.opened = asyncio.Event()
@@ -47,21 +46,15 @@ class HttpListener:
                 exchange = HttpConnection(reader, writer, site, self.endpoint.name, self._budget)
                 tasks.create_task(self._serve(exchange, writer))
 
-            def protocol() -> asyncio.BaseProtocol:
-                streams = asyncio.StreamReaderProtocol(asyncio.StreamReader(BUFFER_BYTES), accept)
-                return self.security.socket_protocol(streams)
-
-            try:
-                server = await asyncio.get_running_loop().create_server(protocol, sock=self._socket, backlog=BACKLOG)
-            except OSError as error:
-                raise taken(self.endpoint, error) from None
+            await self._listening.start_accepting(
+                lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(BUFFER_BYTES), accept)
+            )
             self.opened.set()
             log.info("listening", name=self.endpoint.name, address=self.endpoint.address)
             try:
                 await asyncio.get_running_loop().create_future()
             finally:
-                server.close()
-                self.security.abort_handshakes()
+                self._listening.stop_accepting()
 
     async def _serve(self, exchange: "HttpConnection", writer: asyncio.StreamWriter) -> None:
         try:

@@ -7,6 +7,7 @@ from ottla.cluster.listeners.kafka.connection import KafkaConnection, ListenerCo
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.security.authentication.authenticator import CERTIFICATE
 from ottla.cluster.security.authentication.login import Login
+from ottla.cluster.security.tls.tls_transport import client_certificate
 
 
 class CertifiedConnection(KafkaConnection):
@@ -23,7 +24,7 @@ class CertifiedConnection(KafkaConnection):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register the connection, and begin a session if the client has presented a certificate."""
         super().connection_made(transport)
-        certificate = transport.get_extra_info("ssl_object").getpeercert(True)
+        certificate = client_certificate(transport)
         if not certificate or transport.is_closing():
             return
         try:

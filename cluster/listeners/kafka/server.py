@@ -16,7 +16,7 @@ from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.sasl_connection import PendingLogins, SaslConnection
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers.ports import bind_socket, taken
+from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
@@ -25,7 +25,6 @@ from ottla.wire.frames import SCRATCH_BYTES
 
 log = get_logger("kafka")
 
-BACKLOG = 1024
 # One listener uses up to one sixteenth of a container's memory for requests, and as much for responses. The node itself
 # (100 MB), other listeners, and records on their way to followers and to disk need memory, too.
 SHARES = 16
@@ -187,8 +186,8 @@ class KafkaListener(KafkaServer):
         """Raises ListenerError."""
         super().__init__(endpoint, limits, requests)
         self.security = security or ListenerSecurity()
-        self._socket = bind_socket(endpoint)
-        self.port: int = self._socket.getsockname()[1]
+        self._listening = ListeningPort(endpoint, self.security)
+        self.port = self._listening.number
         # Clients that are not logged in get at most half of the memory for requests.
         self._pending = PendingLogins(max(1, limits.max_queued_bytes // (2 * self.security.sasl.max_frame_bytes)))
 
@@ -203,18 +202,12 @@ class KafkaListener(KafkaServer):
 
     @asynccontextmanager
     async def _accepting(self) -> AsyncIterator[None]:
-        try:
-            server = await asyncio.get_running_loop().create_server(
-                lambda: self.security.socket_protocol(self._new_connection()), sock=self._socket, backlog=BACKLOG
-            )
-        except OSError as error:
-            raise taken(self.endpoint, error) from None
+        await self._listening.start_accepting(self._new_connection)
         try:
             yield
         finally:
-            server.close()
-            self.security.abort_handshakes()
+            self._listening.stop_accepting()
 
     def free_port(self) -> None:
         """Release the port. The listener must not be running."""
-        self._socket.close()
+        self._listening.stop_accepting()

@@ -33,7 +33,7 @@ _DELETE = Requirement({TOPIC: Operation.DELETE})
 _LIST_TOPICS = Requirement({TOPIC: Operation.DESCRIBE}, "Topic lists leave out denied topics.")
 _MEMBER = Requirement({GROUP: Operation.READ})
 _COMMIT = Requirement({GROUP: Operation.READ, TOPIC: Operation.READ})
-_RECEIVE = _COMMIT._replace(note="It also needs rights for the group's retry logs and dead-letter topic.")
+_RECEIVE = _COMMIT._replace(note="These calls also need rights for the group's retry logs and dead-letter topic.")
 _READ_OFFSETS = Requirement(
     {GROUP: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "A list of all offsets leaves out denied topics."
 )
@@ -51,7 +51,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "StreamPublish": _WRITE,
     "InitProducerId": Requirement(
         {CLUSTER: Operation.IDEMPOTENT_WRITE, TOPIC: Operation.WRITE, TRANSACTIONAL_ID: Operation.WRITE},
-        "An idempotent producer needs only the cluster right, or WRITE on any topic (KIP-679).",
+        "For an idempotent producer, the cluster right or WRITE on any topic is enough (KIP-679).",
     ),
     "Fetch": _READ,
     "StreamFetch": _READ,
@@ -72,8 +72,8 @@ REQUIRED: Mapping[str, Requirement] = {
         {TOPIC: Operation.CREATE, CLUSTER: Operation.CREATE}, "The right for the topic or for the cluster suffices."
     ),
     INTERNAL_CREATION: _ALTER_CLUSTER._replace(
-        note="In addition to CREATE, for topics such as `__consumer_offsets` and `__audit_log`. Without it the whole "
-        "request fails."
+        note="Topics such as `__consumer_offsets` and `__audit_log` need both CREATE and cluster ALTER. Without "
+        "ALTER, the whole request fails."
     ),
     "DeleteTopics": _DELETE,
     "DeleteRecords": _DELETE,
@@ -107,7 +107,7 @@ REQUIRED: Mapping[str, Requirement] = {
     ),
     "ListGroups": Requirement(
         {GROUP: Operation.DESCRIBE, CLUSTER: Operation.DESCRIBE},
-        "The right for the cluster lists all groups; otherwise the list leaves out denied groups.",
+        "With DESCRIBE on the cluster, the list has all groups. Without it, denied groups are left out.",
     ),
     "DeleteGroups": Requirement({GROUP: Operation.DELETE}),
     "DescribeTransactions": Requirement({TRANSACTIONAL_ID: Operation.DESCRIBE}),
@@ -134,15 +134,15 @@ REQUIRED: Mapping[str, Requirement] = {
     "/metrics/cluster": _METRICS,
     "/public_metrics": _METRICS,
     "/metrics/targets": _DESCRIBE_CLUSTER,
-    "/api/v1/overview": _DESCRIBE_CLUSTER._replace(note="Also `/history`. Both leave out denied topics and groups."),
+    "/api/v1/overview": _DESCRIBE_CLUSTER._replace(note="Denied topics and groups are hidden, also in `/history`."),
     "/api/v1/brokers": _DESCRIBE_CLUSTER,
     "/api/v1/clients": _DESCRIBE_CLUSTER._replace(note="Seeing quotas needs the rights of DescribeClientQuotas."),
     "/api/v1/topics": _LIST_TOPICS._replace(
         note="Also covers a topic's page, size and history. The list leaves out denied topics."
     ),
-    "/api/v1/groups": _READ_OFFSETS._replace(note="Also lag and history. Denied groups and topics are left out."),
+    "/api/v1/groups": _READ_OFFSETS._replace(note="Includes lag and history. Denied groups and topics are left out."),
     "/api/v1/support": _ALTER_CLUSTER._replace(note="Log lines may name all topics, groups and users."),
-    "/api/v1/lab": _ALTER_CLUSTER._replace(note="Faults and loads. They also need `lab.enable=true`."),
+    "/api/v1/lab": _ALTER_CLUSTER._replace(note="The lab's faults and loads also need `lab.enable=true`."),
     "DescribeCluster": FREE,
     "ApiVersions": FREE,
     "SaslHandshake": FREE,

@@ -79,7 +79,7 @@ class ListenerTls:
     def _acceptor(self) -> TlsAcceptor:
         return TlsAcceptor(self)
 
-    def encrypting(self, protocol: asyncio.BaseProtocol) -> asyncio.BaseProtocol:
+    def socket_protocol(self, protocol: asyncio.BaseProtocol) -> asyncio.BaseProtocol:
         """Return the protocol for a new socket. `protocol` is connected after the handshake."""
         return TlsConnection(self._acceptor, protocol)
 
@@ -92,16 +92,15 @@ class ListenerTls:
         return self.client_of(certificate).principal
 
     def client_of(self, certificate: bytes) -> CertifiedClient:
-        """Return the owner of a certificate that a handshake has verified, as DER or PEM. Raises CertificateError.
+        """Return the owner of a certificate that a handshake has verified, as DER. Raises CertificateError.
 
-        The expiry is checked again, because a client may have resumed an older session.
+        The expiry is checked again, because a connection can outlive its certificate.
         """
         clients = self._loaded.clients
         found = clients.get(certificate)
         if found is None:
-            load = x509.load_pem_x509_certificate if certificate.startswith(b"-") else x509.load_der_x509_certificate
             try:
-                parsed = load(certificate)
+                parsed = x509.load_der_x509_certificate(certificate)
                 found = CertifiedClient(self._identify(parsed), expiry_s(parsed))
             except (ValueError, x509.InvalidVersion):
                 raise CertificateError("the client's certificate is not valid DER") from None

@@ -2,10 +2,8 @@
 
 import ssl
 from contextlib import suppress
-from typing import Any
 
 import grpc
-import grpc.aio
 import msgspec
 from cryptography import x509
 
@@ -13,8 +11,7 @@ from ottla.certificates.errors import CertificateError
 from ottla.certificates.key_material import KeyMaterial, alternative_names
 from ottla.certificates.peer_names import PeerName, peer_name_in
 from ottla.certificates.pem_sources import PemTexts
-from ottla.cluster.security.tls.listener_tls import CertifiedClient, ListenerTls, LoadedTls
-from ottla.cluster.security.tls.server_context import check_grpc_can_apply
+from ottla.cluster.security.tls.listener_tls import ListenerTls, LoadedTls
 from ottla.cluster.security.tls.tls_settings import TlsSettings
 
 HANDSHAKE_ROUNDS = 3
@@ -31,8 +28,7 @@ class PeerTls(ListenerTls):
         """Whether this node also connects to peers whose listeners do not use TLS."""
         self._node_id = node_id
         self._cluster = ""
-        self._given_to_grpc: LoadedTls | None = None
-        super().__init__("PEER", _mutual(settings))
+        super().__init__("PEER", _mutual(settings), is_grpc=True)
 
     def name_of(self, node_id: int) -> str:
         """Return the name that the certificate of a node must have. It is also the principal of its connections."""
@@ -48,26 +44,6 @@ class PeerTls(ListenerTls):
     def key_material(self) -> KeyMaterial:
         """The current key and certificates."""
         return self._loaded.material
-
-    def grpc_credentials(self) -> grpc.ServerCredentials:
-        """Return the credentials for the listener's gRPC server. They follow renewals."""
-        self._given_to_grpc = self._loaded
-        first = _grpc_configuration(self._loaded)
-        return grpc.dynamic_ssl_server_credentials(first, self._renewed_for_grpc, self.requires_certificate)
-
-    def _renewed_for_grpc(self) -> grpc.ServerCertificateConfiguration:
-        """Return the certificates if they have changed, or None. gRPC calls this in a thread before each handshake."""
-        loaded = self._loaded
-        if loaded is self._given_to_grpc:
-            return None  # type: ignore[return-value]  # gRPC documents None, but its type hints lack it
-        self._given_to_grpc = loaded
-        return _grpc_configuration(loaded)
-
-    def grpc_client_of(self, context: "grpc.aio.ServicerContext[Any, Any]") -> CertifiedClient:
-        """Return the owner of the certificate of a gRPC call. Raises CertificateError."""
-        for certificate in context.auth_context().get("x509_pem_cert", ()):
-            return self.client_of(certificate)
-        raise CertificateError("the client has presented no certificate")
 
     def grpc_channel_credentials(self) -> grpc.ChannelCredentials:
         """Return the current credentials for a new channel."""
@@ -89,8 +65,12 @@ class PeerTls(ListenerTls):
         return str(found)
 
     def _load(self, settings: TlsSettings, texts: PemTexts) -> LoadedTls:
-        check_grpc_can_apply(settings)
         loaded = super()._load(settings, texts)
+        if loaded.context.maximum_version < ssl.TLSVersion.TLSv1_3:
+            raise CertificateError(
+                "nodes connect to each other with TLS 1.3: allow it in listener.name.peer.ssl.enabled.protocols and "
+                "listener.name.peer.ssl.cipher.suites, or remove these keys"
+            )
         assert texts.chain is not None
         names = alternative_names(loaded.material.chain[0])
         own = peer_name_in(names)
@@ -120,13 +100,6 @@ class PeerTls(ListenerTls):
 
 def _mutual(settings: TlsSettings) -> TlsSettings:
     return msgspec.structs.replace(settings, ssl_client_auth="required")
-
-
-def _grpc_configuration(loaded: LoadedTls) -> grpc.ServerCertificateConfiguration:
-    material = loaded.material
-    assert material.key_pem is not None
-    assert material.chain_pem is not None
-    return grpc.ssl_server_certificate_configuration([(material.key_pem, material.chain_pem)], material.trusted_pem)
 
 
 def _client_context(material: KeyMaterial) -> ssl.SSLContext:

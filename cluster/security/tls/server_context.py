@@ -40,16 +40,6 @@ def server_context(settings: TlsSettings) -> ssl.SSLContext:
     return context
 
 
-def check_grpc_can_apply(settings: TlsSettings) -> None:
-    """Raise CertificateError for settings that gRPC's Python API cannot apply. Ignoring them would not be safe."""
-    for key, is_set in (
-        ("ssl.enabled.protocols", any(name not in settings.ssl_enabled_protocols for name in VERSIONS)),
-        ("ssl.cipher.suites", bool(settings.ssl_cipher_suites.strip())),
-    ):
-        if is_set:
-            raise CertificateError(f"the peer listener does not support {key}: remove listener.name.peer.{key}")
-
-
 def _suites(text: str) -> tuple[list[str], bool]:
     """Return OpenSSL's names of the suites for TLS 1.2, and whether those of TLS 1.3 are enabled."""
     known = [*TLS_1_3_SUITES, *TLS_1_2_SUITES]

@@ -55,13 +55,13 @@ class TlsSettings(Struct, frozen=True, kw_only=True, rename=lambda name: name.re
         Meta(
             pattern=r"^ *TLSv1\.[23]( *, *TLSv1\.[23])? *$",
             title="`TLSv1.2`, `TLSv1.3` or both",
-            description="The versions of TLS that client listeners accept. The peer listener always accepts both.",
+            description="The versions of TLS that a listener accepts. The peer listener must accept `TLSv1.3`.",
         ),
     ] = "TLSv1.2,TLSv1.3"
     ssl_cipher_suites: Annotated[
         str,
         Meta(
-            description="Comma-separated IANA names of the cipher suites that client listeners accept. Empty means all "
+            description="Comma-separated IANA names of the cipher suites that a listener accepts. Empty means all "
             "supported suites: the TLS 1.3 suites, and ECDHE with AES-GCM or ChaCha20."
         ),
     ] = ""

@@ -9,6 +9,7 @@ import ssl
 from collections import deque
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, NamedTuple, cast
 
 from ottla.cluster.security.caller import ANONYMOUS
@@ -55,9 +56,14 @@ class TlsTransport(asyncio.Transport):
         self._closing = self._encrypting = False
         self._reading_paused = self._socket_full = self._protocol_paused = False
 
+    @cached_property
+    def certificate(self) -> bytes:
+        """The client's verified certificate as DER; empty if it has presented none."""
+        return self._tls.getpeercert(binary_form=True) or b""
+
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return what the socket's transport knows, or the `ssl_object`."""
-        return self._tls if name == "ssl_object" else self._socket.get_extra_info(name, default)
+        """Return what the socket's transport knows."""
+        return self._socket.get_extra_info(name, default)
 
     def decrypt(self) -> None:
         """Pass the received data to the protocol until it pauses."""
@@ -226,3 +232,8 @@ class TlsTransport(asyncio.Transport):
 def certified_principal(transport: asyncio.BaseTransport) -> str:
     """Return the principal of the connection's client certificate; ANONYMOUS if it has none."""
     return transport.principal if isinstance(transport, TlsTransport) else ANONYMOUS
+
+
+def client_certificate(transport: asyncio.BaseTransport) -> bytes:
+    """Return the connection's verified client certificate as DER; empty if it has none."""
+    return transport.certificate if isinstance(transport, TlsTransport) else b""

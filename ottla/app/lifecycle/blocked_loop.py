@@ -1,8 +1,10 @@
 """Reports a program that blocks its event loop, and ends it if that does not stop."""
 
+import gc
 import linecache
 import logging
 import sys
+import threading
 from types import FrameType
 
 from ottla.app import function
@@ -17,6 +19,7 @@ PROBES = 10
 """Checks per second, so that every block of 1.1 s is reported."""
 REPORT_AGAIN = 5
 """The next report follows when the loop has been blocked for this many times as long."""
+_READING_FRAMES = threading.Lock()
 
 
 class BlockedLoop:
@@ -53,13 +56,29 @@ class BlockedLoop:
             log.warning(
                 "group %s: the event loop has been blocked for %.0f s by %s. No other handler runs meanwhile: use a "
                 "function without async, which gets a thread, or await asyncio.to_thread(...)",
-                *(self._group, blocked_s, _position(sys._current_frames().get(self._watch.thread_id))),  # noqa: SLF001
+                *(self._group, blocked_s, position_of_thread(self._watch.thread_id)),
             )
         if blocked_s > BLOCKED_MAX_S and self._process is not None:
             log.critical(
                 "group %s: the event loop has been blocked for %.0f s, so this process ends", self._group, blocked_s
             )
             self._process.end()
+
+
+def position_of_thread(thread_id: int) -> str:
+    """Describe the line that another thread executes.
+
+    CPython 3.11 can collect garbage while it creates a frame object. A finalizer then lets the other thread run, and
+    the interpreter deadlocks (python/cpython#106883) or reads a frame that has ended. So the collector is paused.
+    """
+    with _READING_FRAMES:
+        was_enabled = gc.isenabled()
+        gc.disable()
+        try:
+            return _position(sys._current_frames().get(thread_id))  # noqa: SLF001
+        finally:
+            if was_enabled:
+                gc.enable()
 
 
 def _position(innermost: FrameType | None) -> str:

@@ -163,7 +163,23 @@ def test_controller_silence_and_its_end_are_reported_once() -> None:
             await asyncio.sleep(3 * SESSION_MS / 1000)
             controller.refusal = None
             await asyncio.sleep(3 * HEARTBEAT_MS / 1000)
-        assert [each["event"] for each in said] == ["lease not renewed", "lease renewed"]
+        assert [each["event"] for each in said] == ["lease not renewed", "lease expired", "lease renewed"]
+
+    run(work)
+
+
+@pytest.mark.parametrize(("leaving", "lines"), [(False, ["lease expired", "lease renewed"]), (True, [])])
+def test_a_short_expiry_is_reported_unless_the_node_stops(leaving: bool, lines: list[str]) -> None:
+    """A short expiry fails the waiting appends, so the log must explain the errors that clients see."""
+
+    async def work(lease: BrokerLease, controller: Controller) -> None:
+        with structlog.testing.capture_logs() as said:
+            if leaving:
+                lease.leave()
+            controller.delay_s = 2 * HEARTBEAT_MS / 1000
+            lease.deposed()
+            await until(lambda: controller.turned == [True, False, True], 5.0, "an expiry and a renewal")
+        assert [each["event"] for each in said] == lines
 
     run(work)
 

@@ -16,11 +16,11 @@ from tests.callers import ANYBODY
 @pytest.mark.parametrize(
     ("voters", "gone", "said"),
     [
-        ({1, 2, 3}, {2, 3}, "nodes 1, 2 and 3, 2 of them must be up, and nodes 2 and 3 do not answer; start"),
-        ({1, 2}, {2, 9}, "nodes 1 and 2, 2 of them must be up, and node 2 does not answer; start it"),
-        ({1, 2, 3}, {3}, "2 of them must be up (no answer from 3) and reach each other"),
-        ({1, 2, 3}, set(), "2 of them must be up and reach each other"),
-        ({7}, {7}, "its voters are nodes 7, 1 of them must be up, and node 7 does not answer"),
+        ({1, 2, 3}, {2, 3}, "(1, 2 and 3), 2 must be up, but nodes 2 and 3 do not answer. Start them"),
+        ({1, 2}, {2, 9}, "(1 and 2), 2 must be up, but node 2 does not answer. Start it"),
+        ({1, 2, 3}, {3}, "2 must be up (no answer from 3) and reach each other"),
+        ({1, 2, 3}, set(), "2 must be up and reach each other"),
+        ({7}, {7}, "voters (7), 1 must be up, but node 7 does not answer"),
     ],
 )
 def test_the_error_names_the_voters_and_the_remedy(voters: set[int], gone: set[int], said: str) -> None:
@@ -31,7 +31,7 @@ def test_the_error_names_the_voters_and_the_remedy(voters: set[int], gone: set[i
 
 def test_a_voter_that_lost_its_log_does_not_count() -> None:
     text = no_leader(3, {1, 2, 3}, set(), {1, 2, 9})
-    assert "2 of them must be up with their metadata logs, but 1 and 2 lost theirs" in text
+    assert "2 must be up with their metadata logs, but 1 and 2 lost theirs" in text
     assert "stop node 3 and recover from its metadata: `ottla quorum recover`" in text
     assert "recover" not in no_leader(3, {1, 2, 3}, {1}, {2})
 

@@ -1,11 +1,10 @@
 """When the coordinator notifies members that keep a call open."""
 
 import asyncio
-from collections.abc import Coroutine
 from contextlib import ExitStack
-from typing import Any
 
 from ottla.cluster.groups.member_watches import CALM_MAX_WAIT_S, MemberWatches
+from ottla.lab.loop import simulate
 from tests.cluster.groups.consumer.harness import G, Harness, all_of, parts
 
 
@@ -44,10 +43,6 @@ class Calls:
         return found
 
 
-def run(work: Coroutine[Any, Any, None]) -> None:
-    asyncio.run(work)
-
-
 def test_members_are_notified_of_revocations_and_free_partitions() -> None:
     async def work() -> None:
         calls = Calls()
@@ -63,7 +58,7 @@ def test_members_are_notified_of_revocations_and_free_partitions() -> None:
         calls.changed()
         assert await calls.called() == {"m2"}
 
-    run(work())
+    simulate(work())
 
 
 def test_a_member_is_notified_once_until_its_next_heartbeat() -> None:
@@ -81,7 +76,7 @@ def test_a_member_is_notified_once_until_its_next_heartbeat() -> None:
         calls.members.heard(calls.harness.coordinator, G, "m1")
         assert await calls.called() == {"m1"}
 
-    run(work())
+    simulate(work())
 
 
 def test_members_that_start_together_are_waited_for() -> None:
@@ -102,7 +97,7 @@ def test_members_that_start_together_are_waited_for() -> None:
         assert loop.time() - began_s >= CALM_MAX_WAIT_S, "they still come"
         assert number > 2
 
-    run(work())
+    simulate(work())
 
 
 def test_notifications_of_departed_members_are_dropped() -> None:
@@ -113,4 +108,4 @@ def test_notifications_of_departed_members_are_dropped() -> None:
             assert calls.members._groups
         assert not calls.members._groups
 
-    run(work())
+    simulate(work())

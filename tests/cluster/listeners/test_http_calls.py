@@ -24,6 +24,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.v1 import messaging_pb2 as pb
+from tests.clocks import skip_loop_time
 from tests.cluster.listeners.test_http_listener import answers
 from tests.timeouts import LIMIT_S
 
@@ -271,8 +272,10 @@ def test_the_caller_sets_the_deadline() -> None:
         assert max_wait_s is not None
         assert 0 < max_wait_s <= 60
         publisher.go_on.clear()
-        late = await client.ask(HELLO, {**JSON, "Connect-Timeout-Ms": "30"})
-        assert code(late) == (504, "deadline_exceeded")
+        client.send(HELLO, {**JSON, "Connect-Timeout-Ms": str(int(LIMIT_S * 250))})
+        await publisher.wait_for(2)
+        skip_loop_time(LIMIT_S / 4)
+        assert code(await client.answer()) == (504, "deadline_exceeded")
         assert publisher.left.is_set()
 
     with_listener(use)
@@ -357,7 +360,9 @@ def test_a_body_that_is_too_long_is_refused_before_it_comes() -> None:
     with_listener(use)
 
 
-def test_an_oversized_body_without_a_length_gets_an_error_response() -> None:
+def test_an_oversized_body_without_a_length_gets_an_error_response(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ottla.cluster.listeners.http.connection.LAST_BYTES_S", LIMIT_S)
+
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
         client.writer.write(

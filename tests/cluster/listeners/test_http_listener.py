@@ -69,6 +69,23 @@ def test_one_connection_serves_several_requests() -> None:
     asyncio.run(with_listener(use))
 
 
+def test_a_small_response_takes_one_write(monkeypatch: pytest.MonkeyPatch) -> None:
+    written: list[bytes] = []
+    write = asyncio.StreamWriter.write
+
+    def note_write(writer: asyncio.StreamWriter, data: bytes) -> None:
+        written.append(data)
+        write(writer, data)
+
+    async def use(port: int) -> None:
+        request = b"GET /page?a=1 HTTP/1.0\r\n\r\n"
+        response = await answers(port, request)
+        assert written == [request, response]
+
+    monkeypatch.setattr(asyncio.StreamWriter, "write", note_write)
+    asyncio.run(with_listener(use))
+
+
 def test_a_probe_without_any_header_is_answered_and_let_go() -> None:
     """As sent through bash's `/dev/tcp`."""
 

@@ -458,7 +458,7 @@ def test_unsent_bytes_count_until_the_client_reads_or_disconnects(monkeypatch: p
 
         monkeypatch.setattr(listener.unsent, "update", watched)
         # Connections have it from their listener.
-        listener._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        listener._listening.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
         for reads in (True, False):
             with socket.socket() as client:
                 client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
@@ -482,14 +482,12 @@ def test_only_librdkafka_is_paced_after_a_large_fetch() -> None:
             writer.write(hello(1, "confluent-kafka-python", "2.16.1-librdkafka-2.16.0"))
             other_writer.write(hello(1, "apache-kafka-java", "4.3.1"))
             await answers(other, 1)
-            writer.write(fetch(2, partitions=20) + fetch(3, partitions=1))
-            *_, (_, body) = await answers(paced, 2)
-            began_s = asyncio.get_running_loop().time()
-            second = asyncio.create_task(answers(paced, 1))
             other_writer.write(fetch(2, partitions=20) + fetch(3, partitions=20))
             await answers(other, 2)
-            assert not second.done()
-            await second
+            assert not any(each._fetch_due_s for each in listener._connections)
+            began_s = asyncio.get_running_loop().time()
+            writer.write(fetch(2, partitions=20) + fetch(3, partitions=1))
+            _, (_, body), _ = await answers(paced, 3)
             assert asyncio.get_running_loop().time() - began_s > len(body) / 1000 / 2
 
     asyncio.run(with_listener(use, KafkaLimits(fetch_byte_rate=1000)))

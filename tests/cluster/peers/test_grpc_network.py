@@ -15,7 +15,13 @@ from ottla.cluster.peers.network import AcceptedStream, Peer, PeerGoneError, Pee
 from ottla.cluster.replication.frames import FRAME_BYTES
 from ottla.local.ports import free_base_port
 from ottla.storage.log_config import MAX_BATCH_BYTES
+from tests.cluster.peers.timeouts import lengthen_connect_timeouts
 from tests.timeouts import LIMIT_S
+
+
+@pytest.fixture(autouse=True)
+def _patient_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    lengthen_connect_timeouts(monkeypatch)
 
 
 class _Silent:
@@ -123,14 +129,14 @@ def test_the_kernel_gives_up_a_connection_on_which_nothing_is_confirmed() -> Non
     async def run() -> None:
         async with two_nodes(_Silent()) as (here, peer):
             async with asyncio.timeout(LIMIT_S), here.open_stream(peer, "Replicate"):
-                limits_ms = list(_unconfirmed_ms(int(peer.address.rpartition(":")[2])))
+                limits_ms = list(unconfirmed_ms(int(peer.address.rpartition(":")[2])))
             assert len(limits_ms) == 2
             assert all(0 < each <= 3000 for each in limits_ms)
 
     asyncio.run(run())
 
 
-def _unconfirmed_ms(port: int) -> Iterator[int]:
+def unconfirmed_ms(port: int) -> Iterator[int]:
     """How long each of this process's connections from or to a port may wait for the other end."""
     for descriptor in os.listdir("/proc/self/fd"):
         try:

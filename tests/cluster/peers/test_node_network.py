@@ -14,6 +14,7 @@ from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.request_stream import REQUEST_BYTES_MAX
 from ottla.cluster.peers.tcp_streams import TcpStream, TcpStreams
 from ottla.local.ports import free_base_port
+from tests.cluster.peers.timeouts import lengthen_connect_timeouts
 from tests.timeouts import LIMIT_S
 
 HOST = "127.0.0.1"
@@ -21,9 +22,7 @@ HOST = "127.0.0.1"
 
 @pytest.fixture(autouse=True)
 def _patient_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nodes try again after these timeouts, but the tests make one attempt."""
-    monkeypatch.setattr("ottla.cluster.peers.node_network.PORT_S", LIMIT_S)
-    monkeypatch.setattr("ottla.cluster.peers.tcp_streams.CONNECT_S", LIMIT_S)
+    lengthen_connect_timeouts(monkeypatch)
 
 
 class Echo:

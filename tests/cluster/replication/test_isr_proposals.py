@@ -169,6 +169,7 @@ def test_a_member_that_was_fenced_is_removed_at_once_where_records_wait_for_it()
     simulate(run())
 
 
+@pytest.mark.extended
 def test_thousands_of_refused_joiners_are_proposed_again_a_few_at_a_time() -> None:
     """Row 36: a broker is refused with all of its replicas, and who asks for them without end does nothing else."""
 

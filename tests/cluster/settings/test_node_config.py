@@ -30,8 +30,8 @@ def test_the_defaults_configure_a_single_node() -> None:
 @pytest.mark.parametrize(
     ("given", "missing"),
     [
-        ("node.id=1", r"controller\.quorum\.voters must be set, too.*OTTLA_CONTROLLER_QUORUM"),
-        ("controller.quorum.voters=1@a:1", r"node\.id must be set, too.*OTTLA_NODE_ID"),
+        ("node.id=1", r"controller\.quorum\.voters is missing.*OTTLA_CONTROLLER_QUORUM"),
+        ("controller.quorum.voters=1@a:1", r"node\.id is missing.*OTTLA_NODE_ID"),
     ],
 )
 def test_node_id_and_voters_must_be_set_together(given: str, missing: str) -> None:

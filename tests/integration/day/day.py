@@ -129,6 +129,9 @@ class Day:
         return Machine(name, self._release, self._folder / f"{name}.log", self._environment)
 
     async def _retire(self, machine: Machine) -> None:
+        if not machine.was_disturbed:
+            # It may just have replaced a killed machine. A Python that is still starting cannot handle SIGTERM.
+            await machine.ready()
         code = await machine.stop(CHECK_S * self._factor + LIMIT_S)
         if code and not machine.was_disturbed:
             self.problems.append(f"{machine.name} ended with exit code {code}: {machine.text[-500:]}")

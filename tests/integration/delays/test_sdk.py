@@ -14,6 +14,7 @@ RECORDS = 200
 DELAY = timedelta(seconds=3)
 
 
+@pytest.mark.extended
 def test_delayed_records_arrive_later_and_in_order(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(partitions=3)
 

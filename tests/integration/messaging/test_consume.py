@@ -61,16 +61,15 @@ def test_a_nack_holds_back_its_key_alone(ottla_cluster: Cluster, listeners: list
     publish(listeners[0], topic, "b", "b1", "b2")
     stream = Stream(listeners[0], ottla_cluster.group(), [topic])
     a1, b1 = stream.take(2)
+    stream.say(nack=[pb.Nack(ack_id=a1.ack_id, delay_ms=600_000)])
     began_s = time.monotonic()
-    stream.say(nack=[pb.Nack(ack_id=a1.ack_id, delay_ms=400)])
-    stream.ack([b1])
-    stream.ack([stream.take(3)[2]])
-    again = stream.take(4)[3]
+    stream.say(nack=[pb.Nack(ack_id=b1.ack_id, delay_ms=400)])
+    again = stream.take(3)[2]
     assert time.monotonic() - began_s >= 0.4
-    assert stream.texts == ["a1", "b1", "b2", "a1"]
     assert again.delivery == 2
     stream.ack([again])
-    assert stream.take(5)[4].record.value_text == "a2"
+    stream.take(4)
+    assert stream.texts == ["a1", "b1", "b1", "b2"]
     stream.cancel()
 
 
@@ -309,6 +308,7 @@ def test_a_record_that_the_client_does_not_take_becomes_a_dead_letter_and_others
     stream.cancel()
 
 
+@pytest.mark.extended
 def test_a_record_that_ends_each_stream_is_given_up_and_its_neighbours_are_not(ottla_cluster: Cluster) -> None:
     """The client takes less than it has told: its gRPC ends the call, and the node does not hear why."""
     topic, group = ottla_cluster.topic(partitions=2), ottla_cluster.group()

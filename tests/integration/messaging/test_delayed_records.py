@@ -39,18 +39,19 @@ def at(wall_ms: int) -> Timestamp:
 def test_a_delayed_record_is_seen_when_it_is_due(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """By each node, and by a delay as by a time; what is sent for now does not wait for it."""
     topic = ottla_cluster.topic(partitions=3, configs=STAMPED)
-    due_ms = now_ms() + DELAY_MS
+    due_ms, delayed = now_ms() + DELAY_MS, [(partition_for_key(b"a", 3), -1)]
     for number, listener in enumerate(listeners):
-        later = request(topic, f"{number}", key="a", deliver_at=at(due_ms))
-        assert places(publish_with_retries([listener], 0, later)) == [(partition_for_key(b"a", 3), -1)]
-    began_ms = now_ms()
-    last = request(topic, "last", "of all", key="a", delay_ms=DELAY_MS)
-    assert [each.offset for each in listeners[0].Publish(last).records] == [-1, -1]
+        never = request(topic, "in an hour", key="a", deliver_at=at(due_ms + 3_600_000))
+        later = request(topic, f"{number}", f"{number} too", key="a", delay_ms=DELAY_MS)
+        assert places(publish_with_retries([listener], 0, never)) == delayed
+        assert places(publish_with_retries([listener], 0, later)) == delayed * 2
+    listeners[0].Publish(request(topic, "at a time", key="a", deliver_at=at(due_ms)))
     listeners[0].Publish(request(topic, "now", key="a"))
-    found = ottla_cluster.read(topic, 6)
-    assert [each.value for each in found] == [b"now", b"0", b"1", b"2", b"last", b"of all"]
-    assert all(each.timestamp_ms >= due_ms for each in found[1:])
-    assert found[-1].timestamp_ms >= began_ms + DELAY_MS
+    found = [each for each in ottla_cluster.read(topic, 8) if each.value != b"now"]
+    assert len(found) == 7
+    in_order = [each.value for each in found if each.value != b"at a time"]
+    assert in_order == [b"0", b"0 too", b"1", b"1 too", b"2", b"2 too"]
+    assert all(each.timestamp_ms >= due_ms for each in found)
 
 
 def test_a_past_time_is_due_at_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
@@ -107,6 +108,7 @@ def test_a_stream_takes_records_for_now_and_for_later(ottla_cluster: Cluster, li
     assert sorted(found, key=lambda number: number % 2) == [*range(0, 100, 2), *range(1, 100, 2)]
 
 
+@pytest.mark.extended
 def test_the_pages_program_does_what_it_says(
     ottla_cluster: Cluster, listeners: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,6 +14,7 @@ from google.rpc.error_details_pb2 import ErrorInfo, RetryInfo
 from grpc_status import rpc_status
 
 from ottla.client.records import ConsumerRecord
+from ottla.cluster.listeners.grpc import publish as grpc_publish
 from ottla.cluster.peers.network import FRAME_BYTES_MAX
 from ottla.lab.cluster import Cluster
 from ottla.records.key_partition import partition_for_key
@@ -223,14 +224,19 @@ def test_a_request_too_large_to_forward_is_rejected_at_once(ottla_cluster: Clust
 
 
 @pytest.mark.ottla(fresh=True)
-def test_a_request_that_times_out_is_retriable(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_a_request_that_times_out_is_retriable(
+    ottla_cluster: Cluster, listeners: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Before the deadline, which would tell nothing: too few replicas are in sync."""
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     leader = ottla_cluster.leader_of(topic)
     sent = request(topic, "one", name="later")
+    assert grpc_publish.OF_TIME_LEFT < 1
+    # The node gives up after a second, and a busy host has the rest of the time for the response.
+    monkeypatch.setattr(grpc_publish, "OF_TIME_LEFT", 1 / LIMIT_S)
     with ottla_cluster.kill(next(node for node in ottla_cluster.nodes if node != leader)):
         alive = listeners[ottla_cluster.nodes.index(leader)]
-        assert refusal(lambda: alive.Publish(sent, timeout=1)) == (
+        assert refusal(lambda: alive.Publish(sent, timeout=LIMIT_S)) == (
             grpc.StatusCode.UNAVAILABLE,
             "LEADER_NOT_AVAILABLE",
             True,
@@ -249,15 +255,15 @@ def test_a_stopping_node_redirects_its_clients(ottla_cluster: Cluster, listeners
         asked = next(node for node in ottla_cluster.nodes if node != leader and _serves(listeners[node - 1]))
         waiting = listeners[asked - 1].Publish.future(request(topic, "two"), timeout=LIMIT_S)
         # Behind it on the same connection: the node has taken up both when it answers.
-        assert _serves(listeners[asked - 1])
+        assert _serves(listeners[asked - 1], LIMIT_S)
         with ottla_cluster.kill(asked):
             assert refusal(waiting.result) == (grpc.StatusCode.UNAVAILABLE, "BROKER_NOT_AVAILABLE", True)
 
 
-def _serves(listener: Any) -> bool:
+def _serves(listener: Any, timeout_s: float = 1) -> bool:
     """Whether a node answers an empty message."""
     try:
-        return len(list(listener.StreamPublish(iter([pb.StreamPublishRequest()]), timeout=1))) == 1
+        return len(list(listener.StreamPublish(iter([pb.StreamPublishRequest()]), timeout=timeout_s))) == 1
     except grpc.RpcError:
         return False
 

@@ -28,14 +28,10 @@ class Clients:
         """The node that they write to and read from."""
         return await leader(self._admin, TOPIC)
 
-    async def longest_gap_s(self) -> float:
-        """Wait until all is replicated and records are acknowledged again: the longest time between two since the last
-        call.
-        """
+    async def wait_for_acks(self) -> None:
+        """Wait until all replicas are in sync and more records are acknowledged."""
         await full_isr(self._admin, TOPIC)
         await self.load.more_acks()
-        found, self.load.longest_gap_s = self.load.longest_gap_s, 0.0
-        return found
 
     async def all_read(self) -> None:
         """Wait until the group has every record that is acknowledged by now."""

@@ -1,4 +1,4 @@
-"""Runs the compose procedures of docs/OPERATIONS.md under client load."""
+"""Runs the compose procedures of docs/operations/ under client load."""
 
 import asyncio
 import json
@@ -19,8 +19,6 @@ HOST = "127.0.0.4"
 GRPC, KAFKA = (",".join(f"{HOST}:{base + node}" for node in (1, 2, 3)) for base in (19090, 19290))
 OLD = (1, 2, 3)
 ALL = (1, 2, 3, 4, 5)
-NOISE = 5
-"""Two nodes that start take processor time from the others. An interrupted cluster would show as a factor of fifty."""
 
 
 @pytest.fixture
@@ -41,19 +39,18 @@ def moved(tmp_path: Path) -> Compose:
     return Compose(PROJECT, HOST, file)
 
 
-def test_growing_interrupts_clients_no_longer_than_a_restart(compose: Compose) -> None:
+def test_growing_restarts_no_node_and_loses_no_record(compose: Compose) -> None:
+    """Other tests stall this host, so tests/simulation/test_founding.py checks that no producer is interrupted."""
+
     async def run() -> None:
         async with working(GRPC, KAFKA) as clients:
-            restarted_s = []
-            for _ in range(2):
-                leader = await clients.leader()
-                await asyncio.to_thread(compose, "restart", f"node{leader}")
-                await compose.until("healthy", OLD)
-                restarted_s.append(await clients.longest_gap_s())
+            await asyncio.to_thread(compose, "restart", f"node{await clients.leader()}")
+            await compose.until("healthy", OLD)
+            await clients.wait_for_acks()
             before = await asyncio.to_thread(_processes, compose)
             await asyncio.to_thread(compose, "up", "-d", "node4", "node5")
             await compose.until("healthy", ALL)
-            assert await clients.longest_gap_s() < NOISE * max(restarted_s)
+            await clients.wait_for_acks()
             # As with COMPOSE_PROFILES=five in .env.
             await asyncio.to_thread(compose, "--profile", "five", "up", "-d")
             assert await asyncio.to_thread(_processes, compose) == before

@@ -133,7 +133,7 @@ def test_the_example_of_a_page_sends_a_record(terminal: Terminal, page: str, lan
 def test_a_new_service_runs_with_the_rights_of_its_readme(terminal: Terminal) -> None:
     terminal.run("ottla new billing && cp billing/app.py .")
     (commands,) = blocks(str(terminal.folder / "billing" / "README.md"), "On a secure cluster", "")
-    assert blocks("docs/handlers.md", "On a secure cluster", "") == [commands]
+    assert blocks("docs/handlers/operations.md", "On a secure cluster", "") == [commands]
     *preparations, start = commands.splitlines()
     for line in preparations:
         terminal.run(line)

@@ -44,6 +44,7 @@ def test_a_failing_key_waits_and_the_others_do_not(ottla_cluster: Cluster) -> No
     done: defaultdict[str, list[int]] = defaultdict(list)
     calls: defaultdict[tuple[str, int], int] = defaultdict(int)
     attempts: list[tuple[int, int]] = []
+    other_is_done, all_are_done = asyncio.Event(), asyncio.Event()
 
     @app.listen(topic, retry=QUICK)
     async def charge(order: Order, message: Message) -> None:
@@ -51,19 +52,22 @@ def test_a_failing_key_waits_and_the_others_do_not(ottla_cluster: Cluster) -> No
         attempts.append((message.attempt, calls[order.customer, order.number]))
         if order.customer == "customer-1" and order.number == 2 and message.attempt < 4:
             raise ConnectionError("the bank does not answer")
+        if message.attempt == 4:
+            # If the other keys waited for this one, the test would time out here.
+            await other_is_done.wait()
         done[order.customer].append(order.number)
+        if len(done["customer-0"]) == 10:
+            other_is_done.set()
+        if sum(map(len, done.values())) == 60:
+            all_are_done.set()
 
     async def work() -> None:
         ottla_cluster.send(topic, orders(60, 6))
         async with app, asyncio.timeout(LIMIT_S):
-            while sum(map(len, done.values())) < 60:
-                await asyncio.sleep(0.01)
-                if len(done["customer-0"]) == 10 and 3 not in done["customer-1"]:
-                    calls["others", 0] = 1
+            await all_are_done.wait()
 
     asyncio.run(work())
     assert all(numbers == list(range(10)) for numbers in done.values())
-    assert calls["others", 0], "the others did not wait"
     assert calls["customer-1", 2] == 4
     assert [reported for reported, _ in attempts] == [counted for _, counted in attempts]
 

@@ -56,6 +56,7 @@ async def through_deaths(cluster: Cluster, shop: Shop) -> None:
         await cluster.until(partial(shop.has, RECORDS), timeout=LIMIT_S)
 
 
+@pytest.mark.extended
 @pytest.mark.sampled
 def test_a_leader_dies_while_keys_are_stored_for_retry(ottla_cluster: Cluster) -> None:
     for seed in range(histories(2)):

@@ -228,7 +228,7 @@ def test_a_process_ends_before_it_gives_up_the_partition_of_a_thread() -> None:
     async def work() -> None:
         await app.serve(cluster, process=Ending())
         for value in (b"quick", b"slow"):
-            await cluster.publish("orders", NewRecord(value, value, ()))
+            await cluster.publish("orders", NewRecord(b"ann", value, ()))
         await asyncio.to_thread(began.wait, LIMIT_S)
         try:
             with pytest.raises(EndedError):

@@ -1,6 +1,7 @@
-"""docs/handlers.md does what it says: its blocks are one program, and the tests among them pass."""
+"""docs/handlers.md and docs/handlers/ do what they say: each page's blocks are one program, and its tests pass."""
 
 import re
+from pathlib import Path
 
 import pytest
 
@@ -8,12 +9,21 @@ from tests.mutants.table import ROOT
 
 pytestmark = pytest.mark.extended
 
-BLOCKS = re.findall(r"```python\n(.*?)```", (ROOT / "docs/handlers.md").read_text(encoding="utf-8"), re.DOTALL)
+PAGES = [ROOT / "docs/handlers.md", *sorted(ROOT.glob("docs/handlers/*.md"))]
+TEST = re.compile(r"^def test_", re.MULTILINE)
 
 
-def test_every_block_of_the_page_runs(pytester: pytest.Pytester) -> None:
-    page = "\n\n".join(BLOCKS)
-    tests = len(re.findall(r"^def test_", page, re.MULTILINE))
-    assert tests >= 4
-    pytester.makepyfile(test_page=page)
-    pytester.runpytest_subprocess("-p", "no:cacheprovider").assert_outcomes(passed=tests)
+def _program(page: Path) -> str:
+    return "\n\n".join(re.findall(r"```python\n(.*?)```", page.read_text(encoding="utf-8"), re.DOTALL))
+
+
+def test_the_tests_of_the_pages_are_found() -> None:
+    assert sum(len(TEST.findall(_program(page))) for page in PAGES) >= 5
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+def test_every_block_of_the_page_runs(pytester: pytest.Pytester, page: Path) -> None:
+    program = _program(page)
+    assert program
+    pytester.makepyfile(test_page=program)
+    pytester.runpytest_subprocess("-p", "no:cacheprovider").assert_outcomes(passed=len(TEST.findall(program)))

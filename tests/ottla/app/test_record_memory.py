@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from ottla import Ack, Acknowledgment, App, Message
+from ottla.app import worker
 from ottla.app.record_memory import BufferMemory
 from ottla.testing import TestApp
 
@@ -32,6 +33,22 @@ def test_a_backlog_of_large_records_stays_within_the_limit() -> None:
         test.settle()
     assert len(handled) == 100
     assert LIMIT // 3 < most[0] < LIMIT
+
+
+def test_settle_waits_for_a_backlog_behind_a_slow_handler(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It used to return if the app had read nothing for 50 ms and then had no record in a handler for a moment."""
+    monkeypatch.setattr(worker, "FULL_S", 0.08)
+    app, handled = App("billing", max_buffer_bytes=LIMIT), list[int]()
+
+    @app.listen("orders")
+    async def handle(message: Message) -> None:
+        await asyncio.sleep(0.03)
+        handled.append(message.offset)
+
+    with TestApp(app) as test:
+        test.send("orders", [("ann", bytes(LIMIT // 4))] * 6)
+        test.settle()
+        assert handled == list(range(6))
 
 
 def test_a_record_may_be_larger_than_the_limit() -> None:

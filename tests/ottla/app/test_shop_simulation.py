@@ -205,6 +205,7 @@ def _cleans_often(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     logging.getLogger("ottla").setLevel(logging.NOTSET)
 
 
+@pytest.mark.extended
 @pytest.mark.sampled
 @pytest.mark.parametrize("part", range(PARTS))
 def test_each_order_is_charged_once_and_in_order(part: int) -> None:

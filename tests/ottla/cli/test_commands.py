@@ -221,6 +221,7 @@ def test_help_tells_the_exit_codes() -> None:
     assert "Exit codes" in said
 
 
+@pytest.mark.extended
 def test_a_paused_node_can_be_stopped(ottla: Ottla) -> None:
     ottla("local pause 3")
     assert ottla("local stop 3").code == 0

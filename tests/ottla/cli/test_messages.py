@@ -184,6 +184,7 @@ def test_an_invalid_value_is_reported_before_any_request(line: str, code: int, s
     assert "bug in Ottla" not in done.stderr
 
 
+@pytest.mark.extended
 def test_a_bug_is_reported_with_a_traceback_on_request() -> None:
     program = (
         "import sys; from ottla.cli import common; from ottla.cli.main import program; "

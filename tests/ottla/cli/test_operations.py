@@ -1,4 +1,4 @@
-"""Runs every `ottla` command of docs/OPERATIONS.md verbatim, in the order of a cluster's life."""
+"""Runs every `ottla` command of docs/OPERATIONS.md and docs/operations/ verbatim, in the order of a cluster's life."""
 
 import asyncio
 import random
@@ -17,7 +17,9 @@ from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
-PAGE = Path(__file__).parents[3] / "docs" / "OPERATIONS.md"
+DOCS = Path(__file__).parents[3] / "docs"
+PAGES = [DOCS / "OPERATIONS.md", *sorted((DOCS / "operations").glob("*.md"))]
+TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
 BLOCK = re.compile(r"^```\n(.*?)^```\n", re.DOTALL | re.MULTILINE)
 
 
@@ -33,10 +35,9 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
 
 def documented() -> list[str]:
     """All that begins with `ottla`, in blocks and in sentences, where it may be the beginning of a command only."""
-    page = PAGE.read_text(encoding="utf-8")
-    lines = [line.removeprefix("$ ").split("  #")[0] for line in "".join(BLOCK.findall(page)).splitlines()]
+    lines = [line.removeprefix("$ ").split("  #")[0] for line in "".join(BLOCK.findall(TEXT)).splitlines()]
     commands = [part.strip() for line in lines for part in line.split(" && ")]
-    commands += re.findall(r"`(ottla [^`]+)`", BLOCK.sub("", page))
+    commands += re.findall(r"`(ottla [^`]+)`", BLOCK.sub("", TEXT))
     return [" ".join(each.split()[1:]) for each in commands if each.startswith("ottla ")]
 
 
@@ -128,7 +129,7 @@ def _moving_and_settings(run: Operator, cluster: LocalCluster) -> None:
 
 def _a_slow_move(run: Operator, cluster: LocalCluster, tmp_path: Path) -> None:
     moves = tmp_path / "moves.json"
-    example = re.search(r'^`({"version".*})`:$', PAGE.read_text(encoding="utf-8"), re.MULTILINE)
+    example = re.search(r'^`({"version".*})`:$', TEXT, re.MULTILINE)
     assert example is not None
     moves.write_text(example[1], encoding="utf-8")
     here = {"127.0.0.1:19291": cluster.nodes[0].kafka, "moves.json": str(moves)}

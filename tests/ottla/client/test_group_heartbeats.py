@@ -69,11 +69,15 @@ def coordinator() -> Iterator[Coordinator]:
         server.stop(None).wait()
 
 
-def test_heartbeats_continue_while_the_event_loop_is_blocked(coordinator: Coordinator) -> None:
+def test_heartbeats_continue_while_the_event_loop_is_blocked(
+    coordinator: Coordinator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ottla.client.liveness.blocked_heartbeats.TIMEOUT_S", LIMIT_S)
+
     async def work() -> None:
         view, rng = ClusterView(f"127.0.0.1:{coordinator.port}"), random.Random(1)
         link = CoordinatorLink(view, "g", rng)
-        settings = MemberSettings("g", None, "c", "", 10_000, 10, 1_000)
+        settings = MemberSettings("g", None, "c", "", 10_000, 10, 600_000)
         member = GroupMembership(settings, link, rng, lambda: None)
         member.state.subscribe(["orders"])
         member.state.join("m")
@@ -85,14 +89,17 @@ def test_heartbeats_continue_while_the_event_loop_is_blocked(coordinator: Coordi
             await view.refresh([])
         began_s = time.perf_counter()
         heartbeats.start()
-        while -1 not in coordinator.epochs and time.perf_counter() < began_s + 60:
+        while len(coordinator.epochs) < 3 and time.perf_counter() < began_s + LIMIT_S:
             time.sleep(0.01)  # noqa: ASYNC251 - as a careless program does
+        heartbeats._watch.stop()
+        heartbeats.blocked(599)
+        assert len(coordinator.epochs) >= 3
+        assert set(coordinator.epochs) == {7}
+        # After max_poll_interval_ms the member leaves.
+        heartbeats.blocked(601)
+        assert -1 in coordinator.epochs
         heartbeats.stop()
         await view.close_channels()
-        # After max_poll_interval_ms the member leaves.
-        assert time.perf_counter() - began_s >= 1
-        assert coordinator.epochs[:3] == [7, 7, 7]
-        assert coordinator.epochs[-1] == -1
 
     asyncio.run(work())
 

@@ -15,6 +15,7 @@ QUIET_MS = SESSION_MS * 3 + REBALANCE_MS + 20 * TIMEOUT_MS
 """A member that is gone is noticed, one that was fenced joins, and partitions move twice."""
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("chunk", range(histories(2)))
 def test_sdk_members_never_share_a_partition_and_read_all_in_the_end(chunk: int) -> None:
     """Whatever is lost, repeated or paused, and wherever the coordinator moves."""

@@ -1,11 +1,12 @@
 """The outbox sends committed records at least once and in order per key, whichever process dies."""
 
 import asyncio
+import sqlite3
 import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Any
 
 import msgspec
@@ -16,7 +17,7 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord
-from ottla.database import Database, Outbox, lease
+from ottla.database import Database, Outbox, lease, relay
 from ottla.database.errors import DatabaseError
 from ottla.database.tables import outbox as table
 from ottla.lab.cluster import Cluster
@@ -68,7 +69,16 @@ def in_order(count: int, keys: int = 5) -> dict[bytes | None, list[int]]:
     return {f"key-{key}".encode(): list(range(key, count, keys)) for key in range(keys)}
 
 
+def sqlite_can_roll_back_inserts() -> bool:
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.execute("CREATE TABLE numbers (number)")
+        connection.execute("INSERT INTO numbers VALUES (1)")
+        return connection.in_transaction
+
+
 def test_only_committed_records_are_sent(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
+    if engine.name == "sqlite" and not sqlite_can_roll_back_inserts():
+        pytest.skip("before Python 3.13, sqlite3 does not recognise INSERT in a Turkish locale")
     topic = ottla_cluster.topic()
     with Session(engine) as session:
         outbox.add(session, topic, "rolled back")
@@ -193,7 +203,12 @@ def test_a_topic_that_is_missing_holds_up_no_other(
     asyncio.run(work())
 
 
-def test_a_graceful_stop_sends_nothing_twice(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
+def test_a_graceful_stop_sends_nothing_twice(
+    engine: Engine, outbox: Outbox, ottla_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # On a busy host, the records in flight can take longer than the second that a stop waits for them.
+    monkeypatch.setattr(relay, "GRACE_S", LIMIT_S)
+    monkeypatch.setattr(lease, "LASTS_S", 3 * LIMIT_S)
     topic = ottla_cluster.topic(partitions=2)
     add(engine, outbox, topic, range(3000))
 

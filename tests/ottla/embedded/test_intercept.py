@@ -133,8 +133,8 @@ def test_a_delayed_fetch_brings_its_records_later(ottla_cluster: Cluster) -> Non
     ottla_cluster.send(topic, ["1"])
     with ottla_cluster.intercept("Fetch", delay_ms=500) as hits:
         consumer = consumer_of(ottla_cluster)
-        consumer.assign([confluent_kafka.TopicPartition(topic, 0, 0)])
         began_s = time.perf_counter()
+        consumer.assign([confluent_kafka.TopicPartition(topic, 0, 0)])
         assert consumer.poll(LIMIT_S).value() == b"1"
         assert time.perf_counter() - began_s >= 0.5
         assert hits.count >= 1

@@ -67,6 +67,7 @@ def test_forked_nodes_keep_nothing_of_the_command_that_started_them(folder: Path
     assert [processes.pid(node) for node in nodes[1:]] == pids[1:]
 
 
+@pytest.mark.extended
 def test_a_node_that_cannot_start_says_why(folder: Path) -> None:
     folder.mkdir()
     (folder / "node1.toml").write_text('"listeners" = "GRPC://127.0.0.1"\n', encoding="utf-8")

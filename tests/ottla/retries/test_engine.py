@@ -50,6 +50,7 @@ def check(world: World) -> None:
                 assert lasts[record.key] >= record.offset, "an old one came last"
 
 
+@pytest.mark.extended
 @pytest.mark.sampled
 @pytest.mark.parametrize("after", AfterExhaustion)
 @pytest.mark.parametrize("together", [False, True])

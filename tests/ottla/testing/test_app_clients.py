@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 from functools import cache
 from pathlib import Path
 from threading import Thread
+from types import SimpleNamespace
 
 import pytest
 from sqlalchemy import create_engine
@@ -14,9 +15,10 @@ from sqlalchemy import create_engine
 import ottla
 from ottla import App, Message
 from ottla.client.errors import NoBrokerError, OtherClusterError
+from ottla.clock import real_time
 from ottla.database import Database, Outbox
 from ottla.lab.cluster import Cluster
-from ottla.testing import TestApp
+from ottla.testing import TestApp, running_apps
 from ottla.testing.memory_channels import NotSimulatedError
 
 
@@ -112,6 +114,29 @@ def test_a_producer_that_a_module_keeps_works_in_several_tests() -> None:
             assert values(test, "payments") == [order.encode()]
     with TestApp(app):
         producer().close()
+
+
+def test_the_time_of_a_slow_handler_does_not_count_against_its_producer(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The handler moves the real time forward, by more than a producer may take to deliver."""
+    app, skipped_s = App("billing"), [0.0]
+    clock = SimpleNamespace(monotonic=lambda: real_time.monotonic() + skipped_s[0])
+    monkeypatch.setattr(running_apps, "real_time", clock)
+    producer = cache(lambda: ottla.sync.Producer(linger_ms=50))
+
+    @app.listen("orders")
+    async def charge(order: str) -> None:
+        for step_s in (0, 2 * running_apps.SENDER_S):
+            skipped_s[0] += step_s
+            for _ in range(3):
+                await asyncio.sleep(0.002)
+        await asyncio.to_thread(lambda: producer().send("payments", order.encode()))
+
+    with TestApp(app) as test:
+        test.send("orders", ["apples"])
+        test.settle()
+        found = values(test, "payments")
+        producer().close()
+    assert found == [b"apples"]
 
 
 def test_a_delayed_record_arrives_at_its_simulated_time() -> None:

@@ -75,6 +75,7 @@ async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, se
     return len(promises)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("first", range(5000, 5000 + histories(20), CHUNK))
 def test_acknowledged_records_arrive_once_and_on_time_under_random_faults(first: int) -> None:
     for seed in range(first, first + CHUNK):

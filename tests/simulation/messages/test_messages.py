@@ -80,6 +80,7 @@ async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, se
     return journal
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("first", range(0, histories(40), CHUNK))
 def test_messages_survive_random_faults(first: int) -> None:
     kept = 0

@@ -26,6 +26,7 @@ def simulate(seed: int) -> BridgeSimulation:
     return simulation
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("chunk", range(histories(4)))
 def test_no_partition_has_two_readers_and_all_are_read_in_the_end(chunk: int) -> None:
     seen: Counter[str] = Counter()

@@ -19,12 +19,12 @@ import pytest
 from grpc.experimental.session_cache import ssl_session_cache_lru
 
 from ottla.certificates.certificate_folder import CertificateFolder
-from ottla.cluster.listeners import grpc_relay
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
 from ottla.cluster.listeners.grpc.server import GrpcListener
-from ottla.cluster.listeners.grpc_relay import GrpcRelay
 from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.peers import grpc_relay
+from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc
 from tests.certificates import client_context, new_certificates
@@ -59,7 +59,7 @@ async def serving(security: ListenerSecurity) -> AsyncIterator[GrpcRelay]:
 
 def channel_to(relay: GrpcRelay, ca: bytes, pem: bytes | None = None, *options: Any) -> grpc.aio.Channel:
     credentials = grpc.ssl_channel_credentials(ca, pem, pem)
-    return grpc.aio.secure_channel(f"{HOST}:{relay.port}", credentials, [*OWN_CONNECTION, *options])
+    return grpc.aio.secure_channel(f"{HOST}:{relay.listening.number}", credentials, [*OWN_CONNECTION, *options])
 
 
 async def caller_on(channel: grpc.aio.Channel) -> str:
@@ -111,7 +111,7 @@ def test_a_call_that_bypasses_the_relay_is_refused(certs: CertificateFolder) -> 
             serving(secured(certs, "GRPC", "ssl.client.auth=requested")) as relay,
             channel_to(relay, ca, anna) as certified,
             channel_to(relay, ca) as anonymous,
-            grpc.aio.insecure_channel(relay.target_address) as direct,
+            grpc.aio.insecure_channel(grpc_relay._grpc_address(relay._target)) as direct,
         ):
             assert await caller_on(certified) == f"User:anna at {HOST}"
             assert await caller_on(anonymous) == f"User:ANONYMOUS at {HOST}"
@@ -165,7 +165,7 @@ def test_one_address_without_a_login_cannot_hold_all_connections(certs: Certific
                 relay = await stack.enter_async_context(serving(secured(certs, "GRPC")))
 
             async def connect() -> asyncio.StreamReader:
-                reader, writer = await asyncio.open_connection(HOST, relay.port, ssl=context)
+                reader, writer = await asyncio.open_connection(HOST, relay.listening.number, ssl=context)
                 writers.append(writer)
                 stack.callback(writer.transport.abort)
                 return reader
@@ -200,10 +200,10 @@ async def relaying(
         listening.setblocking(False)
         listening.bind(relay._target)
         listening.listen()
-        stack.callback(relay.close_connections)
-        stack.callback(relay.stop_accepting)
+        stack.callback(relay._close_connections)
+        stack.callback(relay.listening.stop_accepting)
         await relay.start_relay()
-        client = await asyncio.open_connection(HOST, relay.port, ssl=context)
+        client = await asyncio.open_connection(HOST, relay.listening.number, ssl=context)
         stack.callback(client[1].transport.abort)
         yield relay, client, stack.enter_context((await loop.sock_accept(listening))[0])
 
@@ -232,7 +232,7 @@ def test_bytes_arrive_whole_and_a_slow_reader_stops_the_sender(
                 assert digest.digest() == hashlib.sha256(data).digest()
             # The server's last bytes reach the client, although the listener closes at once.
             accepted.send(b"GOAWAY")
-            relay.close_connections()
+            relay._close_connections()
             assert await client[0].read() == b"GOAWAY"
             assert await inner[0].read() == b""
 

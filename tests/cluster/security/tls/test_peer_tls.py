@@ -2,8 +2,10 @@
 
 import asyncio
 import random
+import socket
+import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -14,16 +16,27 @@ import pytest
 from ottla.certificates.authority import CLIENT, SERVER, Validity
 from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.cluster.peers.grpc_network import SERVICE
+from ottla.cluster.peers.grpc_relay import _grpc_address
 from ottla.cluster.peers.network import INTRODUCE, Peer, PeerGoneError, PeerRefusedError, PeerStream
 from ottla.cluster.peers.node_network import NodeNetwork
+from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.peers.tcp_streams import TcpStreams
+from ottla.cluster.security.tls import handshakes
 from ottla.cluster.security.tls.peer_tls import PeerTls
 from ottla.cluster.security.tls.tls_settings import TlsSettings
+from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.local.ports import free_base_port
 from tests.certificates import client_context, new_certificates
+from tests.cluster.peers.test_grpc_network import unconfirmed_ms
+from tests.cluster.peers.timeouts import lengthen_connect_timeouts
 from tests.timeouts import LIMIT_S
 
 HOST = "127.0.0.1"
+
+
+@pytest.fixture(autouse=True)
+def _patient_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    lengthen_connect_timeouts(monkeypatch)
 
 
 class _Echo:
@@ -161,3 +174,53 @@ def test_nodes_in_adjacent_steps_of_the_migration_talk(certs: CertificateFolder,
             await talks(network, peer)
 
     asyncio.run(run())
+
+
+def test_one_address_cannot_hold_all_handshakes(certs: CertificateFolder, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(handshakes, "PENDING_MAX", 4)
+    monkeypatch.setattr(handshakes, "HANDSHAKE_S", 10 * LIMIT_S)
+
+    async def run() -> None:
+        async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, _), AsyncExitStack() as stack:
+            silent = [await asyncio.open_connection(HOST, int(peer.address.rpartition(":")[2])) for _ in range(8)]
+            for _, writer in silent:
+                stack.callback(writer.close)
+            for reader, _ in silent[:4]:
+                with suppress(ConnectionResetError):
+                    assert await reader.read() == b""
+            await talks(network, peer)
+
+    asyncio.run(run())
+
+
+def test_a_call_that_bypasses_the_listener_is_refused(certs: CertificateFolder) -> None:
+    async def run() -> None:
+        network = NodeNetwork(2, f"{HOST}:0", lambda: "c", tls_of(certs, 2))
+        await network.serve(_Echo())
+        assert network.grpc._relay is not None
+        try:
+            async with grpc.aio.insecure_channel(_grpc_address(network.grpc._relay._target)) as channel:
+                call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{INTRODUCE}")
+                with pytest.raises(grpc.aio.AioRpcError, match="did not come through"):
+                    await call(b"", timeout=LIMIT_S, metadata=(("ottla-source", "1"), ("ottla-target", "2")))
+        finally:
+            await network.close_network()
+
+    asyncio.run(run())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has TCP_USER_TIMEOUT")
+def test_the_kernel_gives_up_connections_on_which_nothing_is_confirmed(certs: CertificateFolder) -> None:
+    async def run() -> None:
+        async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, port), network.open_stream(peer, "Raft"):
+            for each in (port, int(peer.address.rpartition(":")[2])):
+                assert list(unconfirmed_ms(each)) == [2000, 2000]
+
+    asyncio.run(run())
+
+
+@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
+def test_a_peer_listener_on_all_addresses_accepts_ipv4_and_ipv6() -> None:
+    listening = ListeningPort(Endpoint(PEER, "0.0.0.0", 0), None)
+    with listening.socket as bound:
+        assert (bound.family, bound.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)) == (socket.AF_INET6, 0)

@@ -102,7 +102,7 @@ def test_secrets_are_not_shown(certs: CertificateFolder) -> None:
         ("ssl.enabled.protocols=TLSv1.1", "ssl.enabled.protocols"),
         ("ssl.cipher.suites=TLS_RSA_WITH_RC4_128_MD5", "TLS_RSA_WITH_RC4_128_MD5 is not supported"),
         ("ssl.cipher.suites=TLS_AES_128_GCM_SHA256", "name all or none"),
-        (f"{MAP}=PEER:SSL listener.name.peer.ssl.enabled.protocols=TLSv1.3", "peer listener does not support"),
+        (f"{MAP}=PEER:SSL listener.name.peer.ssl.enabled.protocols=TLSv1.2", "each other with TLS 1.3"),
         (f"{MAP}=PEER:SSL listener.name.peer.ssl.keystore.location=DIR/peer2.pem", "name node-1.<cluster>"),
         (f"{MAP}=PEER:SSL listener.name.peer.ssl.truststore.location=DIR/ca.pem", "peers would refuse"),
     ],

@@ -5,6 +5,8 @@ import json
 import sys
 from asyncio.subprocess import PIPE
 
+import pytest
+
 from ottla.app.app import App
 from ottla.lab.cluster import Cluster
 from ottla.retries.core.policy import Exponential, Retry
@@ -12,6 +14,7 @@ from tests.ottla.cli.conftest import Ottla
 from tests.timeouts import LIMIT_S
 
 
+@pytest.mark.extended
 def test_an_outage_is_shown_and_ended(ottla_cluster: Cluster) -> None:
     topic, group = ottla_cluster.topic(), ottla_cluster.group()
     app = App(group, bootstrap=ottla_cluster.grpc)

@@ -51,6 +51,7 @@ def topic(service: Service, ottla_cluster: Cluster) -> str:
     return topic
 
 
+@pytest.mark.extended
 def test_a_running_handler_comes_to_its_end(service: Service, ottla_cluster: Cluster, topic: str) -> None:
     process = service.run("worker:app")
     ottla_cluster.send(topic, ["slow"])

@@ -1,7 +1,7 @@
-"""Accepts the connections of a gRPC listener with TLS or logins, and relays their bytes to the gRPC library's server.
+"""Accepts the connections of a secure gRPC or peer listener, and relays their bytes to the gRPC library's server.
 
 The library accepts connections in its own threads and cannot limit them by address, so one client could stall the node
-with handshakes. The relay gives a gRPC listener the limits and the TLS of the other listeners. The library's server
+with handshakes. The relay gives such a listener the limits and the TLS of the other listeners. The library's server
 listens on a Unix socket, and serves only the calls of the relay's connections (docs/decisions, 0045).
 """
 
@@ -14,25 +14,29 @@ import shutil
 import socket
 import sys
 import tempfile
+from collections.abc import Sequence
 from typing import cast
 from urllib.parse import unquote
 
-from ottla.cluster.listeners.listener_security import ListenerSecurity
+import grpc.aio
+
 from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
-from ottla.cluster.peers.ports import bind_socket, taken
+from ottla.cluster.peers.ports import ListeningPort, SocketSecurity
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.fair_shares import FairShares
+from ottla.cluster.security.tls.tls_transport import client_certificate
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.node_log import get_logger
 
 log = get_logger("grpc")
 
-BACKLOG = 1024
 CHUNK_BYTES = 256 << 10
 """This much is relayed at a time. A connection holds at most about as much for each direction."""
 PENDING_MAX = 4096
-"""Connections without a login. Above it, the oldest one of the address with the most is closed."""
+"""Connections without a login or a certificate. Above it, the oldest one of the address with the most is closed."""
 FILES_PER_CONNECTION = 3
+SERVER_SLACK = 256
+"""The library's server accepts this many more connections than the relay, because it sees the relay's closes late."""
 READS_MAX = 4
 """Reads of one connection at a time. Together they take more than a Unix socket holds."""
 HAS_ABSTRACT_SOCKETS = sys.platform == "linux"
@@ -47,43 +51,41 @@ def relayed_connections_max() -> int:
 class GrpcRelay:
     """Owns the port of one listener and its connections."""
 
-    def __init__(self, endpoint: Endpoint, security: ListenerSecurity) -> None:
+    def __init__(self, endpoint: Endpoint, security: SocketSecurity) -> None:
         """Bind the port; connections are refused until `start_relay`. Raises ListenerError."""
         self._endpoint = endpoint
-        self._security = security
-        self._socket = bind_socket(endpoint)
-        self.port: int = self._socket.getsockname()[1]
+        self.listening = ListeningPort(endpoint, security)
         self._folder = "" if HAS_ABSTRACT_SOCKETS else tempfile.mkdtemp(prefix="ottla-")
         self._target = self._new_socket_name()
-        self._server: asyncio.Server | None = None
-        self.connections_max = relayed_connections_max()
+        self._connections_max = relayed_connections_max()
         self._connections: dict[str, RelayedConnection] = {}
         self._pending = FairShares[RelayedConnection]()
         self._lines = RepeatedLines(log, LASTING_S)
         self.scratch = memoryview(bytearray(CHUNK_BYTES))
         """The receive buffer of all connections."""
 
-    @property
-    def target_address(self) -> str:
-        """The address on which the library's server must listen."""
-        return _grpc_address(self._target)
+    def create_grpc_server(self, options: Sequence[tuple[str, int]]) -> grpc.aio.Server:
+        """Return the library's server for this relay. Other local processes can connect to it, too, so its handlers
+        must refuse the calls for which `find_connection` returns None.
+        """
+        limit = ("grpc.max_allowed_incoming_connections", self._connections_max + SERVER_SLACK)
+        server = grpc.aio.server(options=[*options, limit])
+        server.add_insecure_port(_grpc_address(self._target))
+        return server
 
     async def start_relay(self) -> None:
         """Accept connections. Raises ListenerError if another process now listens on the port."""
+        await self.listening.start_accepting(lambda: RelayedConnection(self))
+
+    async def stop_relay(self, server: grpc.aio.Server) -> None:
+        """Release the port, stop the library's server, pass on its last bytes, and close all connections."""
+        self.listening.stop_accepting()
         try:
-            self._server = await asyncio.get_running_loop().create_server(
-                lambda: self._security.socket_protocol(RelayedConnection(self)), sock=self._socket, backlog=BACKLOG
-            )
-        except OSError as error:
-            raise taken(self._endpoint, error) from None
+            await server.stop(grace=None)
+        finally:
+            self._close_connections()
 
-    def stop_accepting(self) -> None:
-        """Release the port. Call it before the library's server stops."""
-        (self._server or self._socket).close()
-        self._security.abort_handshakes()
-
-    def close_connections(self) -> None:
-        """Pass on the last bytes of the library's server, which has stopped, and close all connections."""
+    def _close_connections(self) -> None:
         for connection in tuple(self._connections.values()):
             connection.flush_and_close()
         if self._folder:
@@ -95,9 +97,9 @@ class GrpcRelay:
 
     def connect_to_server(self, connection: "RelayedConnection") -> socket.socket | None:
         """Register a new connection, and return its socket to the library's server. None: it is refused."""
-        if len(self._connections) >= self.connections_max or self._pending.total >= PENDING_MAX:
+        if len(self._connections) >= self._connections_max or self._pending.total >= PENDING_MAX:
             if not self._pending.total:
-                self._log_refusal(connection, f"the listener has {self.connections_max} connections: raise ulimit -n")
+                self._log_refusal(connection, f"the listener has {self._connections_max} connections: raise ulimit -n")
                 return None
             evicted = self._pending.oldest_of_largest_share()
             self._log_refusal(evicted, "too many connections have no login")
@@ -110,7 +112,8 @@ class GrpcRelay:
             return None
         connection.name = _grpc_address(name)
         self._connections[connection.name] = connection
-        self._pending.add_item(connection.address, connection)
+        if not connection.certificate:
+            self._pending.add_item(connection.address, connection)
         return inner
 
     def note_login(self, connection: "RelayedConnection") -> None:
@@ -169,8 +172,7 @@ class RelayedConnection(asyncio.BufferedProtocol):
         self._client = cast("asyncio.Transport", transport)
         self.host = (transport.get_extra_info("peername") or ("",))[0]
         self.address = limited_address(self.host)
-        tls = transport.get_extra_info("ssl_object")
-        self.certificate = (tls and tls.getpeercert(True)) or b""
+        self.certificate = client_certificate(transport)
         self._inner = self._relay.connect_to_server(self)
         if self._inner is None:
             self._client.abort()
