@@ -1,8 +1,9 @@
 """Sends requests to the active controller, wherever it currently runs."""
 
 import asyncio
+from functools import partial
 
-from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
@@ -37,8 +38,7 @@ class ControllerClient:
         self, peers: PeerRpc, locator: ControllerLocator, controller: QuorumController, metadata: MetadataCache
     ) -> None:
         """controller: this node's own controller, which answers when it is the active one."""
-        self._controllers = peers.register(ASK_CONTROLLER, self)
-        self._locator = locator
+        self._controllers = peers.register(ASK_CONTROLLER, self, locator)
         self._controller = controller
         self._metadata = metadata
 
@@ -54,11 +54,11 @@ class ControllerClient:
         A request whose answer was lost is sent again, so the reply may say that the change already exists.
         """
         # Not `ask_target`: if the metadata does not arrive in time, another controller must answer.
-        backoff = Backoff(timeout_s, ATTEMPT_S, retry_on=MOVING, max_pause_s=RETRY_S)
-        async for attempt in backoff:
-            with attempt:
-                return await self._attempt(request, attempt.timeout_s)
-        raise ControllerUnavailableError(f"no active controller answered {backoff}")
+        attempt = partial(self._attempt, request)
+        try:
+            return await retry_with_backoff(attempt, timeout_s, ATTEMPT_S, retry_on=MOVING, max_pause_s=RETRY_S)
+        except RetryTimeoutError as error:
+            raise ControllerUnavailableError(f"no active controller answered {error}") from None
 
     async def ask_once(self, request: ControllerRequest, timeout_s: float) -> Reply:
         """Send a request once, without retries. Raises ControllerUnavailableError when the outcome is unknown."""
@@ -69,7 +69,7 @@ class ControllerClient:
 
     async def _attempt(self, request: ControllerRequest, timeout_s: float) -> Reply:
         async with asyncio.timeout(timeout_s):
-            answer = await self._controllers.ask(await self._locator.find(), request, timeout_s)
+            answer = await self._controllers.ask_target_once(request, timeout_s)
             if isinstance(answer.reply, Refused):
                 raise answer.reply.refusal.to_error()
             await self._metadata.applied(answer.offset)

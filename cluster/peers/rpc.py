@@ -5,16 +5,18 @@
     self._pulls = rpc.register(PULL, handler, coordinators)
     reply = await self._pulls.ask_target(query, timeout_s)
 
-`ask_target` finds the node, here the coordinator of a group, and retries until it has answered. `ask` sends one request
-to a given node. A request to the node itself calls the handler directly.
+`ask_target` finds the node, here the coordinator of a group, and retries until it has answered. A caller whose request
+changes between attempts calls `ask_target_once` from `retry_with_backoff`. `ask` sends one request to a given node. A
+request to the node itself calls the handler directly.
 """
 
 import asyncio
+from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
-from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, TrafficClass
 from ottla.errors import OttlaError
@@ -130,13 +132,20 @@ class RpcEndpoint(Generic[RequestT, ReplyT]):
         Raises the handler's error if it is not retriable, and PeerGoneError after `timeout_s`.
         """
         assert self._target is not None, self._method.name
-        backoff = Backoff(timeout_s, attempt_s)
-        async for attempt in backoff:
-            with attempt:
-                node_id = await self._target.find(request)
-                async with asyncio.timeout(attempt.timeout_s):
-                    return await self.ask(node_id, request, attempt.timeout_s)
-        raise PeerGoneError(f"{self._target.describe(request)} has not carried out the request {backoff}")
+        try:
+            return await retry_with_backoff(partial(self._attempt, self._target, request), timeout_s, attempt_s)
+        except RetryTimeoutError as error:
+            raise PeerGoneError(f"{self._target.describe(request)} has not carried out the request {error}") from None
+
+    async def _attempt(self, target: RpcTarget[RequestT], request: RequestT, timeout_s: float) -> ReplyT:
+        node_id = await target.find(request)
+        async with asyncio.timeout(timeout_s):
+            return await self.ask(node_id, request, timeout_s)
+
+    async def ask_target_once(self, request: RequestT, timeout_s: float) -> ReplyT:
+        """Send a request to its current target without retries. Raises the errors of `ask` and `RpcTarget.find`."""
+        assert self._target is not None, self._method.name
+        return await self.ask(await self._target.find(request), request, timeout_s)
 
     async def ask(self, node: int | Peer, request: RequestT, timeout_s: float) -> ReplyT:
         """Return a node's reply. Raises the handler's error, and PeerGoneError when the node does not answer.

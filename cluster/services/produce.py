@@ -1,7 +1,7 @@
 """Produce: appends records in one synchronous step, then waits for the replicas. All listeners call it.
 
 A connection may call `append_records` for several requests in order before any of them is committed: this keeps the
-sequence numbers of pipelined idempotent producers in order. For the same reason, after a request that `takes_long` it
+sequence numbers of pipelined idempotent producers in order. For the same reason, after a request that `needs_steps` it
 appends nothing more until `append_records_in_steps` returns.
 """
 
@@ -90,16 +90,14 @@ class ProduceService:
         """Append each partition's batches. Errors are returned in the results, not raised."""
         return [self._append_to_partition(caller, each, acks) for each in requests]
 
-    def takes_long(self, caller: Caller, requests: Sequence[PartitionBatches]) -> bool:
+    def needs_steps(self, caller: Caller, requests: Sequence[PartitionBatches]) -> bool:
         """Whether the request needs `append_records_in_steps`: for many partitions, for batches that take long to
         validate, or for a new partition whose log does not exist yet.
         """
-        if self._pending_logs.identities and any(
-            self._find_pending(caller, "Produce", each.topic, each.partition) for each in requests[:AT_ONCE_PARTITIONS]
-        ):
-            return True
         return len(requests) > AT_ONCE_PARTITIONS or any(
-            may_take_long(each.batches) and self._slow_validation(caller, each) is not None for each in requests
+            self._find_pending(caller, "Produce", each.topic, each.partition) is not None
+            or (may_take_long(each.batches) and self._slow_validation(caller, each) is not None)
+            for each in requests
         )
 
     async def append_records_in_steps(

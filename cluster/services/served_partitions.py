@@ -52,6 +52,8 @@ class ServedPartitions:
         """Return the partition if this broker leads it and is still creating its log. A client without the right gets
         None: a wait would tell it that the topic exists.
         """
+        if not self.pending_logs.identities:
+            return None
         found = self._metadata.image.topics_by_name.get(topic)
         if found is None or (registration := found.partitions.get(index)) is None:
             return None

@@ -1,13 +1,14 @@
 """Delays the creation of topics during cluster startup until enough brokers have registered."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
+from contextlib import suppress
 
 from msgspec import structs
 
-from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.errors import ErrorCode
-from ottla.kraft.metadata.errors import Refusal
+from ottla.kraft.metadata.errors import InvalidReplicationFactorError, Refusal
 from ottla.kraft.metadata.replies import CreatedTopic, Reply, TopicsCreated
 from ottla.kraft.metadata.requests import ControllerRequest, CreateTopics, NewTopic
 from ottla.kraft.metadata_cache import Metadata
@@ -35,15 +36,22 @@ class StartupTopicCreation:
         if not isinstance(request, CreateTopics):
             return await self._controller.ask(request, timeout_s)
         found: dict[int, CreatedTopic] = {}
-        early: Sequence[int] = range(len(request.topics))
-        async for attempt in Backoff(max(min(WAIT_S, timeout_s / 2), SOON_S), max_pause_s=PAUSE_S):
+        early = list(range(len(request.topics)))
+
+        async def attempt(_timeout_s: float) -> None:
             topics = tuple(request.topics[number] for number in early)
             reply = await self._create(structs.replace(request, topics=topics), timeout_s)
-            found |= zip(early, reply.topics, strict=True)
-            early = [number for number in early if self._is_early(request.topics[number], found[number].refusal)]
-            if not early:
-                break
-            attempt.fail("some brokers have not started yet")
+            found.update(zip(early, reply.topics, strict=True))
+            early[:] = [number for number in early if self._is_early(request.topics[number], found[number].refusal)]
+            if early:
+                raise InvalidReplicationFactorError("some brokers have not started yet")
+
+        wait_s = max(min(WAIT_S, timeout_s / 2), SOON_S)
+        # After a timeout, the reply has a refusal for each topic that is left.
+        with suppress(RetryTimeoutError):
+            await retry_with_backoff(
+                attempt, wait_s, retry_on={InvalidReplicationFactorError.code}, max_pause_s=PAUSE_S
+            )
         for number in early:
             found[number] = self._later(found[number])
         return TopicsCreated(topics=tuple(found[number] for number in range(len(request.topics))))

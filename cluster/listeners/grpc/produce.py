@@ -102,7 +102,7 @@ class GrpcProduce:
             else:
                 parts.append(PartitionBatches(each.topic, each.partition, batches))
         acks = _ACKS.get(request.acks, int(request.acks))
-        if self._handler.takes_long(caller, parts):
+        if self._handler.needs_steps(caller, parts):
             results = await self._handler.append_records_in_steps(caller, parts, acks)
         else:
             results = self._handler.append_records(caller, parts, acks)

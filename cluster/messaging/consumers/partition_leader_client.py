@@ -8,9 +8,9 @@ from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.fetch import FetchPosition, FetchService
+from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.errors import UnknownTopicError
 
 MAX_WAIT_S = 30.0
 
@@ -74,23 +74,12 @@ class PartitionLeaderClient:
         self._fetch = fetch
         self._offsets = offsets
         self._delete_records = delete_records
-        self._leaders = peers.register(ASK_LEADER, self, self)
+        self._leaders = peers.register(ASK_LEADER, self, PartitionLeaderLocator(admin))
 
     async def ask(self, question: LeaderQuery) -> LeaderAnswer:
         """Return the leader's answer. Raises the errors of `RpcEndpoint.ask_target`."""
         wait_s = question.wait_ms / 1000 if isinstance(question, ReadBatches) else 0
         return await self._leaders.ask_target(question, MAX_WAIT_S, wait_s + ATTEMPT_S)
-
-    async def find(self, question: LeaderQuery) -> int:
-        """Return the leader of the partition, -1 for none. Raises UnknownTopicError."""
-        found = self._admin.image.partition(question.topic, question.partition)
-        if found is None:
-            raise UnknownTopicError(f"{question.topic}-{question.partition} no longer exists")
-        return found.leader
-
-    def describe(self, question: LeaderQuery) -> str:
-        """Name the target in a message."""
-        return f"the leader of {question.topic}-{question.partition}"
 
     async def handle_rpc(self, question: LeaderQuery) -> LeaderAnswer:
         """Answer another node's request for a partition that this node leads. Raises the partition's error."""

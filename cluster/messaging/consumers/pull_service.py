@@ -8,10 +8,11 @@ import asyncio
 import math
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 import msgspec
 
-from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
@@ -167,19 +168,21 @@ class PullService:
 
     async def _receive(self, wanted: Receive, max_wait_s: float) -> PullReply:
         """Return the coordinator's next records, or an empty reply after `max_wait_s`."""
-        # Not `ask_target`: each attempt may wait for less time, and an empty reply is no failure.
-        backoff = Backoff(max_wait_s, ATTEMPT_S)
-        async for attempt in backoff:
-            with attempt:
-                # Rounded up: a wait of 0 ms would repeat the request without a pause until the deadline.
-                asked = msgspec.structs.replace(wanted, wait_ms=math.ceil(1000 * attempt.timeout_s))
-                node_id = await self._location.find(asked)
-                reply = await self._nodes.ask(node_id, asked, attempt.timeout_s + ANSWER_S)
-                if reply.records:
-                    return reply
-        if backoff.failure is None:
-            return PullReply()
-        raise PeerGoneError(f"{self._location.describe(wanted)} was not reached {backoff}")
+        loop = asyncio.get_running_loop()
+        left_s, deadline_s = max_wait_s, loop.time() + max_wait_s
+        reply = PullReply()
+        while left_s > 0 and not reply.records:
+            try:
+                reply = await retry_with_backoff(partial(self._poll_once, wanted), left_s, ATTEMPT_S)
+            except RetryTimeoutError as error:
+                raise PeerGoneError(f"{self._location.describe(wanted)} was not reached {error}") from None
+            left_s = deadline_s - loop.time()
+        return reply
+
+    async def _poll_once(self, wanted: Receive, wait_s: float) -> PullReply:
+        # Rounded up: a wait of 0 ms would repeat the request without a pause until the deadline.
+        asked = msgspec.structs.replace(wanted, wait_ms=math.ceil(1000 * wait_s))
+        return await self._nodes.ask_target_once(asked, wait_s + ANSWER_S)
 
     async def settle(self, settle: Acknowledge, max_wait_s: float) -> Sequence[str]:
         """Send acknowledgements to the nodes that have leased the records. Returns the ack_ids that came too late.
@@ -198,16 +201,18 @@ class PullService:
         return [ack_id for lost in found for ack_id in lost]
 
     async def _settle_at(self, node_id: int, part: Acknowledge, max_wait_s: float) -> Sequence[str]:
-        backoff = Backoff(max_wait_s)
-        async for attempt in backoff:
-            with attempt:
-                lender = self._admin.current_image().brokers.get(node_id)
-                if lender is None or lender.fenced:
-                    return part.ack_ids()
-                return (await self._nodes.ask(node_id, part, ATTEMPT_S + ANSWER_S)).lost
-        raise PeerGoneError(
-            f"node {node_id}, which has leased records of group {part.group}, was not reached {backoff}"
-        )
+        async def attempt(_timeout_s: float) -> Sequence[str]:
+            lender = self._admin.current_image().brokers.get(node_id)
+            if lender is None or lender.fenced:
+                return part.ack_ids()
+            return (await self._nodes.ask(node_id, part, ATTEMPT_S + ANSWER_S)).lost
+
+        try:
+            return await retry_with_backoff(attempt, max_wait_s)
+        except RetryTimeoutError as error:
+            raise PeerGoneError(
+                f"node {node_id}, which has leased records of group {part.group}, was not reached {error}"
+            ) from None
 
     async def handle_rpc(self, question: PullQuery) -> PullReply:
         """Answer another node's request for a group that this node coordinates."""

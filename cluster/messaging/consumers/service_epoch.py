@@ -10,7 +10,8 @@ import asyncio
 import math
 
 from ottla.callbacks import Callbacks
-from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.errors import NotCaughtUpError
+from ottla.cluster.event_loop.retry import retry_with_backoff
 from ottla.cluster.services.admin import AdminService
 
 
@@ -51,12 +52,13 @@ class ServiceEpoch:
             await self._revived.wait()
             self._revived.clear()
             service = self._services
-            async for attempt in Backoff(math.inf):
-                if await self._admin.catch_up():
-                    break
-                attempt.fail("there is no controller")
+            await retry_with_backoff(self._catch_up, math.inf)
             if self._serves and service == self._services:
                 self._number += 1
                 self.offset = self._admin.image.offset
                 self._begun.set()
                 self.on_begin.run()
+
+    async def _catch_up(self, _timeout_s: float) -> None:
+        if not await self._admin.catch_up():
+            raise NotCaughtUpError("there is no controller")

@@ -57,6 +57,22 @@ class DelayedRequest(NamedTuple):
     due: DueTime
 
 
+class _DelayLeaderLocator:
+    """The node that stores the delayed records of a partition, as an `RpcTarget`. The internal topic must exist."""
+
+    def __init__(self, admin: AdminService) -> None:
+        self._admin = admin
+
+    async def find(self, sent: DelayedBatches) -> int:
+        """Return the leader of the internal topic's partition, or -1 if there is none."""
+        partitions = self._admin.image.topics_by_name[DELAYS_TOPIC].partitions
+        return partitions[partition_for(str(DelayTarget(sent.topic, sent.partition)), len(partitions))].leader
+
+    def describe(self, sent: DelayedBatches) -> str:
+        """Name the target in a message."""
+        return f"the leader of {DELAYS_TOPIC} for {sent.topic}-{sent.partition}"
+
+
 class DelayService:
     """Accepts records that are due later, and runs this node's part in storing and delivering them."""
 
@@ -72,7 +88,7 @@ class DelayService:
     ) -> None:
         """leader: handles the partitions that this node leads."""
         self._leader = leader
-        self._leaders = peers.register(STORE_DELAYED, leader)
+        self._leaders = peers.register(STORE_DELAYED, leader, _DelayLeaderLocator(admin))
         earlier = EarlierAppends(partitions, admin, peers)
         self._deliverer = DueRecordSender(leader, publish, earlier, admin, clock)
         self._admin = admin
@@ -125,9 +141,7 @@ class DelayService:
         self, topic_id: UUID, where: DelayTarget, delayed: Sequence[DelayedRequest], timeout_s: float
     ) -> CommittedBatches:
         """Send the requests once, to the leader known here."""
-        image = self._admin.image
-        own = image.topics_by_name.get(DELAYS_TOPIC)
-        if own is None:
+        if DELAYS_TOPIC not in self._admin.image.topics_by_name:
             self._wanted.set()
             return retriable_refusal(f"{DELAYS_TOPIC} is being created")
         sent = DelayedBatches(
@@ -137,9 +151,8 @@ class DelayService:
             int(OF_TIME_LEFT * timeout_s * 1000),
             [DelayedBatch(batch, partitions, due.wall_ms, due.delay_ms) for batch, partitions, due in delayed],
         )
-        leader = own.partitions[partition_for(str(where), len(own.partitions))].leader
         try:
-            return await self._leaders.ask(leader, sent, timeout_s)
+            return await self._leaders.ask_target_once(sent, timeout_s)
         except PeerGoneError as error:
             return retriable_refusal(str(error))
 

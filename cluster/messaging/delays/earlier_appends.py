@@ -14,8 +14,9 @@ from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.batch import iter_headers
 from ottla.storage.work_steps import yield_to_loop
 
@@ -50,18 +51,15 @@ class EarlierAppends:
 
     def __init__(self, partitions: ServedPartitions, admin: AdminService, peers: PeerRpc) -> None:
         self._partitions = partitions
-        self._admin = admin
-        self._leaders = peers.register(FIND_APPENDS, self)
+        self._leaders = peers.register(FIND_APPENDS, self, PartitionLeaderLocator(admin))
 
     async def find(self, where: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
         """Return the requests that are committed. Raises OttlaError when that is currently unknown."""
-        registration = self._admin.image.partition(*where)
-        leader = -1 if registration is None else registration.leader
         question = FindAppends(*where, since_ms, array("Q", requests).tobytes())
         try:
-            found = await self._leaders.ask(leader, question, CALL_S)
-        except PeerGoneError as error:
-            raise NotCaughtUpError(f"node {leader} does not report what {where} contains: {error}") from error
+            found = await self._leaders.ask_target_once(question, CALL_S)
+        except (PeerGoneError, UnknownTopicError) as error:
+            raise NotCaughtUpError(f"the leader of {where} does not report what it contains: {error}") from error
         return set(array("Q", found.requests))
 
     async def handle_rpc(self, asked: FindAppends) -> FoundAppends:

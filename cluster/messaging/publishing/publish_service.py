@@ -11,7 +11,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from ottla.cluster.errors import NotCaughtUpError
-from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.publishing.grouped_appends import GroupedAppends
@@ -23,6 +23,7 @@ from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced, ProduceService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
@@ -94,17 +95,21 @@ async def retry_until_committed(
     name: the destination, for messages. attempt_s: the timeout of each attempt.
     """
     offsets: list[int] = []
-    backoff = Backoff(max_wait_s, attempt_s, max_pause_s=RETRY_S)
-    async for attempt in backoff:
-        found = await sending.attempt(len(offsets), attempt.timeout_s)
-        offsets += found.offsets
+
+    async def attempt(timeout_s: float) -> Published:
+        found = await sending.attempt(len(offsets), timeout_s)
+        offsets.extend(found.offsets)
         if found.refusal is None:
             return Published(offsets)
         if not found.refusal.retriable:
             return Published(offsets, found.refusal.to_error())
-        attempt.fail(found.refusal.message)
-    error = PublishNotConfirmedError(f"{name} has not confirmed {backoff}; send the same again, to any node")
-    return Published(offsets, error)
+        raise PublishNotConfirmedError(found.refusal.message)
+
+    try:
+        return await retry_with_backoff(attempt, max_wait_s, attempt_s, max_pause_s=RETRY_S)
+    except RetryTimeoutError as error:
+        said = f"{name} has not confirmed {error}; send the same again, to any node"
+        return Published(offsets, PublishNotConfirmedError(said))
 
 
 class PublishLeader:
@@ -126,7 +131,7 @@ class PublishLeader:
         yield_budget = YieldBudget()
         for batch in sent.batches:
             part = (PartitionBatches(sent.topic, sent.partition, batch),)
-            if self._produce.takes_long(sent.caller, part):
+            if self._produce.needs_steps(sent.caller, part):
                 results += await self._produce.append_records_in_steps(sent.caller, part, ACKS_ALL)
             else:
                 results += self._produce.append_records(sent.caller, part, ACKS_ALL)
@@ -168,7 +173,7 @@ class PublishService:
         """leader: handles the partitions that this node leads."""
         self._node_id = node_id
         self._settings = settings
-        self._leaders = peers.register(PUBLISH, leader)
+        self._leaders = peers.register(PUBLISH, leader, PartitionLeaderLocator(admin))
         self._admin = admin
         self._authorizer = authorizer
 
@@ -219,15 +224,11 @@ class PublishService:
 
     async def send(self, sent: PublishBatches, timeout_s: float) -> CommittedBatches:
         """Send the batches once, to the leader known here."""
-        found = self._admin.image.partition(sent.topic, sent.partition)
-        if found is None:
-            gone = UnknownTopicError(f"there is no partition {sent.topic}-{sent.partition} any more")
-            return CommittedBatches([], Refusal.of(gone))
         try:
-            return await self._leaders.ask(found.leader, sent, timeout_s)
+            return await self._leaders.ask_target_once(sent, timeout_s)
         except PeerGoneError as error:
             return retriable_refusal(str(error))
-        except PeerRequestTooLargeError as error:
+        except (UnknownTopicError, PeerRequestTooLargeError) as error:
             return CommittedBatches([], Refusal.of(error))
 
 

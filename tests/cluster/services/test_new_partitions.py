@@ -35,7 +35,7 @@ def delay_log_creation(monkeypatch: pytest.MonkeyPatch, delay_s: float, *, fails
 
 async def _produce(broker: Broker, caller: Caller) -> Produced:
     """Append as the listeners do."""
-    if broker.produce.takes_long(caller, REQUEST):
+    if broker.produce.needs_steps(caller, REQUEST):
         return (await broker.produce.append_records_in_steps(caller, REQUEST, ACKS_LEADER))[0]
     return broker.produce.append_records(caller, REQUEST, ACKS_LEADER)[0]
 

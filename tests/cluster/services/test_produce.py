@@ -230,7 +230,7 @@ def test_validating_a_batch_yields_to_other_tasks(data: bytes, config: dict[str,
         partition = leading(alone=True)
         partition.log.reconfigure(LogConfig(max_message_bytes=5_000_000, **config))
         produce, request = handler(partition), PartitionBatches("t", 0, data)
-        assert produce.takes_long(ANYBODY, [request])
+        assert produce.needs_steps(ANYBODY, [request])
         turns = 0
         beginning = asyncio.get_running_loop().create_task(
             produce.append_records_in_steps(ANYBODY, [request], ACKS_LEADER)
@@ -256,7 +256,7 @@ def test_the_slow_and_fast_paths_return_the_same_errors() -> None:
             PartitionBatches("t", 0, b"rubbish"),
             PartitionBatches("t", 0, batch(b"good", key=b"k")),
         ]
-        assert produce.takes_long(ANYBODY, requests)
+        assert produce.needs_steps(ANYBODY, requests)
         in_turn = await produce.append_records_in_steps(ANYBODY, requests, ACKS_LEADER)
         at_once = produce.append_records(ANYBODY, requests, ACKS_LEADER)
         assert [type(each.error) for each in in_turn] == [type(each.error) for each in at_once]
@@ -273,7 +273,7 @@ def test_a_highly_compressed_batch_takes_the_slow_path() -> None:
     for value, expected in ((bytes(8_000_000), True), (b"honest" * 1000, False)):
         data = batch(value, key=b"k", compression=Compression.GZIP)
         assert len(data) < 8000
-        assert produce.takes_long(ANYBODY, [PartitionBatches("t", 0, data)]) == expected
+        assert produce.needs_steps(ANYBODY, [PartitionBatches("t", 0, data)]) == expected
 
 
 @pytest.mark.parametrize(
@@ -284,7 +284,7 @@ def test_a_highly_compressed_batch_takes_the_slow_path() -> None:
 def test_a_batch_that_is_not_decoded_takes_the_fast_path(data: bytes) -> None:
     partition = leading(alone=True)
     partition.log.reconfigure(LogConfig(max_message_bytes=5_000_000))
-    assert not handler(partition).takes_long(ANYBODY, [PartitionBatches("t", 0, data)])
+    assert not handler(partition).needs_steps(ANYBODY, [PartitionBatches("t", 0, data)])
 
 
 def test_records_that_are_committed_as_their_time_is_up_are_answered_once() -> None:

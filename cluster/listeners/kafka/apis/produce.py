@@ -84,7 +84,7 @@ class KafkaProduce:
             respond_when_replicated(merge_rejected(results, refused))
 
         taken, refused = _single_batches(request.partitions, header.api_version)
-        if self._service.takes_long(client.caller, taken):
+        if self._service.needs_steps(client.caller, taken):
             steps = append_records_in_steps()
             return steps if began_s is None else self._quotas.timed(client.caller, steps)
         respond_when_replicated(

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, ClientSetup
 from ottla.chaos.clients.simulated_kafka.router import TIMEOUT_S, KafkaRouter
 from ottla.client.errors import ClientError, NoBrokerError
-from ottla.cluster.event_loop.backoff import Backoff
+from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.errors import ErrorCode
 from ottla.lab.outside.brokers import PASSING, check
 from ottla.records.record import BatchBuilder
@@ -68,12 +68,18 @@ class _BatchSender:
         return result
 
     async def _deliver_batch(self, values: Sequence[str]) -> int:
-        backoff, batch = Backoff(DELIVERY_TIMEOUT_S, retry_on=RETRIED), b""
-        async for attempt in backoff:
-            with attempt, self._router.rerouting(self._partition):
+        batch = b""
+
+        async def attempt(_timeout_s: float) -> int:
+            nonlocal batch
+            with self._router.rerouting(self._partition):
                 batch = batch or await self._build_batch(values)
                 return await self._produce_once(batch)
-        raise ClientError(f"no acknowledgement {backoff}")
+
+        try:
+            return await retry_with_backoff(attempt, DELIVERY_TIMEOUT_S, retry_on=RETRIED)
+        except RetryTimeoutError as error:
+            raise ClientError(f"no acknowledgement {error}") from None
 
     async def _build_batch(self, values: Sequence[str]) -> bytes:
         builder = BatchBuilder()

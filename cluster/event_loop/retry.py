@@ -1,0 +1,50 @@
+"""The retry loop of a node: attempts with growing pauses until a deadline."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+from typing import TypeVar
+
+from ottla.errors import ErrorCode, OttlaError
+
+FIRST_PAUSE_S, MAX_PAUSE_S = 0.02, 0.5
+"""The first retry comes soon: a new leader is often elected within milliseconds."""
+GROWTH = 1.5
+
+ResultT = TypeVar("ResultT")
+
+
+class RetryTimeoutError(Exception):
+    """No attempt has succeeded in time. The text ends the caller's own message: "within 2 s: the last error"."""
+
+
+async def retry_with_backoff(
+    attempt: Callable[[float], Awaitable[ResultT]],
+    timeout_s: float,
+    attempt_s: float = float("inf"),
+    *,
+    retry_on: Collection[ErrorCode] | None = None,
+    max_pause_s: float = MAX_PAUSE_S,
+) -> ResultT:
+    """Call `attempt` until it succeeds, and return its result.
+
+    attempt: gets the seconds that it may take, at most `attempt_s`, and must enforce that limit itself.
+    retry_on: the codes of the errors to retry; None: all that are retriable. A TimeoutError is always retried.
+    Raises any other error at once, and RetryTimeoutError after `timeout_s`.
+    """
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + timeout_s
+    # The first attempt does not depend on the clock: a busy host may use up a short timeout before it starts.
+    left_s = timeout_s
+    pause_s = min(FIRST_PAUSE_S, max_pause_s)
+    reason = "there was no time"
+    while left_s > 0:
+        try:
+            return await attempt(min(left_s, attempt_s))
+        except (TimeoutError, OttlaError) as error:
+            if isinstance(error, OttlaError) and not (error.retriable if retry_on is None else error.code in retry_on):
+                raise
+            reason = str(error) or "no answer in time"
+        await asyncio.sleep(pause_s)
+        pause_s = min(GROWTH * pause_s, max_pause_s)
+        left_s = deadline_s - loop.time()
+    raise RetryTimeoutError(f"within {timeout_s:.3g} s: {reason}")

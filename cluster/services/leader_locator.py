@@ -1,0 +1,38 @@
+"""Finds the leader of a partition for requests between nodes."""
+
+from typing import Protocol
+
+from ottla.cluster.services.admin import AdminService
+from ottla.kraft.metadata.errors import UnknownTopicError
+
+
+class RequestForPartition(Protocol):
+    """A request that names a partition."""
+
+    @property
+    def topic(self) -> str:
+        """The topic's name."""
+        ...
+
+    @property
+    def partition(self) -> int:
+        """The partition's index."""
+        ...
+
+
+class PartitionLeaderLocator:
+    """The leader of a request's partition as an `RpcTarget`."""
+
+    def __init__(self, admin: AdminService) -> None:
+        self._admin = admin
+
+    async def find(self, request: RequestForPartition) -> int:
+        """Return the leader in this node's metadata, or -1 if there is none. Raises UnknownTopicError."""
+        found = self._admin.image.partition(request.topic, request.partition)
+        if found is None:
+            raise UnknownTopicError(f"{request.topic}-{request.partition} no longer exists")
+        return found.leader
+
+    def describe(self, request: RequestForPartition) -> str:
+        """Name the target in a message."""
+        return f"the leader of {request.topic}-{request.partition}"
