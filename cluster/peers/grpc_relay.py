@@ -21,7 +21,7 @@ from urllib.parse import unquote
 import grpc.aio
 
 from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
-from ottla.cluster.peers.ports import ListeningPort, SocketSecurity
+from ottla.cluster.peers.ports import ListenerError, ListeningPort, SocketSecurity
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.fair_shares import FairShares
 from ottla.cluster.security.tls.tls_transport import client_certificate
@@ -66,11 +66,18 @@ class GrpcRelay:
 
     def create_grpc_server(self, options: Sequence[tuple[str, int]]) -> grpc.aio.Server:
         """Return the library's server for this relay. Other local processes can connect to it, too, so its handlers
-        must refuse the calls for which `find_connection` returns None.
+        must refuse the calls for which `find_connection` returns None. Raises ListenerError and releases the port.
         """
         limit = ("grpc.max_allowed_incoming_connections", self._connections_max + SERVER_SLACK)
         server = grpc.aio.server(options=[*options, limit])
-        server.add_insecure_port(_grpc_address(self._target))
+        try:
+            server.add_insecure_port(_grpc_address(self._target))
+        except RuntimeError as error:
+            self.listening.stop_accepting()
+            self._close_connections()
+            raise ListenerError(
+                f"the listener {self._endpoint.name} cannot open the Unix socket {self._target!r}: {error}"
+            ) from error
         return server
 
     async def start_relay(self) -> None:

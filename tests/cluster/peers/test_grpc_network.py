@@ -15,13 +15,9 @@ from ottla.cluster.peers.network import AcceptedStream, Peer, PeerGoneError, Pee
 from ottla.cluster.replication.frames import FRAME_BYTES
 from ottla.local.ports import free_base_port
 from ottla.storage.log_config import MAX_BATCH_BYTES
-from tests.cluster.peers.timeouts import lengthen_connect_timeouts
 from tests.timeouts import LIMIT_S
 
-
-@pytest.fixture(autouse=True)
-def _patient_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    lengthen_connect_timeouts(monkeypatch)
+pytestmark = pytest.mark.usefixtures("long_connect_timeouts")
 
 
 class _Silent:

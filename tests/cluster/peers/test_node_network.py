@@ -14,15 +14,11 @@ from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.request_stream import REQUEST_BYTES_MAX
 from ottla.cluster.peers.tcp_streams import TcpStream, TcpStreams
 from ottla.local.ports import free_base_port
-from tests.cluster.peers.timeouts import lengthen_connect_timeouts
 from tests.timeouts import LIMIT_S
 
 HOST = "127.0.0.1"
 
-
-@pytest.fixture(autouse=True)
-def _patient_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    lengthen_connect_timeouts(monkeypatch)
+pytestmark = pytest.mark.usefixtures("long_connect_timeouts")
 
 
 class Echo:

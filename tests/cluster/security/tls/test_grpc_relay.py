@@ -25,6 +25,7 @@ from ottla.cluster.listeners.grpc.server import GrpcListener
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers import grpc_relay
 from ottla.cluster.peers.grpc_relay import GrpcRelay
+from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc
 from tests.certificates import client_context, new_certificates
@@ -256,3 +257,15 @@ def test_the_client_is_disconnected_when_the_server_resets(loop: Any, unread_byt
 
     loop.run(run())
     assert not failures
+
+
+def test_a_relay_without_its_unix_socket_releases_the_port(tmp_path: Path) -> None:
+    relay = GrpcRelay(ENDPOINT, ListenerSecurity())
+    relay._target = str(tmp_path / "missing" / "socket")
+
+    async def create_server() -> None:
+        relay.create_grpc_server([])
+
+    with pytest.raises(ListenerError, match="GRPC cannot open the Unix socket"):
+        asyncio.run(create_server())
+    assert relay.listening.socket.fileno() == -1

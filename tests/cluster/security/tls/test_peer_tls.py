@@ -28,15 +28,11 @@ from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.local.ports import free_base_port
 from tests.certificates import client_context, new_certificates
 from tests.cluster.peers.test_grpc_network import unconfirmed_ms
-from tests.cluster.peers.timeouts import lengthen_connect_timeouts
 from tests.timeouts import LIMIT_S
 
 HOST = "127.0.0.1"
 
-
-@pytest.fixture(autouse=True)
-def _patient_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    lengthen_connect_timeouts(monkeypatch)
+pytestmark = pytest.mark.usefixtures("long_connect_timeouts")
 
 
 class _Echo:

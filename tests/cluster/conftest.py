@@ -1,4 +1,4 @@
-"""Nodes try again after their short timeouts for connections. Tests make one attempt, so they need long ones."""
+"""Fixtures for the tests of a node's parts."""
 
 import pytest
 
@@ -6,8 +6,9 @@ from ottla.cluster.peers import grpc_network, node_network, tcp_streams, tls_det
 from tests.timeouts import LIMIT_S
 
 
-def lengthen_connect_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let a connection between nodes take as long as a busy host needs."""
+@pytest.fixture
+def long_connect_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a connection between nodes take as long as a busy host needs. Nodes retry, but tests try only once."""
     monkeypatch.setattr(node_network, "PORT_S", LIMIT_S)
     monkeypatch.setattr(tcp_streams, "CONNECT_S", LIMIT_S)
     monkeypatch.setattr(grpc_network, "CONNECT_S", LIMIT_S)
