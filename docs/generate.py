@@ -25,7 +25,7 @@ from ottla.wire.api_versions import ADVERTISED
 
 TARGET = Path(__file__).parent / "CONFIGURATION.md"
 KAFKA = Path(__file__).parent / "kafka.md"
-AUTHORIZATION = Path(__file__).parent / "authorization.md"
+RIGHTS = Path(__file__).parent / "required-rights.md"
 RIGHTS_BEGIN = "<!-- rights table -->"
 TABLE_BEGIN, TABLE_END = "<!-- api table -->", "<!-- end of the table -->"
 
@@ -193,9 +193,9 @@ def kafka_page() -> str:
     return f"{before}{TABLE_BEGIN}\n\n{table}\n{TABLE_END}{after}"
 
 
-def authorization_page() -> str:
-    """Return docs/authorization.md with its table of rights updated. Requests with the same rights share a row."""
-    before, _, rest = AUTHORIZATION.read_text(encoding="utf-8").partition(RIGHTS_BEGIN)
+def rights_page() -> str:
+    """Return docs/required-rights.md with its table of rights updated. Requests with the same rights share a row."""
+    before, _, rest = RIGHTS.read_text(encoding="utf-8").partition(RIGHTS_BEGIN)
     requests: dict[tuple[str, str], list[str]] = {}
     for name, (rights, note) in REQUIRED.items():
         needed = ", ".join(f"{kind.name.lower().replace('_', ' ')} {each.name}" for kind, each in rights.items())
@@ -221,7 +221,7 @@ def messaging_page() -> str:
 if __name__ == "__main__":
     TARGET.write_text(document(), encoding="utf-8")
     KAFKA.write_text(kafka_page(), encoding="utf-8")
-    AUTHORIZATION.write_text(authorization_page(), encoding="utf-8")
+    RIGHTS.write_text(rights_page(), encoding="utf-8")
     messages.TARGET.write_text(messaging_page(), encoding="utf-8")
     openapi.TARGET.write_text(openapi.openapi_document(), encoding="utf-8")
-    sys.stdout.write(f"wrote {TARGET}, {KAFKA}, {AUTHORIZATION}, {messages.TARGET} and {openapi.TARGET}\n")
+    sys.stdout.write(f"wrote {TARGET}, {KAFKA}, {RIGHTS}, {messages.TARGET} and {openapi.TARGET}\n")

@@ -1,4 +1,4 @@
-"""The mutants: bugs that are inserted on purpose, to check that a test detects them (docs/testing.md)."""
+"""The mutants: bugs that are inserted on purpose, to check that a test detects them (docs/mutation-tests.md)."""
 
 import tomllib
 from collections.abc import Sequence

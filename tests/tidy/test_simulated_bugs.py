@@ -50,7 +50,7 @@ def test_each_code_has_a_mutant() -> None:
 
 
 def test_the_documentation_has_the_counts() -> None:
-    page = (ROOT / "docs/testing.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/mutation-tests.md").read_text(encoding="utf-8")
     for category in (TABLE.caught, TABLE.not_applicable, TABLE.not_found):
         rows = sum(each.isdigit() for each in category)
         assert f"| {len(category) - rows} | {rows} |" in page

@@ -1,7 +1,7 @@
 """The rights that each request needs, by its name in Kafka's protocol and in ottla.v1, or by the path of its page.
 
 This table is the only place that names the operation for a request: checks ask the authorizer with the name of a row.
-The listeners refuse to serve a request without a row, and docs/authorization.md is generated from it.
+The listeners refuse to serve a request without a row, and docs/required-rights.md is generated from it.
 """
 
 from collections.abc import Mapping
@@ -38,11 +38,14 @@ _READ_OFFSETS = Requirement(
     {GROUP: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "A list of all offsets leaves out denied topics."
 )
 _DELETE_OFFSETS = Requirement({GROUP: Operation.DELETE, TOPIC: Operation.READ})
-_BY_RESOURCE = "Brokers and client metrics belong to the cluster."
+_BY_RESOURCE = (
+    "For the settings of a topic or group, the client needs the right on that topic or group. For all other settings, "
+    "it needs the right on the cluster."
+)
 _ALTER_CONFIGS = Requirement(dict.fromkeys((TOPIC, GROUP, CLUSTER), Operation.ALTER_CONFIGS), _BY_RESOURCE)
 _DESCRIBE_CLUSTER = Requirement({CLUSTER: Operation.DESCRIBE})
 _ALTER_CLUSTER = Requirement({CLUSTER: Operation.ALTER})
-_METRICS = _DESCRIBE_CLUSTER._replace(note="Metrics name all topics and groups.")
+_METRICS = _DESCRIBE_CLUSTER._replace(note="The metrics reveal the names of all topics and groups.")
 
 REQUIRED: Mapping[str, Requirement] = {
     "Produce": _WRITE,
@@ -51,7 +54,8 @@ REQUIRED: Mapping[str, Requirement] = {
     "StreamPublish": _WRITE,
     "InitProducerId": Requirement(
         {CLUSTER: Operation.IDEMPOTENT_WRITE, TOPIC: Operation.WRITE, TRANSACTIONAL_ID: Operation.WRITE},
-        "For an idempotent producer, the cluster right or WRITE on any topic is enough (KIP-679).",
+        "Without a transactional id, the client needs either IDEMPOTENT_WRITE on the cluster or WRITE on at least one "
+        "topic (KIP-679). With a transactional id, it needs WRITE on that id.",
     ),
     "Fetch": _READ,
     "StreamFetch": _READ,
@@ -65,15 +69,16 @@ REQUIRED: Mapping[str, Requirement] = {
         {TOPIC: Operation.DESCRIBE}, f"{_LIST_TOPICS.note} Automatic creation needs the rights of CreateTopics."
     ),
     "GetMetadata": Requirement(
-        {TOPIC: Operation.DESCRIBE}, f"{_LIST_TOPICS.note} Seeing settings needs the rights of DescribeConfigs."
+        {TOPIC: Operation.DESCRIBE},
+        f"{_LIST_TOPICS.note} To see a topic's settings, the client also needs DESCRIBE_CONFIGS.",
     ),
     "DescribeTopicPartitions": _LIST_TOPICS,
     "CreateTopics": Requirement(
-        {TOPIC: Operation.CREATE, CLUSTER: Operation.CREATE}, "The right for the topic or for the cluster suffices."
+        {TOPIC: Operation.CREATE, CLUSTER: Operation.CREATE}, "The client needs only one of these two rights."
     ),
     INTERNAL_CREATION: _ALTER_CLUSTER._replace(
-        note="Topics such as `__consumer_offsets` and `__audit_log` need both CREATE and cluster ALTER. Without "
-        "ALTER, the whole request fails."
+        note="To create an internal topic, such as `__consumer_offsets` or `__audit_log`, a client needs cluster ALTER "
+        "in addition to CREATE. Otherwise the whole request fails."
     ),
     "DeleteTopics": _DELETE,
     "DeleteRecords": _DELETE,
@@ -84,14 +89,19 @@ REQUIRED: Mapping[str, Requirement] = {
     "ListConfigResources": Requirement({CLUSTER: Operation.DESCRIBE_CONFIGS}),
     "DescribeClientQuotas": Requirement({CLUSTER: Operation.DESCRIBE_CONFIGS}),
     "AlterClientQuotas": Requirement({CLUSTER: Operation.ALTER_CONFIGS}),
-    "FindCoordinator": Requirement({GROUP: Operation.DESCRIBE, TRANSACTIONAL_ID: Operation.DESCRIBE}),
+    "FindCoordinator": Requirement(
+        {GROUP: Operation.DESCRIBE, TRANSACTIONAL_ID: Operation.DESCRIBE},
+        "To find a group's coordinator, the client needs DESCRIBE on that group. To find a transaction coordinator, it "
+        "needs DESCRIBE on the transactional id.",
+    ),
     "JoinGroup": _MEMBER,
     "SyncGroup": _MEMBER,
     "Heartbeat": _MEMBER,
     "WatchMember": _MEMBER,
     "LeaveGroup": _MEMBER,
     "ConsumerGroupHeartbeat": Requirement(
-        {GROUP: Operation.READ, TOPIC: Operation.DESCRIBE}, "A regular expression skips denied topics."
+        {GROUP: Operation.READ, TOPIC: Operation.DESCRIBE},
+        "A subscription by regular expression leaves out denied topics.",
     ),
     "OffsetCommit": _COMMIT,
     "CommitOffsets": _COMMIT,
@@ -100,10 +110,12 @@ REQUIRED: Mapping[str, Requirement] = {
     "OffsetDelete": _DELETE_OFFSETS,
     "DeleteOffsets": _DELETE_OFFSETS,
     "DescribeGroups": Requirement(
-        {GROUP: Operation.DESCRIBE}, "Over gRPC, a KIP-848 group needs the rights of ConsumerGroupDescribe."
+        {GROUP: Operation.DESCRIBE},
+        "To describe a KIP-848 group over gRPC, the client needs the rights of ConsumerGroupDescribe.",
     ),
     "ConsumerGroupDescribe": Requirement(
-        {GROUP: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "The topics are those that its members subscribe to."
+        {GROUP: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE},
+        "The client needs DESCRIBE on each topic that the group's members subscribe to.",
     ),
     "ListGroups": Requirement(
         {GROUP: Operation.DESCRIBE, CLUSTER: Operation.DESCRIBE},
@@ -134,15 +146,23 @@ REQUIRED: Mapping[str, Requirement] = {
     "/metrics/cluster": _METRICS,
     "/public_metrics": _METRICS,
     "/metrics/targets": _DESCRIBE_CLUSTER,
-    "/api/v1/overview": _DESCRIBE_CLUSTER._replace(note="Denied topics and groups are hidden, also in `/history`."),
-    "/api/v1/brokers": _DESCRIBE_CLUSTER,
-    "/api/v1/clients": _DESCRIBE_CLUSTER._replace(note="Seeing quotas needs the rights of DescribeClientQuotas."),
-    "/api/v1/topics": _LIST_TOPICS._replace(
-        note="Also covers a topic's page, size and history. The list leaves out denied topics."
+    "/api/v1/overview": _DESCRIBE_CLUSTER._replace(
+        note="The overview and its history leave out denied topics and groups."
     ),
-    "/api/v1/groups": _READ_OFFSETS._replace(note="Includes lag and history. Denied groups and topics are left out."),
-    "/api/v1/support": _ALTER_CLUSTER._replace(note="Log lines may name all topics, groups and users."),
-    "/api/v1/lab": _ALTER_CLUSTER._replace(note="The lab's faults and loads also need `lab.enable=true`."),
+    "/api/v1/brokers": _DESCRIBE_CLUSTER,
+    "/api/v1/clients": _DESCRIBE_CLUSTER._replace(
+        note="To see quotas, the client also needs the rights of DescribeClientQuotas."
+    ),
+    "/api/v1/topics": _LIST_TOPICS._replace(
+        note="The same right covers a topic's details, size and history. The list leaves out denied topics."
+    ),
+    "/api/v1/groups": _READ_OFFSETS._replace(
+        note="The same rights cover a group's lag and history. Denied groups and topics are left out."
+    ),
+    "/api/v1/support": _ALTER_CLUSTER._replace(
+        note="The response includes log lines, which can reveal the name of any topic, group or user."
+    ),
+    "/api/v1/lab": _ALTER_CLUSTER._replace(note="Injecting faults or load also needs `lab.enable=true`."),
     "DescribeCluster": FREE,
     "ApiVersions": FREE,
     "SaslHandshake": FREE,

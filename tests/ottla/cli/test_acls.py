@@ -19,7 +19,8 @@ from tests.ottla.cli.conftest import Ottla
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
-PAGE = (Path(__file__).parents[3] / "docs" / "authorization.md").read_text(encoding="utf-8")
+DOCS = Path(__file__).parents[3] / "docs"
+PAGE = "".join((DOCS / name).read_text(encoding="utf-8") for name in ("authorization.md", "quotas.md"))
 
 
 @pytest.fixture(scope="module")
