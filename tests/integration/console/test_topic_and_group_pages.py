@@ -36,6 +36,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     settings = {"offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0"}
     # On a busy machine, a fenced node would move the leaders and the coordinator that the tests have just looked up.
     settings |= {"broker.session.timeout.ms": "10000"}
+    # Otherwise the controller may elect the preferred leader before a test clicks the button for it.
+    settings |= {"auto.leader.rebalance.enable": "false"}
     for made in running(folder / "cluster", settings):
         send_orders(made, "parcels", [("a", {"id": 0}), ("a", {"id": 1, "fail": "hang"}), ("a", {"id": 2})])
         with running_app(folder / "shipping", made, "shipping", "parcels"):
