@@ -472,7 +472,9 @@ class PartitionFetched(_message.Message):
     log_start_offset: _builtins.int
     batches: _builtins.bytes
     next_offset: _builtins.int
-    """The offset at which to continue."""
+    """The offset at which to continue. After an error it is the requested offset, except that it follows a batch that
+    cannot be read (ERROR_CODE_INVALID_RECORD).
+    """
     subscription_id: _builtins.int
     @_builtins.property
     def error(self) -> _common_pb2.Error: ...

@@ -19,7 +19,7 @@ from ottla.v1 import admin_pb2, admin_pb2_grpc, common_pb2
 from ottla.v1 import log_pb2 as pb
 from ottla.v1 import log_pb2_grpc as log_grpc
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S
+from tests.timeouts import LIMIT_S, LONG_LEASE
 
 pytestmark = pytest.mark.integration
 
@@ -30,7 +30,8 @@ Play = Callable[[Story], None]
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     """One node."""
-    made = LocalCluster.init(tmp_path_factory.mktemp("cluster"), nodes=1, base_port=free_base_port(1, random.Random()))
+    port = free_base_port(1, random.Random())
+    made = LocalCluster.init(tmp_path_factory.mktemp("cluster"), nodes=1, base_port=port, settings=LONG_LEASE)
     try:
         asyncio.run(made.up())
         yield made
@@ -232,6 +233,21 @@ async def _polled(log: Any, topic: str, **more: Any) -> AsyncIterator[pb.Partiti
         [found] = (await log.Fetch(request)).partitions
         yield found
         part.offset = found.next_offset
+
+
+@pytest.mark.parametrize("streamed", [False, True])
+def test_after_an_error_the_next_offset_is_the_requested_one(play: Play, streamed: bool) -> None:
+    """Otherwise a client that continues at `next_offset` would lose its position in a failover."""
+
+    async def story(_: Any, log: Any) -> None:
+        wanted = [pb.FetchPartition(topic="absent", offset=7)]
+        if streamed:
+            response = await log.StreamFetch([pb.StreamFetchRequest(subscribe=wanted, credit_bytes=1000)]).read()
+        else:
+            response = await log.Fetch(pb.FetchRequest(partitions=wanted))
+        assert [(each.HasField("error"), each.next_offset) for each in response.partitions] == [(True, 7)]
+
+    play(story)
 
 
 @pytest.mark.parametrize("read", [_streamed, _polled])

@@ -72,7 +72,7 @@ class GrpcFetch:
         message.partition = result.partition
         message.high_watermark = result.high_watermark
         message.log_start_offset = result.log_start_offset
-        message.next_offset = result.next_offset
+        message.next_offset = result.next_offset if result.error is None else asked.offset
         message.subscription_id = asked.subscription_id
         size = 0
         if result.error is not None:
