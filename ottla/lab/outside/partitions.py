@@ -144,7 +144,7 @@ class Partitions:
         consumer = Consumer({**self._settings, **CONSUMER})
         try:
             # This also makes the consumer find the leaders. Without it, `assign` would take half a second.
-            ends = {each.partition: await asyncio.to_thread(_end, consumer, each) for each in wanted}
+            ends = {each.partition: await _end_offset(consumer, each) for each in wanted}
             left = {partition for partition, end in ends.items() if end}
             consumer.assign(wanted)
             while left if count is None else len(found) < count:
@@ -165,11 +165,16 @@ class Partitions:
         return found[:count]
 
 
-def _end(consumer: Consumer, where: confluent_kafka.TopicPartition) -> int:
-    try:
-        return consumer.get_watermark_offsets(where, TIMEOUT_S)[1]
-    except KafkaException as error:
-        raise refusal(error.args[0], f"{where.topic}-{where.partition}") from None
+async def _end_offset(consumer: Consumer, where: confluent_kafka.TopicPartition) -> int:
+    """Return the high watermark. librdkafka does not repeat this request when the leader changes."""
+
+    async def ask() -> int:
+        try:
+            return (await asyncio.to_thread(consumer.get_watermark_offsets, where, TIMEOUT_S))[1]
+        except KafkaException as error:
+            raise refusal(error.args[0], f"{where.topic}-{where.partition}") from None
+
+    return await retry_while_unavailable(ask)
 
 
 def _record(message: Any) -> ConsumerRecord:

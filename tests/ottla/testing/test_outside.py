@@ -188,6 +188,15 @@ def test_records_are_read_as_they_were_sent_until_they_are_deleted(running: Clus
         assert cluster.read(topic) == []
 
 
+def test_reading_waits_while_the_leader_changes(running: Cluster) -> None:
+    with ExternalCluster(running.kafka) as cluster:
+        topic = cluster.topic(partitions=1)
+        cluster.send(topic, ["1"])
+        with running.intercept("ListOffsets", error="NOT_LEADER_OR_FOLLOWER", times=4) as hits:
+            assert [each.value for each in cluster.read(topic)] == [b"1"]
+        assert hits.count == 4
+
+
 def test_in_a_program_a_fault_is_an_error_and_no_topic_stays(running: Cluster, tmp_path: Path) -> None:
     with ExternalCluster(running.kafka) as cluster:
         topic = cluster.topic(partitions=2)
