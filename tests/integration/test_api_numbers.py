@@ -19,7 +19,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2, log_pb2
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S
+from tests.timeouts import LIMIT_S, LONG_LEASE
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
@@ -129,7 +129,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
             admin = admin_pb2_grpc.AdminServiceStub(channel)
             await admin.CreateTopics(admin_pb2.CreateTopicsRequest(topics=[topic]))
 
-    made = LocalCluster.init(tmp_path_factory.mktemp("cluster"), nodes=1, base_port=free_base_port(1, random.Random()))
+    port = free_base_port(1, random.Random())
+    made = LocalCluster.init(tmp_path_factory.mktemp("cluster"), nodes=1, base_port=port, settings=LONG_LEASE)
     try:
         asyncio.run(begin())
         yield made

@@ -20,6 +20,12 @@ GROUP, TOPIC = "readers", "read"
 PARTITIONS = 6
 RATE_PAUSE_S = 0.003
 NOT_YET = (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS)
+LEADER_CHANGES = (
+    KafkaError.NOT_LEADER_FOR_PARTITION,
+    KafkaError.LEADER_NOT_AVAILABLE,
+    KafkaError.OFFSET_NOT_AVAILABLE,
+    KafkaError._UNKNOWN_PARTITION,
+)
 
 
 def kafka_addresses(cluster: LocalCluster) -> str:
@@ -135,13 +141,24 @@ def fetch(addresses: str) -> dict[int, int]:
 
 def end_offsets(addresses: str) -> dict[int, int]:
     consumer = Consumer({"bootstrap.servers": addresses, "group.id": "ends", "log_level": 0})
+    found: dict[int, int] = {}
+
+    def answered() -> bool:
+        try:
+            for each in range(PARTITIONS):
+                found[each] = consumer.get_watermark_offsets(TopicPartition(TOPIC, each), timeout=LIMIT_S)[1]
+        except KafkaException as refused:
+            # Leaders are still returning to the last killed node, and librdkafka does not repeat this request.
+            if refused.args[0].code() not in LEADER_CHANGES:
+                raise
+            return False
+        return True
+
     try:
-        return {
-            each: consumer.get_watermark_offsets(TopicPartition(TOPIC, each), timeout=LIMIT_S)[1]
-            for each in range(PARTITIONS)
-        }
+        until(answered, "end offsets")
     finally:
         consumer.close()
+    return found
 
 
 def test_nothing_committed_is_lost_when_coordinators_are_killed(own_cluster: LocalCluster) -> None:

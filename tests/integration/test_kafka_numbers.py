@@ -19,7 +19,7 @@ from ottla.wire.messages.api_versions import ApiVersionsRequest
 from ottla.wire.schema import Field, KafkaMessage, Request
 from tests.integration.node_logs import assert_quiet
 from tests.storage.batches import batch
-from tests.timeouts import LIMIT_S
+from tests.timeouts import LIMIT_S, LONG_LEASE
 from tests.wire.samples import messages
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
@@ -122,7 +122,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         async with Admin(made.nodes[0].grpc) as admin:
             await admin.create_topic(TOPIC, partitions=1)
 
-    made = LocalCluster.init(tmp_path_factory.mktemp("cluster"), nodes=1, base_port=free_base_port(1, random.Random()))
+    port = free_base_port(1, random.Random())
+    made = LocalCluster.init(tmp_path_factory.mktemp("cluster"), nodes=1, base_port=port, settings=LONG_LEASE)
     try:
         asyncio.run(begin())
         yield made

@@ -18,7 +18,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.sync import Producer
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S
+from tests.timeouts import LIMIT_S, LONG_LEASE
 
 
 class OperationAnswer(NamedTuple):
@@ -81,7 +81,7 @@ class OperationsClient:
 def running_secure_node(folder: Path, settings: Mapping[str, str]) -> Iterator[OperationsClient]:
     """Yield the admin's client."""
     port = free_base_port(1, random.Random())
-    cluster = LocalCluster.init(folder, nodes=1, base_port=port, settings=settings, secure=True)
+    cluster = LocalCluster.init(folder, nodes=1, base_port=port, settings={**LONG_LEASE, **settings}, secure=True)
     try:
         asyncio.run(cluster.up(cluster.start_stopped()))
         yield OperationsClient(cluster, "admin", cluster.security.password_file.read_text().strip())

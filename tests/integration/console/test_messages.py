@@ -24,7 +24,7 @@ from ottla.sync import Admin, Consumer, Producer
 from tests.integration.console.message_data import append_batches, batch_of, stream_events
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S
+from tests.timeouts import LIMIT_S, LONG_LEASE
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
@@ -34,7 +34,7 @@ HOSTILE = b'{"id": 12345678901234567890123, "name": "<img src=x onerror=alert(1)
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    settings = {"console.masking.rules": '[{"topics": "pay*", "fields": ["card"]}]'}
+    settings = LONG_LEASE | {"console.masking.rules": '[{"topics": "pay*", "fields": ["card"]}]'}
     folder = tmp_path_factory.mktemp("messages") / "cluster"
     made = LocalCluster.init(folder, nodes=1, base_port=free_base_port(1, random.Random()), settings=settings)
     try:

@@ -155,8 +155,11 @@ def test_the_clients_page_shows_software_throttling_and_errors(console: SecureCo
 
 def test_top_prints_the_overview(console: SecureConsole) -> None:
     assert [each["node_id"] for each in json.loads(run_command(console, "top", "--json"))["nodes"]] == [1, 2, 3]
-    lines = run_command(console, "top", "--once")
-    assert all(each in lines for each in ("serving", "quorum: node", "ack p99")), lines
+    # After a stall of the host, the quorum has no leader for a moment.
+    wait = ConditionWait("`ottla top` names the quorum's leader", LIMIT_S)
+    while "quorum: node" not in (lines := run_command(console, "top", "--once")):
+        wait.saw(lines)
+    assert all(each in lines for each in ("serving", "ack p99")), lines
 
 
 def test_pages_and_commands_continue_without_a_node(console: SecureConsole, tab: ConsoleTab, tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from ottla.v1 import admin_pb2
 from tests.integration.conftest import running
 from tests.integration.console.failing_app import running_app
 from tests.integration.console.tab import TIME_ZONE, ConsoleTab
+from tests.timeouts import LONG_LEASE
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
@@ -35,7 +36,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     folder = tmp_path_factory.mktemp("pages")
     settings = {"offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0"}
     # On a busy machine, a fenced node would move the leaders and the coordinator that the tests have just looked up.
-    settings |= {"broker.session.timeout.ms": "10000"}
+    settings |= LONG_LEASE
     # Otherwise the controller may elect the preferred leader before a test clicks the button for it.
     settings |= {"auto.leader.rebalance.enable": "false"}
     for made in running(folder / "cluster", settings):

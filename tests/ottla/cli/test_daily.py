@@ -8,6 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ottla import Consumer
+from ottla.cli import completion
 from ottla.cli.main.program import app
 from ottla.client.maintenance import trimming
 from ottla.client.offsets import OffsetAndTime, OffsetSpec
@@ -55,8 +56,9 @@ def test_a_missing_topic_does_not_prevent_other_deletions(ottla: Ottla) -> None:
 )
 @pytest.mark.extended
 def test_completion_uses_the_cluster_on_the_command_line(
-    ottla: Ottla, cluster: LocalCluster, line: str, name: str
+    ottla: Ottla, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, line: str, name: str
 ) -> None:
+    monkeypatch.setattr(completion, "COMPLETION_S", LIMIT_S)
     if ottla("topics create completed --if-not-exists --json").facts["created"]:
         ottla("produce completed", stdin="a\n")
         ottla("consume completed --group completers -n 1")
