@@ -1,6 +1,7 @@
 """Logins, sessions and rights on a secure cluster: through the API, and in a browser whose node fails."""
 
 import re
+import time
 from base64 import b64encode
 from collections.abc import Iterator
 
@@ -8,11 +9,13 @@ import pytest
 from playwright.sync_api import expect
 
 from docs.openapi import NODE, WORKER, routes_in
+from ottla.lab.waiting import ConditionWait
 from ottla.v1 import admin_pb2 as pb
 from tests.integration.console.route_samples import sample_request
 from tests.integration.console.secure_console import PASSWORD, READ_ONLY_NODE, SecureConsole, running_secure_console
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.console.threads import run_in_thread
+from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
@@ -56,8 +59,11 @@ def test_the_api_needs_a_login_and_pages_do_not(console: SecureConsole) -> None:
     policy = console.ask(1, "GET", "/topics", {}).headers["Content-Security-Policy"]
     assert policy.endswith(f"connect-src 'self' {' '.join(f'https://{console.address(each)}' for each in NODES)}")
     assert "unsafe" not in policy
-    audit = (console.cluster.folder / "node1" / "audit" / "audit.log").read_text()
-    assert '"mechanism":"console"' in audit
+    file = console.cluster.folder / "node1" / "audit" / "audit.log"
+    wait = ConditionWait("the audit log, which is written in the background, has the logins", LIMIT_S)
+    while '"mechanism":"console"' not in (audit := file.read_text()):
+        wait.saw(audit[-500:] or "an empty file")
+        time.sleep(wait.pause_s)
     assert PASSWORD not in audit
 
 
