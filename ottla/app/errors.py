@@ -60,3 +60,8 @@ class PartialFailure(Exception):  # noqa: N818 - as above
         """failed: indexes in the batch, from 0. reason: for the log and the dead letters. Raises TypeError."""
         super().__init__(reason or f"{failed} of the batch")
         self.failed = failed if isinstance(failed, int) else tuple(map(index, failed))
+
+
+# A dead letter stores the full name of its exception. That must be the public name, wherever this file is.
+for _public in (RetryLater, Drop, DeadLetter, PartialFailure):
+    _public.__module__ = "ottla"

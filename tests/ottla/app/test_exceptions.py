@@ -294,7 +294,7 @@ def test_the_reason_of_a_single_exception_in_a_group_is_that_exception() -> None
             dict(each.headers)["kafka_dlt-exception-fqcn"] for each in test.read("billing.dead-letters") if each.key
         ]
     assert calls == ["dead", "key", "drop", "later"]
-    assert dead == [b"ottla.app.errors.DeadLetter", b"KeyError"]
+    assert dead == [b"ottla.DeadLetter", b"KeyError"]
 
 
 def test_a_wrapped_async_handler_is_awaited() -> None:
