@@ -16,16 +16,16 @@ if TYPE_CHECKING:
     __version__: str
 
     from ottla import sync as sync
-    from ottla.app.ack import Ack as Ack
-    from ottla.app.acknowledgment import Acknowledgment as Acknowledgment
     from ottla.app.app import App as App
-    from ottla.app.dependencies import Depends as Depends
-    from ottla.app.errors import AppError as AppError
-    from ottla.app.errors import DeadLetter as DeadLetter
-    from ottla.app.errors import Drop as Drop
-    from ottla.app.errors import PartialFailure as PartialFailure
-    from ottla.app.errors import RetryLater as RetryLater
-    from ottla.app.message import Message as Message
+    from ottla.app.handlers.ack import Ack as Ack
+    from ottla.app.handlers.acknowledgment import Acknowledgment as Acknowledgment
+    from ottla.app.handlers.dependencies import Depends as Depends
+    from ottla.app.handlers.errors import AppError as AppError
+    from ottla.app.handlers.errors import DeadLetter as DeadLetter
+    from ottla.app.handlers.errors import Drop as Drop
+    from ottla.app.handlers.errors import PartialFailure as PartialFailure
+    from ottla.app.handlers.errors import RetryLater as RetryLater
+    from ottla.app.handlers.message import Message as Message
     from ottla.client.admin import Admin as Admin
     from ottla.client.batches import Delivery as Delivery
     from ottla.client.batches import RecordMetadata as RecordMetadata
@@ -57,11 +57,11 @@ if TYPE_CHECKING:
 
 # Imported on first use, because a broker imports ottla.v1 and does not need the SDK.
 _HOMES = {
-    "Ack": "ottla.app.ack",
-    "Acknowledgment": "ottla.app.acknowledgment",
+    "Ack": "ottla.app.handlers.ack",
+    "Acknowledgment": "ottla.app.handlers.acknowledgment",
     "Admin": "ottla.client.admin",
     "App": "ottla.app.app",
-    "AppError": "ottla.app.errors",
+    "AppError": "ottla.app.handlers.errors",
     "AuthenticationError": "ottla.client.errors",
     "BrokerError": "ottla.client.errors",
     "ClientConfig": "ottla.client.security.client_config",
@@ -69,27 +69,27 @@ _HOMES = {
     "ClientError": "ottla.client.errors",
     "Consumer": "ottla.client.consumer",
     "ConsumerRecord": "ottla.client.records",
-    "DeadLetter": "ottla.app.errors",
+    "DeadLetter": "ottla.app.handlers.errors",
     "DeadLetters": "ottla.dead_letters.dead_letters",
     "Delivery": "ottla.client.batches",
     "DeliveryTimeoutError": "ottla.client.errors",
-    "Depends": "ottla.app.dependencies",
-    "Drop": "ottla.app.errors",
+    "Depends": "ottla.app.handlers.dependencies",
+    "Drop": "ottla.app.handlers.errors",
     "Embedded": "ottla.embedded.cluster",
     "ErrorCode": "ottla.errors",
     "Exponential": "ottla.retries.core.policy",
-    "Message": "ottla.app.message",
+    "Message": "ottla.app.handlers.message",
     "NoBrokerError": "ottla.client.errors",
     "OffsetAndMetadata": "ottla.client.records",
     "OffsetSpec": "ottla.client.offsets",
     "OttlaError": "ottla.errors",
-    "PartialFailure": "ottla.app.errors",
+    "PartialFailure": "ottla.app.handlers.errors",
     "Producer": "ottla.client.producer",
     "RebalanceListener": "ottla.client.group_session",
     "RecordMetadata": "ottla.client.batches",
     "RecordTooLargeError": "ottla.client.errors",
     "Retry": "ottla.retries.core.policy",
-    "RetryLater": "ottla.app.errors",
+    "RetryLater": "ottla.app.handlers.errors",
     "RetryTopics": "ottla.retries.core.retry_topics",
     "TlsError": "ottla.client.errors",
     "TopicPartition": "ottla.client.records",

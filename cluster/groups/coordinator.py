@@ -15,7 +15,7 @@ from ottla.cluster.groups.errors import GroupIdNotFoundError
 from ottla.cluster.groups.mixed.groups import GroupTable, check_name
 from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
 from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition, tombstone
-from ottla.cluster.groups.records import GroupRecord, OffsetCommitKey, OffsetCommitValue, decode_record
+from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue, decode_record
 from ottla.cluster.groups.settings import GroupSettings
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import TopicsSnapshot

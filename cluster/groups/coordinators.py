@@ -17,7 +17,7 @@ from ottla.cluster.groups.consumer.host import host_of
 from ottla.cluster.groups.consumer.hosted import to_wake
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.member_watches import MemberWatches
-from ottla.cluster.groups.records import GroupRecord, OffsetCommitKey
+from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey
 from ottla.cluster.groups.requests import HostGone, PositionsExpire, TopicsGone
 from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.groups.topics import TopicsSnapshot

@@ -4,7 +4,7 @@ import struct
 from collections.abc import Iterator
 
 from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition
-from ottla.cluster.groups.records import OFFSET_KINDS, OffsetCommitKey, OffsetCommitValue, decode_record
+from ottla.cluster.groups.records.group_record import OFFSET_KINDS, OffsetCommitKey, OffsetCommitValue, decode_record
 
 POSITIONS_PER_STEP = 500
 """Takes a millisecond or two."""

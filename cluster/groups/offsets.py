@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from ottla.cluster.clocks.recorded_times import ClockLag
-from ottla.cluster.groups.records import GroupRecord, OffsetCommitKey, OffsetCommitValue
+from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue
 from ottla.cluster.groups.step import GroupStep
 
 

@@ -9,24 +9,24 @@ from datetime import datetime
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
 
-from ottla.app.ack import Ack
-from ottla.app.batch_handler import BatchHandler
-from ottla.app.errors import AppError
-from ottla.app.function import Function
-from ottla.app.handler import Handler
+from ottla.app.handlers.ack import Ack
+from ottla.app.handlers.batch_handler import BatchHandler
+from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.function import Function
+from ottla.app.handlers.handler import Handler
+from ottla.app.handlers.message import Message
+from ottla.app.handlers.options import check_app, check_filter, check_topics, check_type
+from ottla.app.interrupted_program import InterruptedProgram
 from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S, BlockedLoop
 from ottla.app.lifecycle.health import FAILED, Health
-from ottla.app.lifecycle.interrupted_program import InterruptedProgram
 from ottla.app.lifecycle.process_end import OwnProcess
-from ottla.app.message import Message
 from ottla.app.monitoring.metrics import AppReport
 from ottla.app.monitoring.metrics_text import metrics_text
-from ottla.app.options import check_app, check_filter, check_topics, check_type
 from ottla.app.ports import ClusterPort
 from ottla.app.record_memory import fetch_bytes
 from ottla.app.route import Middleware
+from ottla.app.scheduled_function import scheduled
 from ottla.app.schedules.schedule import Cron, Interval, Schedule
-from ottla.app.schedules.scheduled_function import scheduled
 from ottla.app.sdk import SdkCluster
 from ottla.app.serving import AppDefinition, AppRunner, BackgroundWork, Lifespan, check_has_handlers
 from ottla.app.subscriptions import (

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import Sequence
 from time import perf_counter_ns
 
-from ottla.app.batch_handler import BatchHandler, Untried, WholeBatchError
-from ottla.app.cancellation import clear_cancellation
-from ottla.app.message import Message
+from ottla.app.handlers.batch_handler import BatchHandler, Untried, WholeBatchError
+from ottla.app.handlers.cancellation import clear_cancellation
+from ottla.app.handlers.message import Message
 from ottla.app.route import Route, as_message, read
 from ottla.app.task_executor import TaskExecutor
 from ottla.client.tracing.context import tracing

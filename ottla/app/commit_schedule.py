@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 
-from ottla.app.ack import Ack
+from ottla.app.handlers.ack import Ack
 
 
 class CommitSchedule:

@@ -7,16 +7,16 @@ from typing import NamedTuple
 
 from msgspec import structs
 
-from ottla.app.batch_handler import BatchHandler
 from ottla.app.commit_schedule import CommitSchedule
-from ottla.app.handler import Handler
-from ottla.app.lifecycle.lease import PartitionLease
-from ottla.app.lifecycle.partition_owner import SdkPartitionOwner
-from ottla.app.message import Message
+from ottla.app.handlers.batch_handler import BatchHandler
+from ottla.app.handlers.handler import Handler
+from ottla.app.handlers.lease import PartitionLease
+from ottla.app.handlers.message import Message
 from ottla.app.monitoring.failure_log import FailureLog
 from ottla.app.monitoring.handler_state import HandlerState
 from ottla.app.monitoring.metrics import HandlerCounts
 from ottla.app.next_topic import NextTopic
+from ottla.app.partition_owner import SdkPartitionOwner
 from ottla.app.ports import ClusterPort, ConsumerPort
 from ottla.app.record_memory import BufferMemory
 from ottla.app.route import Middleware, Route

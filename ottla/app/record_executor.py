@@ -9,7 +9,7 @@ from collections.abc import Coroutine
 from contextvars import Context, copy_context
 from typing import Any, Protocol
 
-from ottla.app.cancellation import Cancellation, clear_cancellation
+from ottla.app.handlers.cancellation import Cancellation, clear_cancellation
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.dispatcher import Dispatcher
 

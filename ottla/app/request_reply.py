@@ -5,7 +5,7 @@ import logging
 import uuid
 from typing import Any
 
-from ottla.app.errors import NoReplyError
+from ottla.app.handlers.errors import NoReplyError
 from ottla.app.ports import ClusterPort
 from ottla.app.value_publisher import CORRELATION, REPLY_PARTITION, REPLY_TOPIC, ValuePublisher
 from ottla.payloads.decoding import Decoder

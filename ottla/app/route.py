@@ -6,14 +6,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from time import perf_counter_ns
 from typing import Any
 
-from ottla.app.batch_handler import BatchHandler
 from ottla.app.commit_schedule import CommitSchedule
-from ottla.app.errors import AppError
-from ottla.app.handler import Handler
-from ottla.app.lifecycle.lease import PartitionLease, UnacknowledgedError
-from ottla.app.message import Message
+from ottla.app.handlers.batch_handler import BatchHandler
+from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.handler import Handler
+from ottla.app.handlers.lease import PartitionLease, UnacknowledgedError
+from ottla.app.handlers.message import Message
+from ottla.app.handlers.outcome import batch_failure, drops, failure, is_shutdown, reason
 from ottla.app.monitoring.handler_state import HandlerState
-from ottla.app.outcome import batch_failure, drops, failure, is_shutdown, reason
 from ottla.app.subscriptions import Filter, HandlerSubscription
 from ottla.app.value_publisher import ValuePublisher
 from ottla.client.tracing.context import tracing

@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import NamedTuple, Protocol
 
-from ottla.app.errors import AppError
-from ottla.app.handler_threads import has_running_threads
+from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.handler_threads import has_running_threads
 from ottla.app.lifecycle.health import FAILED, Health
 from ottla.app.lifecycle.process_end import OwnProcess
 from ottla.app.monitoring.metrics import HandlerCounts, PartitionLag

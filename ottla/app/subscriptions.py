@@ -4,11 +4,11 @@ import re
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from ottla.app.ack import Ack
-from ottla.app.batch_handler import BatchHandler
-from ottla.app.errors import AppError
-from ottla.app.handler import Handler
-from ottla.app.message import Message
+from ottla.app.handlers.ack import Ack
+from ottla.app.handlers.batch_handler import BatchHandler
+from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.handler import Handler
+from ottla.app.handlers.message import Message
 from ottla.app.schedules.schedule import Schedule
 from ottla.retries import topic_names
 from ottla.retries.core.key_scheduler import HandlerLimits

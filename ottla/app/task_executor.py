@@ -3,7 +3,7 @@
 import asyncio
 from abc import ABC, abstractmethod
 
-from ottla.app.cancellation import Cancellation
+from ottla.app.handlers.cancellation import Cancellation
 from ottla.app.record_executor import CANCEL_S, outcome
 
 

@@ -4,8 +4,8 @@ import struct
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ottla.app.lifecycle.lease import check_lease
-from ottla.app.message import Message
+from ottla.app.handlers.lease import check_lease
+from ottla.app.handlers.message import Message
 from ottla.app.ports import ClusterPort
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.records import checked_headers_size

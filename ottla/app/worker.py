@@ -5,9 +5,9 @@ import logging
 from collections.abc import Mapping, Sequence
 
 from ottla.app.commit_schedule import CommitSchedule
+from ottla.app.missing_topics import report_missing_topics
 from ottla.app.monitoring.long_calls import LongCalls
 from ottla.app.monitoring.metrics import PartitionLag
-from ottla.app.monitoring.missing_topics import report_missing_topics
 from ottla.app.partition_workers import RECORDS_AT_ONCE, Drain, PartitionWorkers
 from ottla.app.ports import ClusterPort, ConsumerPort
 from ottla.app.record_memory import BufferMemory

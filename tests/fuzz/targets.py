@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 from kio.serial import entity_reader, entity_writer
 
 from ottla.cluster.errors import UnknownTopicOrPartitionError
-from ottla.cluster.groups.classic.records import GroupMetadataKey, GroupMetadataValue
-from ottla.cluster.groups.records import (
+from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue
+from ottla.cluster.groups.records.group_record import (
     DamagedGroupRecordError,
     GroupRecord,
     OffsetCommitKey,

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import ottla
-from ottla.app.acknowledgment import Acknowledgment
+from ottla.app.handlers.acknowledgment import Acknowledgment
 from ottla.client.delayed.due import DeliveryTime
 from ottla.database import Inbox
 from ottla.durations import Duration, DurationError, milliseconds

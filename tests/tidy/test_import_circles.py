@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from tests.tracked import ROOT, written_python
 
 PRODUCT = ("cluster", "kraft", "ottla", "records", "storage", "wire")
-NESTED_PAIRS = 24
+NESTED_PAIRS = 22
 """Pairs of a package and one of its subpackages that import each other. The number may only go down."""
 
 

@@ -14,12 +14,12 @@ from enum import Enum
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError, StateTooLargeError
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.member import ClassicMember
-from ottla.cluster.groups.classic.records import GroupMetadataKey, GroupMetadataValue, MemberMetadata
 from ottla.cluster.groups.classic.roster import Roster
 from ottla.cluster.groups.classic.subscriptions import subscribed_topics
 from ottla.cluster.groups.errors import RebalanceInProgressError, UnknownMemberIdError
 from ottla.cluster.groups.member_connections import RECONNECT_MS, Disconnection
-from ottla.cluster.groups.records import GroupRecord
+from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue, MemberMetadata
+from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.settings import GroupSettings
 from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError

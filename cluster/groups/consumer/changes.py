@@ -1,9 +1,9 @@
 """The records for changes of a KIP-848 group. Pure."""
 
-from ottla.cluster.groups.consumer import records as r
 from ottla.cluster.groups.consumer.reconciliation import Assignment, ClassicTerms, ConsumerMember
 from ottla.cluster.groups.consumer.state import ConsumerGroupState, by_topic
-from ottla.cluster.groups.records import GroupRecord
+from ottla.cluster.groups.records import consumer as r
+from ottla.cluster.groups.records.group_record import GroupRecord
 
 
 def epoch(group_id: str, number: int, metadata_hash: int) -> GroupRecord:

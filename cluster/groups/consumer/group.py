@@ -25,14 +25,14 @@ from ottla.cluster.groups.consumer.reconciliation import (
     MemberState,
     reconcile,
 )
-from ottla.cluster.groups.consumer.records import ConsumerKey, ConsumerValue
 from ottla.cluster.groups.consumer.regexes import RegexViewers, TopicViewer
 from ottla.cluster.groups.consumer.sessions import Sessions
 from ottla.cluster.groups.consumer.state import ConsumerGroupState
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import GroupMaxSizeReachedError
 from ottla.cluster.groups.member_connections import Disconnection
-from ottla.cluster.groups.records import GroupRecord
+from ottla.cluster.groups.records.consumer import ConsumerKey, ConsumerValue
+from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.settings import ConsumerTimes
 from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError

@@ -10,11 +10,11 @@ from ottla.cluster.groups.consumer.checks import check_request
 from ottla.cluster.groups.consumer.group import ConsumerGroup, Successor
 from ottla.cluster.groups.consumer.members import ConsumerMembers
 from ottla.cluster.groups.consumer.reconciliation import JOINING
-from ottla.cluster.groups.consumer.records import ConsumerKey, ConsumerValue
 from ottla.cluster.groups.consumer.regexes import TopicViewer
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import NonEmptyGroupError, UnknownMemberIdError
-from ottla.cluster.groups.records import GroupRecord
+from ottla.cluster.groups.records.consumer import ConsumerKey, ConsumerValue
+from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.step import GroupStep
 from ottla.errors import ErrorCode

@@ -9,7 +9,6 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from ottla.cluster.groups.consumer import records as r
 from ottla.cluster.groups.consumer.host import host_of
 from ottla.cluster.groups.consumer.reconciliation import (
     JOINING,
@@ -20,7 +19,8 @@ from ottla.cluster.groups.consumer.reconciliation import (
     ConsumerMember,
     MemberState,
 )
-from ottla.cluster.groups.records import GroupRecord, Key, Value
+from ottla.cluster.groups.records import consumer as r
+from ottla.cluster.groups.records.group_record import GroupRecord, Key, Value
 from ottla.cluster.groups.settings import ConsumerTimes
 
 

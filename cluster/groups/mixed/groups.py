@@ -7,12 +7,10 @@ from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.group import ClassicGroup, ClassicGroupState
 from ottla.cluster.groups.classic.members import ClassicMembers
-from ottla.cluster.groups.classic.records import GroupMetadataKey, GroupMetadataValue
 from ottla.cluster.groups.consumer.checks import check_commit, check_fetch, check_session_timeout
 from ottla.cluster.groups.consumer.group import ConsumerGroup
 from ottla.cluster.groups.consumer.groups import ConsumerGroups
 from ottla.cluster.groups.consumer.reconciliation import JOINING
-from ottla.cluster.groups.consumer.records import ConsumerKey
 from ottla.cluster.groups.consumer.regexes import TopicViewer
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import (
@@ -24,7 +22,9 @@ from ottla.cluster.groups.errors import (
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.mixed.bridge import ClassicBridge
 from ottla.cluster.groups.mixed.migration import Downgrades, check_upgrade, refuse_waiting, upgraded
-from ottla.cluster.groups.records import GroupRecord, OffsetCommitValue
+from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue
+from ottla.cluster.groups.records.consumer import ConsumerKey
+from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitValue
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError

@@ -24,7 +24,7 @@ from ottla.cluster.groups.consumer.reconciliation import (
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import GroupIdNotFoundError, RebalanceInProgressError
 from ottla.cluster.groups.mixed.partitions import assignment_bytes, known
-from ottla.cluster.groups.records import GroupRecord
+from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.settings import GroupSettings
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import TopicsSnapshot

@@ -7,7 +7,7 @@ import sys
 import threading
 from types import FrameType
 
-from ottla.app import function
+from ottla.app.handlers import function
 from ottla.app.lifecycle.process_end import OwnProcess
 from ottla.client.liveness.loop_watch import LoopWatch
 

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable, Sequence
 
-from ottla.app.errors import AppError
+from ottla.app.handlers.errors import AppError
 from ottla.client.consumer_protocol import decode_subscription
 from ottla.retries import topic_names
 from ottla.v1 import groups_pb2 as pb

@@ -3,7 +3,7 @@
 import logging
 from datetime import UTC, datetime
 
-from ottla.app.message import Message
+from ottla.app.handlers.message import Message
 from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.ports import DueClock
 

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Iterable
 
-from ottla.app.message import Message
+from ottla.app.handlers.message import Message
 
 log = logging.getLogger("ottla")
 

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
-from ottla.app.errors import AppError
+from ottla.app.handlers.errors import AppError
 from ottla.durations import Duration, milliseconds
 
 SECOND = timedelta(seconds=1)

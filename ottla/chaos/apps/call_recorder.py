@@ -4,9 +4,9 @@ import random
 from collections.abc import Sequence
 from typing import Any
 
-from ottla.app.errors import PartialFailure, RetryLater
-from ottla.app.message import Message
-from ottla.app.outcome import drops
+from ottla.app.handlers.errors import PartialFailure, RetryLater
+from ottla.app.handlers.message import Message
+from ottla.app.handlers.outcome import drops
 from ottla.app.route import Next
 from ottla.chaos.history import ERROR_MAX, HandlerOp, OpStatus
 from ottla.chaos.recorder import HistoryRecorder

@@ -3,7 +3,7 @@
 import asyncio
 
 from ottla.app.app import App
-from ottla.app.message import Message
+from ottla.app.handlers.message import Message
 from ottla.retries.core.policy import Exponential, Retry
 
 app = App("flaky")

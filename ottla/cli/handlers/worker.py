@@ -13,8 +13,8 @@ import msgspec
 import typer
 
 from ottla.app.app import App
-from ottla.app.errors import AppError
-from ottla.app.user_trace import user_trace
+from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.user_trace import user_trace
 from ottla.cli.handlers.loading import NoAppError, load
 from ottla.errors import OttlaError
 

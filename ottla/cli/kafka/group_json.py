@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Any
 from uuid import UUID
 
-from ottla.cluster.groups.classic.records import MemberMetadata
-from ottla.cluster.groups.records import decode_record
+from ottla.cluster.groups.records.classic import MemberMetadata
+from ottla.cluster.groups.records.group_record import decode_record
 from ottla.wire.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription, read, version_of
 from ottla.wire.errors import WireError
 from ottla.wire.schema import Field, KafkaMessage

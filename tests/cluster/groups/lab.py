@@ -9,7 +9,7 @@ from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.group import ClassicGroup
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
-from ottla.cluster.groups.records import GroupRecord, decode_record, encode_key, encode_value
+from ottla.cluster.groups.records.group_record import GroupRecord, decode_record, encode_key, encode_value
 from ottla.cluster.groups.settings import GroupSettings, MemberClient
 from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError

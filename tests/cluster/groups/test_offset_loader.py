@@ -3,10 +3,16 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.groups.classic.records import GroupMetadataKey
 from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
 from ottla.cluster.groups.offsets import CommittedOffsets
-from ottla.cluster.groups.records import OffsetCommitKey, OffsetCommitValue, decode_record, encode_key, encode_value
+from ottla.cluster.groups.records.classic import GroupMetadataKey
+from ottla.cluster.groups.records.group_record import (
+    OffsetCommitKey,
+    OffsetCommitValue,
+    decode_record,
+    encode_key,
+    encode_value,
+)
 
 KEYS = st.builds(
     OffsetCommitKey,

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from ottla.app.app import App
-from ottla.app.errors import AppError
-from ottla.app.message import Message
+from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.message import Message
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.producer import Producer

@@ -8,10 +8,10 @@ from typing import Annotated, Any
 import fastapi
 import pytest
 
-from ottla.app.dependencies import Dependencies, Depends
-from ottla.app.errors import AppError
-from ottla.app.message import Message
-from ottla.app.parameters import parameters
+from ottla.app.handlers.dependencies import Dependencies, Depends
+from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.message import Message
+from ottla.app.handlers.parameters import parameters
 
 MESSAGE = Message("orders", 0, 7, b"ada", b"{}", (), 0, 1)
 

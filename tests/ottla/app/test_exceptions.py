@@ -10,7 +10,7 @@ from typing import Annotated, Any, cast
 import pytest
 
 from ottla import App, DeadLetter, Depends, Drop, Message, PartialFailure, Retry, RetryLater
-from ottla.app.outcome import reason
+from ottla.app.handlers.outcome import reason
 from ottla.retries.core.dead_letter_records import MESSAGE_MAX, TRACE_MAX
 from ottla.testing import TestApp
 

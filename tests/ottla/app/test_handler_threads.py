@@ -7,8 +7,8 @@ from contextvars import ContextVar
 import pytest
 
 from ottla import App
-from ottla.app import handler_threads
-from ottla.app.handler_threads import run_in_handler_thread
+from ottla.app.handlers import handler_threads
+from ottla.app.handlers.handler_threads import run_in_handler_thread
 from ottla.testing import TestApp
 
 REQUEST = ContextVar("REQUEST", default="none")

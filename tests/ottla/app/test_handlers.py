@@ -26,7 +26,7 @@ from ottla import (
     RetryLater,
     RetryTopics,
 )
-from ottla.app.errors import NoReplyError
+from ottla.app.handlers.errors import NoReplyError
 from ottla.testing import TestApp
 
 

@@ -13,11 +13,11 @@ import pytest
 
 from ottla import Ack, Acknowledgment, App, Message
 from ottla.app import app as app_module
-from ottla.app.handler_threads import has_running_threads
+from ottla.app.handlers.handler_threads import has_running_threads
+from ottla.app.handlers.lease import LostPartitionError
+from ottla.app.handlers.time_limit import HandlerTimeoutError, limited
 from ottla.app.lifecycle.blocked_loop import BlockedLoop
-from ottla.app.lifecycle.lease import LostPartitionError
 from ottla.app.lifecycle.process_end import OwnProcess
-from ottla.app.lifecycle.time_limit import HandlerTimeoutError, limited
 from ottla.client.records import TopicPartition
 from ottla.lab.loop import simulate
 from ottla.lab.waiting import ConditionWait

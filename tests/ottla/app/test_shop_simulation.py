@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from ottla.app.app import App
-from ottla.app.errors import DeadLetter
-from ottla.app.message import Message
+from ottla.app.handlers.errors import DeadLetter
+from ottla.app.handlers.message import Message
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.lab.loop import simulate
 from ottla.records.key_partition import partition_for_key

@@ -9,8 +9,8 @@ from typing import NamedTuple
 import pytest
 
 from ottla.app.app import App
-from ottla.app.errors import DeadLetter
-from ottla.app.message import Message
+from ottla.app.handlers.errors import DeadLetter
+from ottla.app.handlers.message import Message
 from ottla.lab.loop import simulate
 from ottla.retries import action_writer
 from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry

@@ -11,7 +11,7 @@ from sqlalchemy.exc import OperationalError
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from ottla.app.message import Message
+from ottla.app.handlers.message import Message
 from ottla.database import Inbox
 from ottla.database.errors import DatabaseError
 from ottla.database.inbox import PURGE_EVERY, PURGED_AT_ONCE

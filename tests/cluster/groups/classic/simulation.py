@@ -13,7 +13,7 @@ from typing import Any
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError
 from ottla.cluster.groups.classic.group import ClassicGroupState
 from ottla.cluster.groups.member_connections import Disconnection
-from ottla.cluster.groups.records import (
+from ottla.cluster.groups.records.group_record import (
     GroupRecord,
     OffsetCommitKey,
     OffsetCommitValue,

@@ -3,7 +3,7 @@
 import pytest
 
 from ottla.cluster.groups.classic.group import ClassicGroupState
-from ottla.cluster.groups.records import encode_value
+from ottla.cluster.groups.records.group_record import encode_value
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.consumer_protocol import ConsumerProtocolSubscription, write
 from ottla.wire.messages.join_group import JoinGroupResponse

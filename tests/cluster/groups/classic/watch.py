@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
-from ottla.cluster.groups.classic.records import GroupMetadataKey
-from ottla.cluster.groups.records import GroupRecord, OffsetCommitKey, OffsetCommitValue
+from ottla.cluster.groups.records.classic import GroupMetadataKey
+from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue
 
 
 class Watch:

@@ -10,7 +10,7 @@ from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer.group import ConsumerGroup
 from ottla.cluster.groups.consumer.reconciliation import AssignedPartition, Assignment
 from ottla.cluster.groups.coordinator import Coordinator
-from ottla.cluster.groups.records import decode_record, encode_key, encode_value
+from ottla.cluster.groups.records.group_record import decode_record, encode_key, encode_value
 from ottla.cluster.groups.settings import GroupSettings, MemberClient
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import TopicsSnapshot

@@ -3,9 +3,9 @@
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.groups.consumer import changes
 from ottla.cluster.groups.consumer.reconciliation import NOTHING, MemberState
-from ottla.cluster.groups.consumer.records import ConsumerGroupCurrentMemberAssignmentValue
 from ottla.cluster.groups.coordinator import Coordinator
-from ottla.cluster.groups.records import encode_key, encode_value
+from ottla.cluster.groups.records.consumer import ConsumerGroupCurrentMemberAssignmentValue
+from ottla.cluster.groups.records.group_record import encode_key, encode_value
 from ottla.cluster.groups.settings import GroupSettings
 from ottla.errors import OttlaError
 from tests.cluster.groups.consumer.harness import G, Harness, all_of, assigned, first_heartbeat, heartbeat

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from ottla.app.app import App
-from ottla.app.schedules.schedule_executor import KEPT
+from ottla.app.schedule_executor import KEPT
 from ottla.lab.loop import simulate
 from ottla.retries.core.policy import Retry
 from tests.ottla.app.harness import Harness, LoopClock, Process

@@ -4,11 +4,11 @@ import typing
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from ottla.app.errors import AppError, Drop, PartialFailure
-from ottla.app.function import Function
-from ottla.app.handler import decoder
-from ottla.app.message import Message
-from ottla.app.outcome import drops, is_shutdown
+from ottla.app.handlers.errors import AppError, Drop, PartialFailure
+from ottla.app.handlers.function import Function
+from ottla.app.handlers.handler import decoder
+from ottla.app.handlers.message import Message
+from ottla.app.handlers.outcome import drops, is_shutdown
 from ottla.payloads.decoding import Decoder
 from ottla.payloads.schemas import Schemas
 

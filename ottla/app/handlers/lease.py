@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-from ottla.app.message import Message
+from ottla.app.handlers.message import Message
 from ottla.concurrency import cancelled_by_us
 from ottla.errors import ErrorCode, OttlaError
 

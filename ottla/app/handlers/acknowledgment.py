@@ -3,7 +3,7 @@
 import asyncio
 import threading
 
-from ottla.app.errors import RetryLater
+from ottla.app.handlers.errors import RetryLater
 from ottla.durations import Duration
 
 

@@ -7,9 +7,9 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from enum import Enum
 from typing import Any, NamedTuple
 
-from ottla.app.errors import AppError
-from ottla.app.handler_threads import run_in_handler_thread
-from ottla.app.parameters import parameters
+from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.handler_threads import run_in_handler_thread
+from ottla.app.handlers.parameters import parameters
 
 
 class Depends(NamedTuple):

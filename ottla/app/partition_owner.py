@@ -3,11 +3,11 @@
 from contextlib import AbstractAsyncContextManager, nullcontext
 
 from ottla.app.batch_executor import BatchExecutor
-from ottla.app.lifecycle.lease import LEASE
+from ottla.app.handlers.lease import LEASE
 from ottla.app.ports import ClusterPort, ConsumerPort
 from ottla.app.record_executor import RecordExecutor
 from ottla.app.route import Route
-from ottla.app.schedules.schedule_executor import ScheduleExecutor
+from ottla.app.schedule_executor import ScheduleExecutor
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import Executor

@@ -7,8 +7,8 @@ group-coordinator/src/main/resources/common/message.
 import struct
 from typing import ClassVar, NamedTuple, TypeVar
 
-from ottla.cluster.groups.classic.records import GroupMetadataKey, GroupMetadataValue
-from ottla.cluster.groups.consumer.records import CONSUMER_KINDS, ConsumerKey, ConsumerValue
+from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue
+from ottla.cluster.groups.records.consumer import CONSUMER_KINDS, ConsumerKey, ConsumerValue
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.codec import decode, encode
 from ottla.wire.errors import WireError

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Sequence
 from types import UnionType
 
-from ottla.app.errors import check_option
+from ottla.app.handlers.errors import check_option
 
 DRAIN_MAX_S = 24 * 86_400
 """The rebalance timeout is a 32-bit number of milliseconds."""

@@ -3,7 +3,7 @@
 import logging
 from datetime import UTC, datetime, timedelta
 
-from ottla.app.cancellation import clear_cancellation
+from ottla.app.handlers.cancellation import clear_cancellation
 from ottla.app.ports import ClusterPort
 from ottla.app.route import Route, read
 from ottla.app.schedules.schedule import Schedule

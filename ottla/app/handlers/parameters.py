@@ -5,7 +5,7 @@ import typing
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from ottla.app.errors import AppError
+from ottla.app.handlers.errors import AppError
 
 
 def parameters(function: Callable[..., Any], name: str) -> Sequence[tuple[str, Any, bool]]:

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from ottla.app.errors import check_option
+from ottla.app.handlers.errors import check_option
 from ottla.durations import Duration, seconds
 
 

@@ -5,11 +5,11 @@ from copy import copy
 from datetime import datetime
 from typing import Any
 
-from ottla.app.ack import Ack
-from ottla.app.errors import AppError
-from ottla.app.function import Function
-from ottla.app.handler import Handler
-from ottla.app.message import Message
+from ottla.app.handlers.ack import Ack
+from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.function import Function
+from ottla.app.handlers.handler import Handler
+from ottla.app.handlers.message import Message
 from ottla.app.schedules.schedule import Schedule
 from ottla.app.subscriptions import HandlerSettings, HandlerSubscription
 from ottla.retries import topic_names

@@ -5,12 +5,12 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 
-from ottla.app.dependencies import Dependencies
-from ottla.app.errors import AppError, Drop
-from ottla.app.handler_threads import run_in_handler_thread
-from ottla.app.lifecycle.time_limit import limited
-from ottla.app.options import is_generator
-from ottla.app.parameters import parameters
+from ottla.app.handlers.dependencies import Dependencies
+from ottla.app.handlers.errors import AppError, Drop
+from ottla.app.handlers.handler_threads import run_in_handler_thread
+from ottla.app.handlers.options import is_generator
+from ottla.app.handlers.parameters import parameters
+from ottla.app.handlers.time_limit import limited
 
 WhenDropped = Callable[[Drop], None]
 

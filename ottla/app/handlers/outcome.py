@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import Iterator
 
-from ottla.app.cancellation import must_end
-from ottla.app.errors import DeadLetter, Drop, RetryLater
-from ottla.app.user_trace import user_trace
+from ottla.app.handlers.cancellation import must_end
+from ottla.app.handlers.errors import DeadLetter, Drop, RetryLater
+from ottla.app.handlers.user_trace import user_trace
 from ottla.clock import IS_SIMULATED
 from ottla.payloads.errors import PayloadError
 from ottla.retries.core.dead_letter_records import MESSAGE_MAX, TRACE_MAX, FailureReason

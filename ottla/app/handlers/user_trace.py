@@ -10,7 +10,7 @@ from ottla.errors import shortened
 _OURS = (
     "<frozen ",
     *(str(Path(each).parent) for each in (importlib.__file__, asyncio.__file__)),
-    str(Path(__file__).parents[1]),
+    str(Path(__file__).parents[2]),
 )
 
 

@@ -1,0 +1,1 @@
+"""Handler functions: what they receive and raise, and how they are called."""
