@@ -248,11 +248,11 @@ class RaftDriver:
         snapshot = self._store.snapshot
         if snapshot is not None:
             self._machine.restore(self._store.snapshot_data(), snapshot.index, snapshot.term)
-        self._tell_membership()
+        self._report_membership()
 
     async def _turn_until_stopped(self) -> None:
         while not self._stopping:
-            more = self._turn()
+            more = self._run_once()
             if more or self._inbox:
                 await asyncio.sleep(0)
                 continue
@@ -268,7 +268,7 @@ class RaftDriver:
         deadline_ms = self._node.next_deadline()
         return deadline_ms if self._give_up_at_ms is None else min(deadline_ms, self._give_up_at_ms)
 
-    def _turn(self) -> bool:
+    def _run_once(self) -> bool:
         """Process incoming messages, advance the time, and perform the node's output. Returns whether there is more to
         do at once.
         """
@@ -318,7 +318,7 @@ class RaftDriver:
         if ready.send_after_persist:
             self._late.append((self._handed_sequence, ready.send_after_persist))
             self._send_late()
-        self._tell(ready)
+        self._report_facts(ready)
         if ready.restore is not None:
             self._restore(ready.restore)
         if ready.apply:
@@ -362,12 +362,12 @@ class RaftDriver:
         self._node.compact(snapshot)
         return self._node.first_index
 
-    def _tell(self, ready: Ready) -> None:
+    def _report_facts(self, ready: Ready) -> None:
         for fact in ready.facts:
             if isinstance(fact, LeadershipFact):
                 self._leadership_changed(fact)
             elif isinstance(fact, MembershipFact):
-                self._tell_membership()
+                self._report_membership()
             else:
                 log.error(
                     "a follower has lost data that it had acknowledged",
@@ -397,7 +397,7 @@ class RaftDriver:
             self._give_up_at_ms = None
             self._proposals.fail_all("this node is no longer the leader")
 
-    def _tell_membership(self) -> None:
+    def _report_membership(self) -> None:
         if self._node.reached != self._membership:
             self._membership = self._node.reached
             self.on_membership.run(self._membership)

@@ -347,7 +347,7 @@ class QuorumController:
         """
         while len(self._settling) >= ENTRIES_AHEAD:
             await self._applied(self._settling.popleft())
-        question = self._question(request)
+        question = self._pending_request(request)
         result = question.decide()
         assert isinstance(result.reply, LeadersRebalanced), result.reply
         if not result.reply.more:
@@ -366,7 +366,7 @@ class QuorumController:
         pending, offset = question.image, question.offset
         if isinstance(request, BrokerHeartbeat):
             self._leases.touch(request.node_id, self._now_ms(), request.metadata_offset)
-            if self._room.heard(request.node_id, full=request.full):
+            if self._room.record_disk_state(request.node_id, full=request.full):
                 self._wake.set()
             if result.records:
                 self._unsettled.add(request.node_id)
@@ -381,14 +381,14 @@ class QuorumController:
     async def _decide(self, request: Request) -> tuple[_PendingRequest, ControllerResult]:
         if isinstance(request, MAY_BE_LONG):
             for _ in range(TRIES_BESIDE_THE_LOOP):
-                question = self._question(request)
+                question = self._pending_request(request)
                 result = await self._disk.work(question.decide)
                 if self._pending is question.image and self._next_offset == question.offset:
                     return question, result
-        question = self._question(request)
+        question = self._pending_request(request)
         return question, question.decide()
 
-    def _question(self, request: Request) -> _PendingRequest:
+    def _pending_request(self, request: Request) -> _PendingRequest:
         if self._pending is None:
             raise NotControllerError(f"node {self._node_id} is not the active controller")
         return _PendingRequest(
@@ -412,7 +412,7 @@ class QuorumController:
         assert self._pending is not None
         assert isinstance(reply, HeartbeatReply), reply
         now_ms = self._now_ms()
-        self._clocks.heard(request.node_id, request.wall_ms, now_ms)
+        self._clocks.record_clock(request.node_id, request.wall_ms, now_ms)
         live = [each.node_id for each in self._pending.brokers.values() if not each.fenced]
         found = self._clocks.compare(live, now_ms)
         return msgspec.structs.replace(

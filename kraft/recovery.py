@@ -39,7 +39,7 @@ class Survivor(NamedTuple):
     image: MetadataImage
 
 
-def look(store: RaftStore) -> Survivor:
+def read_metadata(store: RaftStore) -> Survivor:
     """Read a stopped node's metadata log to its end, committed or not. Raises the store's errors for unreadable
     files.
     """
@@ -69,7 +69,7 @@ async def continue_as_only_voter(store: RaftStore, node_id: int, address: str, r
 
     Raises the store's errors.
     """
-    found = look(store)
+    found = read_metadata(store)
     term = max(found.term, store.hard_state.term) + TERMS
     own = Member(node_id, address, directory_id=store.metadata_directory_id)
     alone = Membership((own,), recoveries=found.membership.recoveries + 1)

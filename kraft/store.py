@@ -253,16 +253,16 @@ class RaftStore:
         await self._disk.sync_folder(self._folder)
         self._log.truncate_fully_and_start_at(snapshot.index + 1)
         await self._flush()
-        await self._use(SnapshotFile(self._disk, path))
+        await self._keep_later_snapshot(SnapshotFile(self._disk, path))
 
     async def save_snapshot(self, snapshot: SnapshotMeta, data: bytes) -> None:
         """Write a snapshot of this node durably; the log is not compacted yet. Raises DiskFullError, OSError."""
         path = f"{self._folder}/{snapshot_file.file_name(snapshot)}"
         with _naming_shortage(path):
             await self._disk.write_atomic(path, snapshot_file.head(snapshot) + data)
-        await self._use(SnapshotFile(self._disk, path))
+        await self._keep_later_snapshot(SnapshotFile(self._disk, path))
 
-    async def _use(self, file: SnapshotFile) -> None:
+    async def _keep_later_snapshot(self, file: SnapshotFile) -> None:
         """Keep the later snapshot and delete the other one."""
         old = self._snapshot
         if old is not None and old.meta.index >= file.meta.index:

@@ -75,13 +75,13 @@ class GroupCommit:
             await self._work.wait()
             self._work.clear()
             running, self.next_round = self.next_round, SyncRound()
-            tickets = self._take()
+            tickets = self._begin_flushes()
             self.syncing_logs = len(tickets)
             await self._commit(tickets)
             running.ended_ns = perf_counter_ns()
             self.syncing_logs = 0
 
-    def _take(self) -> dict[PartitionLog, FlushTicket]:
+    def _begin_flushes(self) -> dict[PartitionLog, FlushTicket]:
         logs, self._dirty = self._dirty, {}
         tickets: dict[PartitionLog, FlushTicket] = {}
         for log in logs:
@@ -91,7 +91,7 @@ class GroupCommit:
                 tickets[log] = log.begin_flush()
             else:
                 # A checkpoint has synced the log in the meantime, without notifying the waiters.
-                self._tell(log)
+                self._notify_flushed(log)
         return tickets
 
     async def _commit(self, tickets: dict[PartitionLog, FlushTicket]) -> None:
@@ -126,9 +126,9 @@ class GroupCommit:
         else:
             # It was requested again during this sync, which has covered it.
             self._dirty.pop(log, None)
-        self._tell(log)
+        self._notify_flushed(log)
 
-    def _tell(self, log: PartitionLog) -> None:
+    def _notify_flushed(self, log: PartitionLog) -> None:
         durable = log.flushed_offset
         for end_offset, future in self._waiters.get(log, ()):
             if not future.done() and (durable >= end_offset or log.log_end_offset < end_offset):

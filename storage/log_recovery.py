@@ -171,7 +171,7 @@ def _open_segments(run: _Recovery, live: list[SegmentName], *, clean: bool) -> l
                 "records in between are lost here; other replicas have them"
             )
         if damage is not None:
-            _judge(run, segment, damage)
+            _handle_damage(run, segment, damage)
         elif segment.end_offset < run.recovery_point:
             raise LogDamagedError(
                 f"{segment.path} ends at offset {segment.end_offset}, but everything before "
@@ -214,7 +214,7 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
     return damage
 
 
-def _judge(run: _Recovery, segment: Segment, damage: Damage) -> None:
+def _handle_damage(run: _Recovery, segment: Segment, damage: Damage) -> None:
     """Truncate a torn tail; raise an error for any other damage."""
     where = f"{segment.path} is damaged at byte {damage.position} (offset {segment.end_offset}): {damage.reason}"
     if segment.end_offset < run.recovery_point:

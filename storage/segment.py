@@ -95,11 +95,11 @@ class Segment:
         assert self.file.size == start, "append after an unfinished truncation"
         self.file.append(data)
         for position, base, last, timestamp in batches:
-            self._note(start + position, base, last, timestamp)
+            self._index_batch(start + position, base, last, timestamp)
         self._since_index += len(data)
         self.size = start + len(data)
 
-    def _note(self, position: int, base: int, last: int, timestamp: int) -> None:
+    def _index_batch(self, position: int, base: int, last: int, timestamp: int) -> None:
         if timestamp > self.max_timestamp:
             self.max_timestamp = timestamp
             self.max_timestamp_offset = base
@@ -229,7 +229,7 @@ class Segment:
                     if self._misplaced(header) or header.partition_leader_epoch < epoch:
                         return Damage(position, f"offset {header.base_offset} is out of place")
                     epoch = header.partition_leader_epoch
-                    self._note(position, header.base_offset, header.last_offset, header.max_timestamp)
+                    self._index_batch(position, header.base_offset, header.last_offset, header.max_timestamp)
                     self._since_index += header.size
                     self.size = position + header.size
                 if not verify and end_there not in (None, self.end_offset):

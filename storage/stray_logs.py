@@ -44,17 +44,17 @@ class StrayLogs:
     async def all(self) -> list[StrayLog]:
         """Return all stray logs, by their folders."""
         async with self._looking:
-            return list((await self._all()).values())
+            return list((await self._all_logs()).values())
 
-    async def _all(self) -> dict[str, StrayLog]:
+    async def _all_logs(self) -> dict[str, StrayLog]:
         """Return all stray logs by folder. Those from earlier runs of this node are read once."""
         if self._known is None:
             names = [name for name in self._disk.list("") if name.endswith(STRAY_SUFFIX)]
-            found = [await self._look(name) for name in names]
+            found = [await self._describe_folder(name) for name in names]
             self._known = {each.folder: each for each in found if each is not None}
         return self._known
 
-    async def _look(self, folder: str) -> StrayLog | None:
+    async def _describe_folder(self, folder: str) -> StrayLog | None:
         """Describe the stray log in a folder; returns None if the folder does not say which partition it is."""
         try:
             identity = self._directory.identity_of(folder)
@@ -77,7 +77,7 @@ class StrayLogs:
     async def add(self, topic_id: str, partition: int) -> StrayLog | None:
         """Turn a log that is in use into a stray log. Returns None if there is no such log. Raises LogOfflineError."""
         async with self._looking:
-            known = await self._all()
+            known = await self._all_logs()
             log = self._directory.get(topic_id, partition)
             if log is None:
                 return None
@@ -92,7 +92,7 @@ class StrayLogs:
         async with self._looking:
             found = await self._find(folder)
             await self._directory.delete_stray(folder, found.identity)
-            del (await self._all())[folder]
+            del (await self._all_logs())[folder]
             return found
 
     async def read(self, folder: str, offset: int) -> bytes:
@@ -112,7 +112,7 @@ class StrayLogs:
                 await log.close_log(clean=False)
 
     async def _find(self, folder: str) -> StrayLog:
-        found = (await self._all()).get(folder)
+        found = (await self._all_logs()).get(folder)
         if found is None:
             raise NoStrayLogError(f"there is no stray log {folder!r} on this node; `ottla stray-logs list` lists them")
         return found

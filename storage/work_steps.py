@@ -50,19 +50,19 @@ class _LoopRounds:
         loop = asyncio.get_running_loop()
         if not self._is_taken:
             self._is_taken = True
-            loop.call_soon(self._give)
+            loop.call_soon(self._wake_next)
             await asyncio.sleep(0)
             return
         turn = loop.create_future()
         self._waiting.append(turn)
         await turn
 
-    def _give(self) -> None:
+    def _wake_next(self) -> None:
         while self._waiting:
             turn = self._waiting.popleft()
             if not turn.done():
                 turn.set_result(None)
-                asyncio.get_running_loop().call_soon(self._give)
+                asyncio.get_running_loop().call_soon(self._wake_next)
                 return
         self._is_taken = False
 

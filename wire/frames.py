@@ -68,7 +68,7 @@ class FrameAssembler:
         while end - position >= _LENGTH.size:
             (length,) = _LENGTH.unpack_from(data, position)
             if not 0 < length <= self._max_bytes:
-                raise WireError(self._complaint(data[position : position + 4], length))
+                raise WireError(self._describe_bad_frame(data[position : position + 4], length))
             position += _LENGTH.size
             if end - position < length:
                 self._begin(data[position:], length)
@@ -84,7 +84,7 @@ class FrameAssembler:
         frame[:have] = part
         self._frame, self._filled, self._length = frame, have, length
 
-    def _complaint(self, first: memoryview, length: int) -> str:
+    def _describe_bad_frame(self, first: memoryview, length: int) -> str:
         raw = bytes(first)
         if raw[:2] == b"\x16\x03":
             return "this looks like TLS, but this listener expects plaintext"

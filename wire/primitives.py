@@ -46,7 +46,7 @@ def read_bytes(data: memoryview, position: int, narrow: bool) -> tuple[memoryvie
     else:
         (size,) = _INT32.unpack_from(data, position)
         position += 4
-    return _take(data, position, size)
+    return _read_sized(data, position, size)
 
 
 def read_compact_bytes(data: memoryview, position: int, narrow: bool) -> tuple[memoryview | None, int]:
@@ -54,10 +54,10 @@ def read_compact_bytes(data: memoryview, position: int, narrow: bool) -> tuple[m
     raw, position = read_uvarint(data, position)
     if narrow and raw > 0x8000:
         raise WireError(f"a string claims {raw - 1} bytes")
-    return _take(data, position, raw - 1)
+    return _read_sized(data, position, raw - 1)
 
 
-def _take(data: memoryview, position: int, size: int) -> tuple[memoryview | None, int]:
+def _read_sized(data: memoryview, position: int, size: int) -> tuple[memoryview | None, int]:
     if size < 0:
         if size != -1:
             raise WireError(f"a length of {size}")

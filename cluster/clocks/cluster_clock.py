@@ -50,9 +50,9 @@ class ClusterClock(LoopClock):
         shown_ms = self.shown_ms()
         if 0 <= shown_ms - self._judged_ms < JUDGED_FOR_MS:
             return shown_ms + self._correction_ms
-        return self._judge(shown_ms)
+        return self._correct_time(shown_ms)
 
-    def _judge(self, shown_ms: int) -> int:
+    def _correct_time(self, shown_ms: int) -> int:
         found_ms = self._judged.read(shown_ms, self.now_ms())
         self._judged_ms, self._correction_ms = shown_ms, found_ms - shown_ms
         return found_ms
@@ -60,7 +60,7 @@ class ClusterClock(LoopClock):
     @property
     def may_delete(self) -> bool:
         """Whether records may be deleted because of their age."""
-        self._judge(self.shown_ms())
+        self._correct_time(self.shown_ms())
         return self._judged.agrees
 
     def compared(self, reply: HeartbeatReply, asked_ms: int, node_id: int) -> None:
@@ -70,7 +70,7 @@ class ClusterClock(LoopClock):
             return
         self.off_ms = reply.clocks_off_ms
         self._judged.compared(reply.median_ms, self.shown_ms(), now_ms, alone=reply.alone)
-        self._judge(self.shown_ms())
+        self._correct_time(self.shown_ms())
         off_ms = self.off_ms.get(node_id, 0)
         if off_ms and not self._has_warned:
             log.warning(

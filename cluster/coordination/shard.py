@@ -164,7 +164,7 @@ class CoordinatorShard(Generic[MachineT]):
         finally:
             self._tickets.pop(pending_reply, None)
 
-    def tell(self, event: CoordinatorEvent[MachineT]) -> None:
+    def submit_event(self, event: CoordinatorEvent[MachineT]) -> None:
         """Pass an event to the machine, if it is loaded."""
         if self._loaded and not self.closed.is_set():
             key = event.key

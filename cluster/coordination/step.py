@@ -61,10 +61,10 @@ class CoordinatorStep(msgspec.Struct, Generic[RecordT]):
         """Add another step, with answers but no records, for the case that the records cannot be committed."""
         before = self.lost
         assert before is not None
-        self.lost = partial(_both, before, then)
+        self.lost = partial(_run_both, before, then)
 
 
-def _both(first: Callable[[OttlaError], StepT], second: Callable[[OttlaError], StepT], cause: OttlaError) -> StepT:
+def _run_both(first: Callable[[OttlaError], StepT], second: Callable[[OttlaError], StepT], cause: OttlaError) -> StepT:
     step = first(cause)
     step.extend(second(cause))
     return step

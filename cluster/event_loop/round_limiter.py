@@ -21,7 +21,7 @@ class RoundLimiter:
     def ask(self, begin: Callable[[], None]) -> None:
         """Call `begin` as soon as a slot is free, possibly at once."""
         if self._left == A_ROUND:
-            self._soon(self._done)
+            self._begin_round(self._done)
         if self._left:
             self._left -= 1
             begin()
@@ -34,7 +34,7 @@ class RoundLimiter:
         self.ask(turn.set)
         await turn.wait()
 
-    def _soon(self, call: Callable[[], None]) -> None:
+    def _begin_round(self, call: Callable[[], None]) -> None:
         loop = asyncio.get_running_loop()
         self._began_s = loop.time()
         loop.call_soon(call)
@@ -45,9 +45,9 @@ class RoundLimiter:
             self._next_round()
         else:
             # uvloop's clock does not advance within an iteration, so the next one measures how long this one took.
-            asyncio.get_running_loop().call_soon(self._rest)
+            asyncio.get_running_loop().call_soon(self._pause_rounds)
 
-    def _rest(self) -> None:
+    def _pause_rounds(self) -> None:
         loop = asyncio.get_running_loop()
         loop.call_later(2 * (loop.time() - self._began_s), self._next_round)
 
@@ -57,4 +57,4 @@ class RoundLimiter:
             self._left -= 1
             self._waiting.popleft()()
         if self._left < A_ROUND:
-            self._soon(self._done)
+            self._begin_round(self._done)

@@ -184,7 +184,7 @@ class BrokerLease:
                     asking = tasks.create_task(self._renew())
                     self._asking[asking] = None
                     asking.add_done_callback(self._asking.pop)
-                await self._rest()
+                await self._wait_for_next_heartbeat()
 
     @property
     def _wants_fence(self) -> bool:
@@ -226,7 +226,7 @@ class BrokerLease:
                     await self._look_at_end.wait()
             self._look_at_end.clear()
 
-    async def _rest(self) -> None:
+    async def _wait_for_next_heartbeat(self) -> None:
         """Wait until the next heartbeat is due, counted from the last one whether it was answered or not."""
         soon_s = self._heartbeat_interval_s / 2
         if (self._fenced and not self._wants_fence) or (self._leaving and not self.may_stop.is_set()):
@@ -292,13 +292,13 @@ class BrokerLease:
         assert isinstance(reply, HeartbeatReply), reply
         if request.broker_epoch == self._incarnation.broker_epoch:
             self._clock.compared(reply, asked_ms, request.node_id)
-            self._take(reply, asked_ms)
+            self._handle_reply(reply, asked_ms)
 
     def _overtaken(self, asked_ms: int) -> bool:
         """Return whether a later heartbeat was answered earlier."""
         return self._confirmed_ms is not None and asked_ms < self._confirmed_ms
 
-    def _take(self, reply: HeartbeatReply, asked_ms: int) -> None:
+    def _handle_reply(self, reply: HeartbeatReply, asked_ms: int) -> None:
         if self._overtaken(asked_ms):
             return
         if self._logged_failure or self._logged_expiry:

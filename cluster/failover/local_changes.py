@@ -55,7 +55,7 @@ def local_changes(old: MetadataImage, new: MetadataImage, node_id: int) -> Local
             _topic_changes(changes, topic_id, before, topic, node_id)
     for topic_id, topic in old.topics_by_id.items():
         if topic_id not in new.topics_by_id:
-            changes.deleted.extend(_mine(topic_id, topic, node_id))
+            changes.deleted.extend(_local_partitions(topic_id, topic, node_id))
     if not new.continues(old.position):
         changes.stray = [*changes.removed, *changes.deleted]
         changes.removed, changes.deleted = [], []
@@ -104,7 +104,7 @@ def _topic_changes(
             changes.followers.append(replica)
 
 
-def _mine(topic_id: UUID, topic: TopicImage, node_id: int) -> Iterator[TopicIdPartition]:
+def _local_partitions(topic_id: UUID, topic: TopicImage, node_id: int) -> Iterator[TopicIdPartition]:
     for number, registration in topic.partitions.items():
         if node_id in registration.replicas:
             yield TopicIdPartition(topic_id, number)

@@ -80,13 +80,13 @@ class MetadataFollower:
     def start_following(self) -> None:
         """Apply the newest image and all later ones, now that this broker is registered."""
         self.begun = True
-        self._take(self._newest)
+        self._apply_image(self._newest)
 
     def metadata_changed(self, _old: MetadataImage, image: MetadataImage) -> None:
         """Apply a newer image. On return, no local replica has a role from an older one."""
         self._newest = image
         if self.begun:
-            self._take(image)
+            self._apply_image(image)
 
     def lease_began(self) -> None:
         """Run `on_roles` again, to restart what ended with the last lease."""
@@ -112,7 +112,7 @@ class MetadataFollower:
                 await self._make_missing(applied.offset, saved)
             self._saved = saved.result()
 
-    def _take(self, image: MetadataImage) -> None:
+    def _apply_image(self, image: MetadataImage) -> None:
         old, self._image = self._image, image
         if old is EMPTY_IMAGE:
             self._leave_unassigned()
@@ -120,7 +120,7 @@ class MetadataFollower:
             self._configure(old)
         changes = local_changes(old, image, self._node_id)
         if changes:
-            self._make(changes, old)
+            self._apply_changes(changes, old)
         if old.brokers is not image.brokers:
             if _eligible(image) < _eligible(old):
                 self._replicas.reconsider_waiting()
@@ -139,7 +139,7 @@ class MetadataFollower:
         # Even when nothing is removed, the position must be stored.
         self._wake.set()
 
-    def _make(self, changes: LocalChanges, old: MetadataImage) -> None:
+    def _apply_changes(self, changes: LocalChanges, old: MetadataImage) -> None:
         for identity in changes.deleted:
             self._leave(identity, "the topic was deleted")
         for identity in changes.removed:
@@ -162,7 +162,7 @@ class MetadataFollower:
                 self.pending_logs.add_pending(replica.identity)
         if changes.leaders or changes.followers:
             self._wake.set()
-        self._tell(leading, 0)
+        self._log_leaderships(leading, 0)
 
     def _leave(self, identity: TopicIdPartition, reason: str, *, stray: bool = False) -> None:
         self._missing.pop(identity, None)
@@ -207,7 +207,7 @@ class MetadataFollower:
             some = missing[first : first + AT_ONCE]
             begun += await self._make_some(some, saved)
             self.pending_logs.end_pending(some)
-        self._tell(begun, self._now_ms() - since_ms)
+        self._log_leaderships(begun, self._now_ms() - since_ms)
         if not await saved:
             return
         # A damaged log, or one without disk space, must not block access to replicas on other nodes.
@@ -278,7 +278,7 @@ class MetadataFollower:
         """Return a topic's `min.insync.replicas` in the newest image."""
         return self._settings.of(topic, self._image).min_insync_replicas
 
-    def _tell(self, begun: Sequence[tuple[LocalReplica, str]], took_ms: int) -> None:
+    def _log_leaderships(self, begun: Sequence[tuple[LocalReplica, str]], took_ms: int) -> None:
         """Log new leaderships with their causes."""
         for replica, cause in begun:
             if replica.registration.leader == self._node_id:

@@ -85,7 +85,7 @@ class Coordinators:
                 if behind is not None:
                     self._behind.append(behind)
                 for shard in self._runtime.shards():
-                    shard.tell(PositionsExpire(self._behind))
+                    shard.submit_event(PositionsExpire(self._behind))
 
     def new_machine(self) -> Coordinator:
         """Return a coordinator with the current settings, topics and nodes."""
@@ -112,7 +112,7 @@ class Coordinators:
         for shard in self._runtime.shards():
             shard.machine.see_hosts(hosts)
             for group_id, member_ids in tuple(shard.machine.members_of_lost_nodes()):
-                shard.tell(HostGone(group_id, member_ids))
+                shard.submit_event(HostGone(group_id, member_ids))
 
     def _kept(self, coordinator: Coordinator, group_id: str, records: Sequence[GroupRecord]) -> None:
         """Schedule notifications for a changed group.
@@ -123,10 +123,10 @@ class Coordinators:
             return
         if not self._to_tell:
             loop = asyncio.get_running_loop()
-            loop.call_later(max(NEWS_S, 10 * self._telling_s), self._tell)
+            loop.call_later(max(NEWS_S, 10 * self._telling_s), self._notify_members)
         self._to_tell[group_id] = coordinator
 
-    def _tell(self) -> None:
+    def _notify_members(self) -> None:
         began_s = real_time.perf_counter()
         members_by_node: dict[int, list[str]] = {}
         groups, self._to_tell = self._to_tell, {}
@@ -147,10 +147,10 @@ class Coordinators:
         with self._watches.watching(coordinator, group_id, member_id) as called:
             yield called
 
-    def heard(self, group_id: str, member_id: str) -> None:
+    def heartbeat_answered(self, group_id: str, member_id: str) -> None:
         """Note that the heartbeat of a KIP-848 member was answered."""
         with suppress(NotCoordinatorError):
-            self._watches.heard(self._runtime.shard(group_id).machine, group_id, member_id)
+            self._watches.heartbeat_answered(self._runtime.shard(group_id).machine, group_id, member_id)
 
     def hosted(self) -> Sequence[Iterator[HostedMember]]:
         """Return the hosted members of each shard."""
@@ -159,7 +159,7 @@ class Coordinators:
     def expire_members(self, group_id: str, member_ids: Sequence[str]) -> None:
         """Remove members that their nodes do not know."""
         with suppress(NotCoordinatorError):
-            self._runtime.shard(group_id).tell(HostGone(group_id, member_ids))
+            self._runtime.shard(group_id).submit_event(HostGone(group_id, member_ids))
 
     def lease_ended(self) -> None:
         """Close all shards, so that waiting clients look for the next coordinator."""
@@ -175,7 +175,7 @@ class Coordinators:
             gone = self._topics.gone_since(before)
             for shard in self._runtime.shards():
                 shard.machine.see_topics(self._topics, gone)
-                shard.tell(TopicsGone())
+                shard.submit_event(TopicsGone())
 
     def shard(self, group_id: str) -> CoordinatorShard[Coordinator]:
         """Return the shard of a group. Raises NotCoordinatorError."""

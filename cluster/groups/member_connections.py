@@ -48,7 +48,7 @@ class MemberConnections:
         self._members: dict[tuple[str, str], _ConnectedMember] = {}
         self._by_connection: dict[object, dict[tuple[str, str], None]] = {}
 
-    def heard(self, connection: object, group_id: str, member_id: str, beat_ms: int | None = None) -> None:
+    def record_request(self, connection: object, group_id: str, member_id: str, beat_ms: int | None = None) -> None:
         """Record a request of a member. beat_ms: its time, if it was a heartbeat."""
         who = (group_id, member_id)
         member = self._members.get(who)

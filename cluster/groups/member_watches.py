@@ -66,7 +66,7 @@ class MemberWatches:
             if not group.members and self._groups.get(group_id) is group:
                 del self._groups[group_id]
 
-    def heard(self, coordinator: Coordinator, group_id: str, member_id: str) -> None:
+    def heartbeat_answered(self, coordinator: Coordinator, group_id: str, member_id: str) -> None:
         """Allow another request after a member's heartbeat was answered: the group may have changed in the meantime."""
         group = self._groups.get(group_id)
         member = None if group is None else group.members.get(member_id)
@@ -80,9 +80,9 @@ class MemberWatches:
         if group is not None and group.looking_since_s is None:
             loop = asyncio.get_running_loop()
             group.looking_since_s = loop.time()
-            loop.call_soon(self._look, coordinator, group_id, group)
+            loop.call_soon(self._check_group, coordinator, group_id, group)
 
-    def _look(self, coordinator: Coordinator, group_id: str, group: _WatchedGroup) -> None:
+    def _check_group(self, coordinator: Coordinator, group_id: str, group: _WatchedGroup) -> None:
         assert group.looking_since_s is not None
         found = coordinator.groups.consumer.groups.get(group_id)
         if found is not None:
@@ -90,7 +90,7 @@ class MemberWatches:
             is_calm = state.epoch in (group.seen_epoch, group.called_epoch)
             group.seen_epoch = state.epoch
             if not is_calm and loop.time() < group.looking_since_s + CALM_MAX_WAIT_S:
-                loop.call_later(CALM_S, self._look, coordinator, group_id, group)
+                loop.call_later(CALM_S, self._check_group, coordinator, group_id, group)
                 return
             group.called_epoch = state.epoch
             _call(group.members, state)

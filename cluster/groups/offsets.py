@@ -90,14 +90,14 @@ class CommittedOffsets:
         ]
         self._coming.setdefault(group, Counter()).update(positions.keys())
 
-        def came(_: object = None) -> GroupStep:
+        def commit_ended(_: object = None) -> GroupStep:
             left = self._coming.pop(group)
             left.subtract(positions.keys())
             if left := +left:
                 self._coming[group] = left
             return GroupStep()
 
-        return GroupStep(records=records, kept=came, lost=came)
+        return GroupStep(records=records, kept=commit_ended, lost=commit_ended)
 
     def correct_times(self, behind: ClockLag) -> list[GroupStep]:
         """Rewrite offsets that were committed while the clock was behind; otherwise they would expire too soon.

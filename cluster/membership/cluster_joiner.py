@@ -195,7 +195,7 @@ class ClusterJoiner:
             case JoinCluster(through):
                 return await self._join({node: self._found_at.get(node, "") for node in through})
             case KeepAsking(reason):
-                self._tell(reason)
+                self._log_reason(reason)
         return False
 
     async def _ask_around(self, listed: Iterable[tuple[int, str]]) -> dict[int, NodeIntroduction]:
@@ -245,12 +245,12 @@ class ClusterJoiner:
         """
         unled = refusal.code == ErrorCode.NOT_CONTROLLER
         if refusal.code in PERMANENT_REFUSALS or (unled and not self._driver.node.last_index):
-            self._tell(refusal.message)
+            self._log_reason(refusal.message)
             return False
         log.debug("not admitted yet", node=self._me.node_id, reason=refusal.message)
         return not unled
 
-    def _tell(self, reason: str) -> None:
+    def _log_reason(self, reason: str) -> None:
         """Log the reason when it is new, and repeat it periodically."""
         now_s = asyncio.get_running_loop().time()
         if reason != self._controller.waits_for:

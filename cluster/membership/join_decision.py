@@ -54,7 +54,7 @@ def next_step(own: NodeIntroduction, heard: Mapping[int, NodeIntroduction]) -> F
         members = {node: each for node, each in members.items() if each.cluster_id in ("", own.cluster_id)}
     clusters = {each.cluster_id for each in members.values() if each.cluster_id}
     if len(clusters) > 1:
-        return KeepAsking(_several(members))
+        return KeepAsking(_describe_conflict(members))
     if members:
         newest = max(each.recoveries for each in members.values())
         return JoinCluster(tuple(sorted(node for node, each in members.items() if each.recoveries == newest)))
@@ -85,7 +85,7 @@ def _found_or_wait(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction
     return FormCluster()
 
 
-def _several(members: Mapping[int, NodeIntroduction]) -> str:
+def _describe_conflict(members: Mapping[int, NodeIntroduction]) -> str:
     found = ", ".join(f"node {node} to {each.cluster_id}" for node, each in members.items() if each.cluster_id)
     return (
         f"the voters of controller.quorum.voters belong to different clusters ({found}): keep only those of the "

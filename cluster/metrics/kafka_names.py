@@ -241,11 +241,17 @@ async def _replicas(replicas: Sequence[ReplicaFacts]) -> list[Family]:
             ("log_log_size", MetricKind.GAUGE, "Bytes of a replica.", _size, False),
             ("log_log_logstartoffset", MetricKind.GAUGE, "The log start offset of a replica.", _start, False),
             ("log_log_logendoffset", MetricKind.GAUGE, "The log end offset of a replica.", _end, False),
-            ("cluster_partition_replicascount", MetricKind.ANY, "Replicas of a partition.", _all, True),
+            ("cluster_partition_replicascount", MetricKind.ANY, "Replicas of a partition.", _replica_count, True),
             ("cluster_partition_insyncreplicascount", MetricKind.ANY, "In-sync replicas.", _synced, True),
             ("cluster_partition_underreplicated", MetricKind.GAUGE, "1 if a replica is not in sync.", _behind, True),
-            ("cluster_partition_underminisr", MetricKind.GAUGE, "1 if acks=all is refused.", _under, True),
-            ("cluster_partition_atminisr", MetricKind.GAUGE, "1 if in sync with exactly the minimum.", _least, True),
+            ("cluster_partition_underminisr", MetricKind.GAUGE, "1 if acks=all is refused.", _under_min_isr, True),
+            (
+                "cluster_partition_atminisr",
+                MetricKind.GAUGE,
+                "1 if in sync with exactly the minimum.",
+                _at_min_isr,
+                True,
+            ),
         )
     ]
 
@@ -270,7 +276,7 @@ def _end(replica: ReplicaFacts) -> int:
     return replica.log_end
 
 
-def _all(replica: ReplicaFacts) -> int:
+def _replica_count(replica: ReplicaFacts) -> int:
     return replica.replicas
 
 
@@ -282,9 +288,9 @@ def _behind(replica: ReplicaFacts) -> int:
     return int(replica.in_sync < replica.replicas)
 
 
-def _under(replica: ReplicaFacts) -> int:
+def _under_min_isr(replica: ReplicaFacts) -> int:
     return int(replica.in_sync < replica.min_in_sync)
 
 
-def _least(replica: ReplicaFacts) -> int:
+def _at_min_isr(replica: ReplicaFacts) -> int:
     return int(replica.in_sync == replica.min_in_sync)

@@ -339,7 +339,7 @@ class Broker:
             JoinLimiter(),
             ServiceEpoch(self.admin),
             CoarseTimers(),
-            RepeatedLines(get_logger("deliveries"), LASTING_S),
+            RepeatedLines(get_logger("consumers"), LASTING_S),
             self.authorizer,
         )
         self.deliveries = ConsumerRegistry(dependencies, memory_limit())
@@ -365,7 +365,7 @@ class Broker:
         self.metadata.on_change.add(self.leader_liveness.metadata_changed)
         self.follower.on_roles.add(self.coordinators.roles_changed)
         self.follower.on_roles.add(self.pulls.roles_changed)
-        self.coordinators.on_heartbeats_needed.add(self.member_notifier.tell)
+        self.coordinators.on_heartbeats_needed.add(self.member_notifier.wake_members)
         self.follower.on_roles.add(self.delay_leader.runtime.roles_changed)
         self.lease.on_registration.add(self.replicas.registered_again)
         self.lease.on_begin.add(self.follower.lease_began)

@@ -50,11 +50,11 @@ class NodeSurvey:
         async with self._looking:
             now_s = asyncio.get_running_loop().time()
             if self._facts is None or now_s - self._looked_s >= FRESH_S:
-                self._facts = await self._look(now_s)
+                self._facts = await self._collect_facts(now_s)
                 self._looked_s = now_s
             return self._facts
 
-    async def _look(self, now_s: float) -> NodeFacts:
+    async def _collect_facts(self, now_s: float) -> NodeFacts:
         broker = self._broker
         partitions = list(broker.replicas.partitions.values())
         _keep_topics(self._counters.traffic, partitions)

@@ -31,14 +31,14 @@ class Links:
         cuts = self._cut.pop((source, target), 0)
         if cuts > 1:
             self._cut[source, target] = cuts - 1
-        self._tell()
+        self._signal_change()
 
     def heal_all(self) -> None:
         """Undo all cuts."""
         self._cut.clear()
-        self._tell()
+        self._signal_change()
 
-    def _tell(self) -> None:
+    def _signal_change(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
 
@@ -63,7 +63,7 @@ class Links:
         """Return whether the links between two nodes are open in both directions."""
         return self.is_open(one, other) and self.is_open(other, one)
 
-    def heard(self, running: Iterable[int]) -> frozenset[int]:
+    def reachable_nodes(self, running: Iterable[int]) -> frozenset[int]:
         """Return the running nodes that can exchange messages with at least one other. A single node needs no other."""
         nodes = set(running)
         return frozenset(

@@ -201,13 +201,13 @@ class _Link:
             if probe is Probe.ALIVE:
                 self.dead = False
                 began = loop.time()
-                found_gone = await self._talk()
+                found_gone = await self._run_stream()
                 if found_gone or loop.time() - began > 1.0:
                     pause_s = PAUSE_MIN_S
                     continue
             elif probe is Probe.DEAD:
                 self._found_dead()
-            if await self._rest(pause_s * (0.5 + self._rng.random())):
+            if await self._wait_to_reconnect(pause_s * (0.5 + self._rng.random())):
                 pause_s = PAUSE_MIN_S
             pause_s = min(pause_s * 1.5, PAUSE_MAX_S)
 
@@ -257,7 +257,7 @@ class _Link:
         self._outbox.clear()
         self._on_death.run(self.peer.node_id)
 
-    async def _rest(self, seconds: float) -> bool:
+    async def _wait_to_reconnect(self, seconds: float) -> bool:
         """Wait, but stop when the peer calls this node. Returns whether it did."""
         self._revived.clear()
         try:
@@ -267,13 +267,13 @@ class _Link:
             return False
         return True
 
-    async def _talk(self) -> bool:
+    async def _run_stream(self) -> bool:
         """Open a stream and send on it until it breaks. Returns whether to reconnect at once: the peer was found dead
         before the stream opened, or has reconnected to this node.
         """
         opened = asyncio.Event()
         try:
-            await run_until_first_ends(self._speak(opened), self._until_gone(opened))
+            await run_until_first_ends(self._send_messages(opened), self._until_gone(opened))
         except PeerGoneError as error:
             log.debug("link broke", peer=self.peer.node_id, reason=str(error))
         except PeerRefusedError as error:
@@ -286,7 +286,7 @@ class _Link:
             return True
         return False
 
-    async def _speak(self, opened: asyncio.Event) -> None:
+    async def _send_messages(self, opened: asyncio.Event) -> None:
         """Send messages. The peer sends nothing on the stream; it only ends it."""
         async with self._network.open_stream(self.peer, "Raft") as stream:
             opened.set()

@@ -48,7 +48,7 @@ class DiskGuard:
         """Record that an append failed on a full disk. Appends are refused until a check finds free space."""
         self._now(full=True)
 
-    def look(self) -> float:
+    def check_free_space(self) -> float:
         """Check the free space and return the seconds until the next check.
 
         A disk that cannot report its free space does not count as full: appends will fail if it is.
@@ -65,7 +65,7 @@ class DiskGuard:
     async def run_disk_checks(self) -> None:
         """Check the disk until cancelled."""
         while True:
-            pause_s = self.look()
+            pause_s = self.check_free_space()
             await asyncio.sleep(pause_s)
 
     def _now(self, *, full: bool) -> None:

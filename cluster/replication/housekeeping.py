@@ -49,18 +49,18 @@ class Housekeeping:
             tasks.create_task(self._run_compaction())
             while True:
                 await asyncio.sleep(self._interval_s)
-                await self.tidy()
+                await self.apply_retention()
 
     async def _run_compaction(self) -> None:
         while True:
             await asyncio.sleep(self._interval_s)
             await self.compact()
 
-    async def tidy(self) -> None:
+    async def apply_retention(self) -> None:
         """Apply retention to every healthy replica once."""
         for partition in list(self._replicas.partitions.values()):
             with self._reporting_errors(partition):
-                await self._tidy(partition)
+                await self._clean_log(partition)
             await asyncio.sleep(0)
         self._bound_requests()
 
@@ -117,7 +117,7 @@ class Housekeeping:
         here = self._replicas.partitions.get(partition.identity)
         return here is partition and partition.offline is None
 
-    async def _tidy(self, partition: Partition) -> None:
+    async def _clean_log(self, partition: Partition) -> None:
         now_ms, may_delete = self._look_at_clock()
         if self._is_here(partition):
             if may_delete:

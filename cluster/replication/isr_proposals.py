@@ -87,7 +87,7 @@ class IsrProposals:
             return
         joining = state.may_join(self._controller.eligible)
         if joining is not None:
-            self._tell(logging.INFO, "replica caught up", partition, replica=joining)
+            self._log_event(logging.INFO, "replica caught up", partition, replica=joining)
             self._send(partition, state, state.propose_join(joining))
 
     def consider_release(self, partition: Partition) -> None:
@@ -112,9 +112,9 @@ class IsrProposals:
         behind = state.lagging(partition.log.log_end_offset, lag_time_max_ms, now_ms)
         full = state.without_room(behind)
         if behind:
-            self._tell(logging.WARNING, "replicas fell behind", partition, replicas=sorted(behind))
+            self._log_event(logging.WARNING, "replicas fell behind", partition, replicas=sorted(behind))
         if full:
-            self._tell(logging.WARNING, "replicas have full disks", partition, replicas=sorted(full))
+            self._log_event(logging.WARNING, "replicas have full disks", partition, replicas=sorted(full))
         if behind or full:
             self._send(partition, state, state.propose_leave(behind | full))
 
@@ -158,7 +158,7 @@ class IsrProposals:
             # A controller in this process may refuse without suspending, so yield to other tasks.
             await asyncio.sleep(0)
 
-    def _tell(self, level: int, event: str, partition: Partition, **facts: object) -> None:
+    def _log_event(self, level: int, event: str, partition: Partition, **facts: object) -> None:
         self._lines.write(level, event, partition=partition.name, **facts)
 
     def _send(self, partition: Partition, state: LeaderState, members: Mapping[int, int]) -> None:
@@ -175,7 +175,7 @@ class IsrProposals:
             if not self._unreported:
                 log.info("the controller does not answer an ISR proposal", reason=str(error))
             self._unreported = True
-            self._again((partition, each._replace(doubtful=True)) for partition, each in batch)
+            self._requeue((partition, each._replace(doubtful=True)) for partition, each in batch)
             await asyncio.sleep(RETRY_S)
             return
         self._unreported = False
@@ -184,7 +184,7 @@ class IsrProposals:
             code = codes.get(proposal.identity)
             if code is None:
                 continue
-            self._tell(logging.INFO, "ISR proposal refused", partition, error=code.name)
+            self._log_event(logging.INFO, "ISR proposal refused", partition, error=code.name)
             if not _still_wanted(partition, proposal):
                 continue
             if code in DEFINITE_REFUSALS:
@@ -197,27 +197,27 @@ class IsrProposals:
         assert isinstance(state, LeaderState), "only a leader's proposals are still wanted"
         if proposal.doubtful:
             members = state.withdrawal()
-            self._again([(partition, proposal._replace(members=members))])
+            self._requeue([(partition, proposal._replace(members=members))])
             return
         if state.proposal_refused(proposal.partition_epoch):
             partition.high_watermark_moved()
-        self._rest(partition)
+        self._back_off(partition)
 
-    def _rest(self, partition: Partition) -> None:
+    def _back_off(self, partition: Partition) -> None:
         """Pause after a refusal: its reason, such as a fenced broker, takes time to disappear.
 
         A change in the brokers ends the pause early.
         """
         self._resting[partition] = None
 
-        def rested() -> None:
+        def end_backoff() -> None:
             self._resting.pop(partition, None)
             self.consider_join(partition)
 
-        asyncio.get_running_loop().call_at(self._free_s(), rested)
+        asyncio.get_running_loop().call_at(self._free_s(), end_backoff)
 
     def _again_later(self, partition: Partition, proposal: WantedIsr) -> None:
-        asyncio.get_running_loop().call_at(self._free_s(), self._again, [(partition, proposal)])
+        asyncio.get_running_loop().call_at(self._free_s(), self._requeue, [(partition, proposal)])
 
     def _free_s(self) -> float:
         """Return the loop time at which another refused proposal may be sent again."""
@@ -225,7 +225,7 @@ class IsrProposals:
         self._last_again_s = max(soonest_s, self._last_again_s + 1 / REFUSED_PER_S)
         return self._last_again_s
 
-    def _again(self, batch: Iterable[tuple[Partition, WantedIsr]]) -> None:
+    def _requeue(self, batch: Iterable[tuple[Partition, WantedIsr]]) -> None:
         for partition, proposal in batch:
             self._waiting.setdefault(proposal.identity, (partition, proposal))
         self._wake.set()

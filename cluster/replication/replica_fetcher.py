@@ -220,9 +220,9 @@ class ReplicaFetcher:
                 await stream.send(encode(frame))
 
     def _next_frame(self) -> FollowerFrame | None:
-        subscribe = [self._subscription(identity) for identity in _some(self._to_subscribe)]
+        subscribe = [self._subscription(identity) for identity in _pop_partitions(self._to_subscribe)]
         unsubscribe, no_room, self._no_room = self._to_unsubscribe, self._no_room, []
-        acks = [ack for identity in _some(self._to_ack) if (ack := self._ack(identity)) is not None]
+        acks = [ack for identity in _pop_partitions(self._to_ack) if (ack := self._ack(identity)) is not None]
         self._to_unsubscribe = []
         if self._to_subscribe or self._to_ack:
             self._wake.set()
@@ -277,7 +277,7 @@ class ReplicaFetcher:
                 if following is None:
                     continue
                 if data.diverged_at is None:
-                    self._take(following, data)
+                    self._apply_update(following, data)
                 else:
                     self._diverged[data.subscription] = data.diverged_at
                     self._cut_wanted.set()
@@ -286,7 +286,7 @@ class ReplicaFetcher:
             if self._appended_bytes - self._reported_appended_bytes >= TELL_APPENDED_BYTES:
                 self._wake.set()
 
-    def _take(self, following: _Following, data: PartitionDataIn) -> None:
+    def _apply_update(self, following: _Following, data: PartitionDataIn) -> None:
         """Append, resubscribe or restart the log, as the leader's update requires."""
         partition = following.partition
         with self._reporting_errors(following):
@@ -406,7 +406,7 @@ class ReplicaFetcher:
         self._subscribe_soon(identity)
 
 
-def _some(waiting: dict[TopicIdPartition, None]) -> list[TopicIdPartition]:
+def _pop_partitions(waiting: dict[TopicIdPartition, None]) -> list[TopicIdPartition]:
     """Remove and return as many partitions as fit into a frame."""
     some = list(islice(waiting, PARTITIONS_MAX))
     for identity in some:

@@ -94,7 +94,7 @@ class QuotaLine(Generic[Key]):
     def join(self, key: Key) -> None:
         """Add a key; one that already waits keeps its place."""
         self._waiting[key] = None
-        self._wind()
+        self._set_timer()
 
     def leave(self, key: Key) -> None:
         """Remove a key, if it waits."""
@@ -107,7 +107,7 @@ class QuotaLine(Generic[Key]):
             self._timer.cancel()
             self._timer = None
 
-    def _wind(self) -> None:
+    def _set_timer(self) -> None:
         wait_s = self._quota.wait_s
         if not self._waiting or wait_s is None:
             return
@@ -126,4 +126,4 @@ class QuotaLine(Generic[Key]):
         for key in list(self._waiting)[: max(0, turns)]:
             del self._waiting[key]
             self._serve(key)
-        self._wind()
+        self._set_timer()

@@ -101,7 +101,7 @@ class FetchService:
             if not reader.any_replica:
                 partition.leader()
             if reader.near is not None:
-                elsewhere = _elsewhere(partition, request, reader.near)
+                elsewhere = _preferred_replica(partition, request, reader.near)
                 if elsewhere is not None:
                     return elsewhere
             read = partition.read_to_high_watermark(
@@ -298,7 +298,7 @@ class _ChangedPartitions:
             self._wakeup.set_result(None)
 
 
-def _elsewhere(partition: Partition, request: FetchPosition, near: Callable[[int], bool]) -> Fetched | None:
+def _preferred_replica(partition: Partition, request: FetchPosition, near: Callable[[int], bool]) -> Fetched | None:
     """Return the replica that the leader sends a reader to, or None. A follower serves every reader itself."""
     state = partition.role
     if not isinstance(state, LeaderState):

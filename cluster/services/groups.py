@@ -137,13 +137,13 @@ class GroupService:
         self._authorize(caller, "ConsumerGroupHeartbeat", request.group_id)
         viewer = _MemberRights(self._authorizer, caller, self._authorizer.revision)
         answer = await self._coordinators.shard(request.group_id).ask(ConsumerHeartbeat(request, client, viewer))
-        self._coordinators.heard(request.group_id, request.member_id)
+        self._coordinators.heartbeat_answered(request.group_id, request.member_id)
         return answer
 
     def absent(self, who: Disconnection) -> None:
         """Tell the coordinator that a member's connection broke, if this node is the coordinator."""
         with suppress(NotCoordinatorError):
-            self._coordinators.shard(who.group_id).tell(MemberAbsent(who))
+            self._coordinators.shard(who.group_id).submit_event(MemberAbsent(who))
 
     async def watch_member(
         self, caller: Caller, group_id: str, member_id: str, call: Callable[[], Awaitable[object]]
@@ -196,7 +196,7 @@ class GroupService:
             await yield_budget.pause()
             part = {where: wanted[where] for where in places[first : first + A_PART]}
             try:
-                await self._keep(caller, request, part)
+                await self._store_offsets(caller, request, part)
             except OttlaError as error:
                 codes = dict.fromkeys(places[first:], error.code) | codes
                 break
@@ -233,7 +233,7 @@ class GroupService:
         expires = now + retention_ms if retention_ms >= 0 else -1
         return CommittedOffset(wanted.committed_offset, wanted.committed_leader_epoch, metadata, now, expires)
 
-    async def _keep(
+    async def _store_offsets(
         self, caller: Caller, request: OffsetCommitRequest, wanted: dict[OffsetPartition, CommittedOffset]
     ) -> None:
         self._authorize(caller, "OffsetCommit", request.group_id)

@@ -53,7 +53,7 @@ class StartupTopicCreation:
                 attempt, wait_s, retry_on={InvalidReplicationFactorError.code}, max_pause_s=PAUSE_S
             )
         for number in early:
-            found[number] = self._later(found[number])
+            found[number] = self._retriable_refusal(found[number])
         return TopicsCreated(topics=tuple(found[number] for number in range(len(request.topics))))
 
     async def _create(self, request: CreateTopics, timeout_s: float) -> TopicsCreated:
@@ -76,7 +76,7 @@ class StartupTopicCreation:
             return False
         return bool(self._missing()) and -1 <= new.replication_factor <= self.expected()
 
-    def _later(self, created: CreatedTopic) -> CreatedTopic:
+    def _retriable_refusal(self, created: CreatedTopic) -> CreatedTopic:
         assert created.refusal is not None
         missing = ", ".join(map(str, self._missing()))
         said = f"{created.refusal.message}; the cluster is starting, try again when node {missing} has registered"

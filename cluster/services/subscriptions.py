@@ -41,7 +41,7 @@ class _Cursor:
         self._partition = partition
 
 
-def _nobody() -> None:
+def _do_nothing() -> None:
     pass
 
 
@@ -98,7 +98,7 @@ class FetchSubscriptions:
         """End all subscriptions and drop the callback, so that its owner is freed without a garbage collection."""
         for key in tuple(self._cursors):
             self.drop(*key)
-        self._wake = _nobody
+        self._wake = _do_nothing
 
     def take_update(self, max_bytes: int) -> PartitionUpdate | None:
         """Return the data of the next ready partition, at least one batch; None if there is nothing new."""

@@ -119,12 +119,14 @@ class AclFields(NamedTuple):
     def to_acl(self) -> Acl:
         """Return the ACL with these fields. Raises InvalidRequestError."""
         acl = Acl(
-            ResourcePattern(_one(ResourceKind, self.kind), _one(PatternType, self.pattern_type), self.name or ""),
+            ResourcePattern(
+                _enum_member(ResourceKind, self.kind), _enum_member(PatternType, self.pattern_type), self.name or ""
+            ),
             AclEntry(
                 self.principal or "",
                 self.host or "",
-                _one(Operation, self.operation),
-                _one(Permission, self.permission),
+                _enum_member(Operation, self.operation),
+                _enum_member(Permission, self.permission),
             ),
         )
         check_acl(acl)
@@ -134,9 +136,9 @@ class AclFields(NamedTuple):
         """Raise InvalidRequestError if a number has no meaning in a filter."""
         for kind, number in ((ResourceKind, self.kind), (Operation, self.operation), (Permission, self.permission)):
             if number != ANY:
-                _one(kind, number)
+                _enum_member(kind, number)
         if self.pattern_type not in (ANY, MATCH):
-            _one(PatternType, self.pattern_type)
+            _enum_member(PatternType, self.pattern_type)
 
     def candidates(self, acls: Acls) -> Acls:
         """Return the ACLs that this valid filter must be compared with: those of one pattern, if it names one."""
@@ -174,7 +176,7 @@ _WORDS: Mapping[type, str] = {
 }
 
 
-def _one(kind: type[EnumT], number: int) -> EnumT:
+def _enum_member(kind: type[EnumT], number: int) -> EnumT:
     try:
         return kind(number)
     except ValueError:

@@ -45,8 +45,8 @@ def register(draft: Draft, request: RegisterBrokerRequest) -> ControllerResult:
         return draft.result(_registered(draft, old.broker_epoch))
     if old is not None and not old.fenced:
         raise DuplicateBrokerRegistrationError(
-            f"node id {request.node_id} is in use by a live broker (epoch {old.broker_epoch}, {_where(old)}): give "
-            "this node another node.id, or wait until the other broker is fenced"
+            f"node id {request.node_id} is in use by a live broker (epoch {old.broker_epoch}, "
+            f"{_listener_urls(old)}): give this node another node.id, or wait until the other broker is fenced"
         )
     draft.emit(_record(request, draft.next_offset))
     if old is not None:
@@ -71,7 +71,7 @@ def _check_fit(draft: Draft, request: RegisterBrokerRequest) -> None:
         )
 
 
-def _where(broker: BrokerRegistration) -> str:
+def _listener_urls(broker: BrokerRegistration) -> str:
     return ", ".join(f"{name}://{host}:{port}" for name, (host, port) in broker.listeners.items())
 
 

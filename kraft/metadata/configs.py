@@ -48,7 +48,7 @@ def _alter(draft: Draft, change: ConfigChange) -> None:
     for key, value in changed.items():
         draft.emit(Config(resource_type=resource.type, name=resource.name, key=key, value=value))
     if changed.keys() & _ELECTION_KEYS:
-        _act(draft, resource)
+        _apply_to_partitions(draft, resource)
 
 
 def _values(draft: Draft, change: ConfigChange, old: Mapping[str, str]) -> dict[str, str | None]:
@@ -88,7 +88,7 @@ def _check_resource(draft: Draft, resource: ConfigResource) -> None:
         )
 
 
-def _act(draft: Draft, resource: ConfigResource) -> None:
+def _apply_to_partitions(draft: Draft, resource: ConfigResource) -> None:
     """Apply a changed setting to the partitions that it affects.
 
     A smaller min ISR lets the high watermark advance again, which clears ELRs (KIP-966) and may complete a

@@ -53,7 +53,7 @@ def _alter(draft: Draft, leader: int, proposal: IsrProposal) -> AlteredPartition
     partition = _known_partition(draft, proposal)
     _check_picture(leader, partition, proposal)
     if proposal.log_lost:
-        return _relieve(draft, leader, partition, proposal)
+        return _replace_leader(draft, leader, partition, proposal)
     _check_members(draft, leader, partition, proposal)
     isr = tuple(member.node_id for member in proposal.isr)
     if draft.change(proposal.topic_id, proposal.partition, partition, WantedReplicas(isr=isr)) is None:
@@ -67,7 +67,9 @@ def _alter(draft: Draft, leader: int, proposal: IsrProposal) -> AlteredPartition
     return _altered(now, proposal, refusal)
 
 
-def _relieve(draft: Draft, leader: int, partition: PartitionRegistration, proposal: IsrProposal) -> AlteredPartition:
+def _replace_leader(
+    draft: Draft, leader: int, partition: PartitionRegistration, proposal: IsrProposal
+) -> AlteredPartition:
     """Elect another leader that has all acknowledged records. Raises IneligibleReplicaError if there is none."""
     record = partition_change(
         proposal.topic_id,

@@ -102,7 +102,7 @@ class MembershipChange(Struct, frozen=True):
         kept_out = set(membership.kept_out)
         if self.kind is ChangeKind.ADD_LEARNER:
             others.append(self._newcomer(member))
-            return _after(membership, others, kept_out)
+            return _next_membership(membership, others, kept_out)
         if member is None:
             raise MembershipChangeError(
                 f"node {self.node_id} is not a member; members are {[each.node_id for each in membership.members]}"
@@ -117,7 +117,7 @@ class MembershipChange(Struct, frozen=True):
                 others.append(msgspec.structs.replace(member, voter=True))
             case ChangeKind.UPDATE:
                 others.append(msgspec.structs.replace(member, address=self.address))
-        return _after(membership, others, kept_out)
+        return _next_membership(membership, others, kept_out)
 
     def _newcomer(self, member: Member | None) -> Member:
         if member is not None:
@@ -127,6 +127,6 @@ class MembershipChange(Struct, frozen=True):
         return Member(self.node_id, self.address, voter=False, directory_id=self.directory_id)
 
 
-def _after(before: Membership, members: Iterable[Member], kept_out: Iterable[int]) -> Membership:
+def _next_membership(before: Membership, members: Iterable[Member], kept_out: Iterable[int]) -> Membership:
     after = Membership.of(*members, kept_out=kept_out)
     return msgspec.structs.replace(after, recoveries=before.recoveries)

@@ -45,7 +45,7 @@ class BatchExecutor(TaskExecutor):
             if self._dispatcher.next_batch_size:
                 await self._handle_first_attempts()
                 continue
-            runs = self._take()
+            runs = self._take_batch()
             if not runs:
                 self.woken.clear()
                 await self.woken.wait()
@@ -76,7 +76,7 @@ class BatchExecutor(TaskExecutor):
         finally:
             self.busy = 0
 
-    def _take(self) -> list[HandlerCall]:
+    def _take_batch(self) -> list[HandlerCall]:
         first, self._alone = self._alone or self._dispatcher.begin_call(), None
         if first is None:
             return []
@@ -97,7 +97,7 @@ class BatchExecutor(TaskExecutor):
         dispatcher = self._dispatcher
         messages = []
         for run in runs:
-            record = dispatcher.here(run.offset) or await read(dispatcher, run)
+            record = dispatcher.buffered_record(run.offset) or await read(dispatcher, run)
             if record is not None:
                 messages.append(as_message(record, dispatcher, run.attempt))
         self._report_results(messages, await self._call(messages))

@@ -73,7 +73,7 @@ class Route:
 
     async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> None:
         """Process a record and report the result."""
-        record = dispatcher.here(run.offset) or await read(dispatcher, run)
+        record = dispatcher.buffered_record(run.offset) or await read(dispatcher, run)
         if record is None:
             return
         self._dispatcher = dispatcher
@@ -185,7 +185,7 @@ class _Around:
 
 async def read(dispatcher: Dispatcher, run: HandlerCall) -> Record | None:
     """Read the record of a call. If it was deleted, complete the call and return None."""
-    found = dispatcher.here(run.offset)
+    found = dispatcher.buffered_record(run.offset)
     if found is not None:
         return found
     try:

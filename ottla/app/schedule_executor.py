@@ -73,7 +73,7 @@ class ScheduleExecutor(TaskExecutor):
             return
         self._log.add(record)
         # Old runs are read again if the group's offsets have expired or were reset.
-        is_old = call.offset < self._log.last_offset and self._dispatcher.here(call.offset) is not None
+        is_old = call.offset < self._log.last_offset and self._dispatcher.buffered_record(call.offset) is not None
         if is_old or not self._log.is_run(call.offset):
             self._dispatcher.succeeded(call.offset)
         else:

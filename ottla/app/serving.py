@@ -100,7 +100,7 @@ class AppRunner:
             await self._cluster.close()
             raise
         self._work = asyncio.get_running_loop().create_task(self._run())
-        self._work.add_done_callback(self._tell)
+        self._work.add_done_callback(self._log_failure)
         begun = asyncio.get_running_loop().create_task(self._begun())
         try:
             await asyncio.wait((self._work, begun), return_when=asyncio.FIRST_COMPLETED)
@@ -126,7 +126,7 @@ class AppRunner:
         for each in self.workers:
             await each.begun.wait()
 
-    def _tell(self, work: "asyncio.Task[None]") -> None:
+    def _log_failure(self, work: "asyncio.Task[None]") -> None:
         """Log the error at once, because an app that runs next to other code may check its state much later."""
         error = None if work.cancelled() else work.exception()
         if error is not None:

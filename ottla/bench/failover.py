@@ -74,11 +74,11 @@ class _Stream:
         began_s, number = time.perf_counter(), 0
         async with asyncio.TaskGroup() as tasks:
             while not self.stop.is_set():
-                tasks.create_task(self._one(number))
+                tasks.create_task(self._send_record(number))
                 number += 1
                 await asyncio.sleep(max(0.0, began_s + number / self._rate - time.perf_counter()))
 
-    async def _one(self, number: int) -> None:
+    async def _send_record(self, number: int) -> None:
         try:
             await self._producer.send_and_wait(self._topic, b"%d" % number, partition=0)
         except ClientError:

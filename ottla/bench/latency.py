@@ -33,7 +33,7 @@ async def unary(bootstrap: str, topic: str, *, rate: int, seconds: float, size: 
             if reply.partitions[0].HasField("error"):
                 raise BrokerError(reply.partitions[0].error)
 
-        return await _steadily(send, rate, seconds, progress)
+        return await _send_at_rate(send, rate, seconds, progress)
     finally:
         await view.close_channels()
 
@@ -47,10 +47,10 @@ async def sdk(bootstrap: str, topic: str, *, rate: int, seconds: float, size: in
         async def send() -> None:
             await producer.send_and_wait(topic, value, partition=0)
 
-        return await _steadily(send, rate, seconds, progress)
+        return await _send_at_rate(send, rate, seconds, progress)
 
 
-async def _steadily(
+async def _send_at_rate(
     send: Callable[[], "asyncio.Future[None] | object"], rate: int, seconds: float, progress: Progress
 ) -> Latencies:
     """Send at a steady rate without waiting for responses (open loop), so that slow responses are not hidden.

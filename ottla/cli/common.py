@@ -92,7 +92,7 @@ def _end(error: BaseException) -> NoReturn:
     raise error
 
 
-def said(error: Exception) -> int:
+def report_error(error: Exception) -> int:
     """Report an unexpected error, and return the exit code."""
     try:
         _end(error)

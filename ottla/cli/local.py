@@ -53,12 +53,12 @@ def init(
     json: common.Json = False,
 ) -> None:
     """Create the files of a new cluster without starting it."""
-    cluster = _make(directory, nodes, base_port, set_, secure)
+    cluster = _init_cluster(directory, nodes, base_port, set_, secure)
     common.report(
         json,
-        _made(cluster),
+        _cluster_json(cluster),
         *(f"wrote {node.config}" for node in cluster.nodes),
-        f"`ottla local up{_where(directory)}` starts it",
+        f"`ottla local up{_dir_option(directory)}` starts it",
     )
 
 
@@ -87,12 +87,12 @@ def up(
                 f"directory, or use another with --dir"
             )
     else:
-        cluster = _make(directory, nodes, base_port, set_, secure)
+        cluster = _init_cluster(directory, nodes, base_port, set_, secure)
     with common.waiting(f"starting {len(cluster.nodes)} nodes"):
         common.run(cluster.up(common.guarded(cluster.start_stopped)))
     common.report(
         json,
-        _made(cluster),
+        _cluster_json(cluster),
         f"{len(cluster.nodes)} nodes serve; --bootstrap {cluster.bootstrap}\n"
         f"Kafka clients: {','.join(node.kafka for node in cluster.nodes)}",
         *_watched(cluster),
@@ -176,7 +176,7 @@ def down(directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
     common.report(json, {"stopped": stopped}, f"stopped {named}" if stopped else "no node was running")
 
 
-def _make(
+def _init_cluster(
     directory: Path, nodes: int | None, base_port: int | None, set_: list[str] | None, secure: bool
 ) -> "LocalCluster":
     from ottla.local.cluster import LocalCluster
@@ -193,7 +193,7 @@ def _make(
     )
 
 
-def _made(cluster: "LocalCluster") -> dict[str, Any]:
+def _cluster_json(cluster: "LocalCluster") -> dict[str, Any]:
     return {
         "dir": str(cluster.folder),
         "bootstrap": cluster.bootstrap,
@@ -235,5 +235,5 @@ def _state(node: int, pid: int, state: str) -> dict[str, Any]:
     return {"node_id": node, "pid": pid, "state": state}
 
 
-def _where(directory: Path) -> str:
+def _dir_option(directory: Path) -> str:
     return "" if directory == DEFAULT_DIR else f" --dir {directory}"

@@ -68,7 +68,7 @@ async def read(
             each: found.offset
             for each, found in (await consumer.offsets(dict.fromkeys(where, OffsetSpec.LATEST))).items()
         }
-        begins = await _begins(consumer, where, start, ends)
+        begins = await _start_offsets(consumer, where, start, ends)
         consumer.assign(where)
         for each, offset in begins.items():
             consumer.seek(each, offset)
@@ -92,7 +92,7 @@ async def _chosen(consumer: Consumer, topic: str, partitions: Sequence[int] | No
     return [TopicPartition(topic, partition) for partition in partitions]
 
 
-async def _begins(
+async def _start_offsets(
     consumer: Consumer, where: Sequence[TopicPartition], start: Start, ends: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, int]:
     if start == "latest":

@@ -116,13 +116,13 @@ def produce(
 async def _settle(producer: Any, pending: Any, json: bool) -> None:
     """Wait for deliveries until the queue contains None."""
     while (delivery := await pending.get()) is not None:
-        await _patiently(producer, delivery)
+        await _await_delivery(producer, delivery)
         found = await delivery
         if json:
             typer.echo(f'{{"topic":"{found.topic}","partition":{found.partition},"offset":{found.offset}}}')
 
 
-async def _patiently(producer: Any, delivery: Any) -> None:
+async def _await_delivery(producer: Any, delivery: Any) -> None:
     """Wait for a delivery. If it takes long, print the reason once."""
     import asyncio
 

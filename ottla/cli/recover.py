@@ -50,10 +50,10 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
     try:
         store = await RaftStore.open(disk, new_id=os.urandom(16))
         try:
-            found = recovery.look(store)
+            found = recovery.read_metadata(store)
             if not found.entry:
                 common.fail(f"the metadata log in {folder} is empty: the cluster cannot be recovered from it")
-            _tell(settings.node_id, found, json=json)
+            _print_metadata(settings.node_id, found, json=json)
             if look:
                 return
             if not yes:
@@ -78,7 +78,7 @@ def _folder(log_dir: str) -> Path:
     return folder
 
 
-def _tell(node_id: int, found: "Survivor", *, json: bool) -> None:
+def _print_metadata(node_id: int, found: "Survivor", *, json: bool) -> None:
     voters = sorted(found.membership.voters)
     facts: dict[str, Any] = {
         "node_id": node_id,

@@ -139,7 +139,10 @@ def describe(
     """
     found = _topics(bootstrap, topic or [])
     filtered = under_replicated or unavailable
-    shown = [(each, [one for one in each.partitions if _wanted(one, under_replicated, unavailable)]) for each in found]
+    shown = [
+        (each, [one for one in each.partitions if _matches_filters(one, under_replicated, unavailable)])
+        for each in found
+    ]
     if filtered:
         shown = [(each, partitions) for each, partitions in shown if partitions]
     if json:
@@ -284,7 +287,7 @@ def _topics(bootstrap: str, names: list[str]) -> list[Any]:
     return common.ask(work())
 
 
-def _wanted(partition: Any, under_replicated: bool, unavailable: bool) -> bool:
+def _matches_filters(partition: Any, under_replicated: bool, unavailable: bool) -> bool:
     if under_replicated and len(partition.isr) >= len(partition.replicas):
         return False
     return not (unavailable and partition.leader_id >= 0)

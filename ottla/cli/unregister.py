@@ -29,7 +29,7 @@ def unregister(
         from ottla.client.admin import Admin
 
         async with Admin(bootstrap) as admin:
-            await _death(admin, node)
+            await _wait_until_fenced(admin, node)
             await admin.unregister_broker(node)
             return sum(node in each.replicas for topic in await admin.topics() for each in topic.partitions)
 
@@ -41,7 +41,7 @@ def unregister(
         )
 
 
-async def _death(admin: "Admin", node: int) -> None:
+async def _wait_until_fenced(admin: "Admin", node: int) -> None:
     """Wait until a node that has just stopped is detected as dead."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + DEATH_S

@@ -95,8 +95,8 @@ def _stray_logs(copies: Sequence[StrayLogCopy]) -> list[str]:
         return []
     topics = sorted({each.log.topic for each in copies})
     message = (
-        f"metadata was lost, and the nodes have {len(copies)} stray logs of {_some(topics)}: `ottla stray-logs list` "
-        f"shows them, `ottla stray-logs restore {topics[0]}` restores records"
+        f"metadata was lost, and the nodes have {len(copies)} stray logs of {_name_list(topics)}: "
+        f"`ottla stray-logs list` shows them, `ottla stray-logs restore {topics[0]}` restores records"
     )
     return [message]
 
@@ -120,14 +120,15 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     behind = [name for name, each in partitions if len(each.isr) < len(each.replicas)]
     if headless:
         problems.append(
-            f"there is no leader for {_some(headless)} (`ottla topics describe --unavailable` names the node to start)"
+            f"there is no leader for {_name_list(headless)} "
+            "(`ottla topics describe --unavailable` names the node to start)"
         )
     if behind:
-        problems.append(f"a replica is missing in {_some(behind)}")
+        problems.append(f"a replica is missing in {_name_list(behind)}")
     return problems
 
 
-def _some(names: Sequence[str]) -> str:
+def _name_list(names: Sequence[str]) -> str:
     more = len(names) - NAMED_MAX
     return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
 

@@ -163,7 +163,7 @@ class ClusterView:
         try:
             wanted = sorted({*self.topics, *topics}) or [""]
             for first in range(0, len(wanted), TOPICS_AT_ONCE):
-                self._take(await self._metadata_of(wanted[first : first + TOPICS_AT_ONCE]))
+                self._apply_metadata(await self._metadata_of(wanted[first : first + TOPICS_AT_ONCE]))
         finally:
             done.set_result(None)
 
@@ -295,7 +295,7 @@ class ClusterView:
     def _by_trust(self) -> list[str]:
         return sorted(self.known_addresses, key=lambda address: self._failed_at.get(address, 0.0))
 
-    def _take(self, response: pb.GetMetadataResponse) -> None:
+    def _apply_metadata(self, response: pb.GetMetadataResponse) -> None:
         for broker in response.brokers:
             self.addresses[broker.node_id] = f"{broker.host}:{broker.port}"
         if self._guesses and self.addresses:

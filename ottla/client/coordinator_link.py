@@ -76,7 +76,7 @@ class CoordinatorLink:
         pause_s = PAUSE_S
         while True:
             try:
-                return await self._once(attempt, refusal, timeout_s)
+                return await self._attempt_request(attempt, refusal, timeout_s)
             except ClientError as error:
                 moved = isinstance(error, NoBrokerError) or error.code in MOVED
                 if not moved or loop.time() > deadline_s:
@@ -85,7 +85,7 @@ class CoordinatorLink:
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
             pause_s = min(pause_s * 1.5, PAUSE_MAX_S)
 
-    async def _once(
+    async def _attempt_request(
         self, attempt: Attempt[Reply], refusal: Callable[[Reply], BrokerError | None], timeout_s: float
     ) -> Reply:
         address = self._address or await self.find()

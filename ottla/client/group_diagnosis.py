@@ -20,7 +20,7 @@ def diagnose(now: GroupFacts, earlier: GroupFacts | None = None) -> list[str]:
 def findings(now: GroupFacts, earlier: GroupFacts | None) -> list[str]:
     """Return the sentences of `diagnose`, but none for a group about which there is nothing special to say."""
     rules: list[Callable[[], Iterable[str]]] = [
-        lambda: _nobody(now),
+        lambda: _no_members(now),
         lambda: _rebalancing(now),
         lambda: _assigning(now),
         lambda: _reconciling(now),
@@ -38,10 +38,10 @@ def findings(now: GroupFacts, earlier: GroupFacts | None) -> list[str]:
     return [sentence for rule in rules for sentence in rule()]
 
 
-def _nobody(now: GroupFacts) -> Iterable[str]:
+def _no_members(now: GroupFacts) -> Iterable[str]:
     if now.members or now.state not in ("Empty", "Dead"):
         return
-    since = _since(now)
+    since = _state_age(now)
     if not any(each.committed >= 0 for each in now.partitions):
         yield f"The group has no members{since} and no committed offsets."
     elif now.lag:
@@ -56,7 +56,7 @@ def _nobody(now: GroupFacts) -> Iterable[str]:
 def _rebalancing(now: GroupFacts) -> Iterable[str]:
     if now.state not in REBALANCING:
         return
-    since, alone = _since(now), len(now.members) == 1
+    since, alone = _state_age(now), len(now.members) == 1
     if now.state == "CompletingRebalance":
         joined = (
             "its only member has joined and must send the assignment"
@@ -94,7 +94,7 @@ def _reconciling(now: GroupFacts) -> Iterable[str]:
     behind = [each for each in now.members if each.epoch < now.assignment_epoch]
     if behind and not any(extra for _, extra in holding):
         names = _listed([each.instance_id or each.member_id for each in behind])
-        yield f"{names} {_has(behind)} not received epoch {now.assignment_epoch} yet."
+        yield f"{names} {_has_or_have(behind)} not received epoch {now.assignment_epoch} yet."
 
 
 def _retrying(now: GroupFacts) -> Iterable[str]:
@@ -114,8 +114,8 @@ def _gone_topics(now: GroupFacts) -> Iterable[str]:
     topics = sorted({each.where.topic for each in now.partitions if not each.exists})
     if topics:
         yield (
-            f"{_listed(topics)} {_is(topics)} deleted, but offsets remain: `ottla groups delete-offsets {now.group_id} "
-            f"{_options(topics)}` deletes them."
+            f"{_listed(topics)} {_is_or_are(topics)} deleted, but offsets remain: "
+            f"`ottla groups delete-offsets {now.group_id} {_options(topics)}` deletes them."
         )
 
 
@@ -127,7 +127,8 @@ def _leaderless(now: GroupFacts) -> Iterable[str]:
     found = [each for each in now.partitions if each.exists and each.leader < 0]
     if found:
         yield (
-            f"{_named(found)} {_has(found)} no leader and cannot be read: see `ottla topics describe --unavailable`."
+            f"{_named(found)} {_has_or_have(found)} no leader and cannot be read: "
+            "see `ottla topics describe --unavailable`."
         )
 
 
@@ -174,8 +175,8 @@ def _never_committed(now: GroupFacts) -> Iterable[str]:
     ]
     if found:
         yield (
-            f"{_named(found)} {_has(found)} a member and records, but no committed offset: the members do not commit "
-            f"(check enable.auto.commit), are paused, or are still processing their first record."
+            f"{_named(found)} {_has_or_have(found)} a member and records, but no committed offset: the members do "
+            f"not commit (check enable.auto.commit), are paused, or are still processing their first record."
         )
 
 
@@ -195,7 +196,7 @@ def progress_findings(now: GroupFacts, earlier: GroupFacts | None) -> Iterable[s
         where = f" of {_name(worst.where)}" if len(old) > 1 else ""
         yield (
             f"{_named(old)}: the last commit is {_span(now.now_ms - worst.committed_ms)} old although records wait: "
-            f"{_who(worst)} is stuck at offset {worst.committed}{where}, paused, or slow."
+            f"{_member_text(worst)} is stuck at offset {worst.committed}{where}, paused, or slow."
         )
 
 
@@ -245,8 +246,8 @@ def _idle_members(now: GroupFacts) -> Iterable[str]:
         read = sum(each.member is not None for each in now.partitions)
         names = _listed([each.instance_id or each.member_id for each in idle])
         yield (
-            f"{names} {_has(idle)} no partition: {_members(len(now.members))} share {read}. Add partitions or remove "
-            f"members."
+            f"{names} {_has_or_have(idle)} no partition: {_members(len(now.members))} share {read}. "
+            "Add partitions or remove members."
         )
 
 
@@ -272,7 +273,7 @@ def _plain(now: GroupFacts) -> str:
     return f"The group reads: {_waits(now)}."
 
 
-def _since(now: GroupFacts) -> str:
+def _state_age(now: GroupFacts) -> str:
     if now.since_ms < 0 or now.now_ms < now.since_ms:
         return ""
     return f" (for {_span(now.now_ms - now.since_ms)})"
@@ -286,7 +287,7 @@ def _span(milliseconds: int) -> str:
     return f"{seconds} s"
 
 
-def _who(each: PartitionFacts) -> str:
+def _member_text(each: PartitionFacts) -> str:
     assert each.member is not None
     member = each.member
     return f"member {member.instance_id or member.member_id} at {member.host.lstrip('/')}"
@@ -314,9 +315,9 @@ def _members(count: int) -> str:
     return f"{count} member" if count == 1 else f"{count} members"
 
 
-def _has(found: Sequence[object]) -> str:
+def _has_or_have(found: Sequence[object]) -> str:
     return "has" if len(found) == 1 else "have"
 
 
-def _is(found: Sequence[object]) -> str:
+def _is_or_are(found: Sequence[object]) -> str:
     return "is" if len(found) == 1 else "are"

@@ -122,7 +122,7 @@ class GroupSession:
                 await self._drain_all()
             elif state.owned:
                 # The listener may commit here, as in a rebalance: the positions still exist.
-                await self._tell("on_revoked", sorted(state.owned))
+                await self._call_listener("on_revoked", sorted(state.owned))
         finally:
             state.released(state.owned)
             if self._subscribed:
@@ -151,7 +151,7 @@ class GroupSession:
             return
         await self._release()
         if member.state.member_id:
-            await self._take()
+            await self._take_partitions()
         else:
             member.join()
 
@@ -167,14 +167,14 @@ class GroupSession:
             else:
                 await self._auto_commit(CLOSE_MAX_WAIT_S)
                 try:
-                    await self._tell("on_revoked", gone)
+                    await self._call_listener("on_revoked", gone)
                 finally:
                     self._released(gone)
 
     async def _lose(self, gone: Sequence[TopicPartition]) -> None:
         """Release all partitions, because other members may have them already."""
         try:
-            await self._tell("on_lost" if hasattr(self._listener, "on_lost") else "on_revoked", gone)
+            await self._call_listener("on_lost" if hasattr(self._listener, "on_lost") else "on_revoked", gone)
             if self._draining:
                 await asyncio.wait(self._draining.values())
         finally:
@@ -223,7 +223,7 @@ class GroupSession:
             for task in self._draining.values():
                 task.cancel()
 
-    async def _take(self) -> None:
+    async def _take_partitions(self) -> None:
         state = self.membership.state
         new = state.take_partitions()
         if new is None:
@@ -231,9 +231,9 @@ class GroupSession:
         for each in new:
             self._sent_offsets.pop(each, None)
         self._reader.assign(sorted(state.owned), "committed")
-        await self._tell("on_assigned", new)
+        await self._call_listener("on_assigned", new)
 
-    async def _tell(self, what: str, partitions: Sequence[TopicPartition]) -> None:
+    async def _call_listener(self, what: str, partitions: Sequence[TopicPartition]) -> None:
         call = getattr(self._listener, what, None)
         if call is None:
             return
@@ -305,17 +305,17 @@ class GroupSession:
     async def _auto_commit(self, max_wait_s: float) -> None:
         if self._commit_every_s is None or not self._may_commit:
             return
-        await self._quietly(self._uncommitted(), max_wait_s, self.offsets.next_commit_number())
+        await self._try_commit(self._uncommitted(), max_wait_s, self.offsets.next_commit_number())
 
     def _commit_in_background(self, now_s: float) -> None:
         assert self._commit_every_s is not None
         self._next_commit_s = now_s + self._commit_every_s
         offsets = self._uncommitted()
         if offsets and self._may_commit:
-            work = self._quietly(offsets, self._commit_every_s, self.offsets.next_commit_number())
+            work = self._try_commit(offsets, self._commit_every_s, self.offsets.next_commit_number())
             self._background.spawn(work)
 
-    async def _quietly(
+    async def _try_commit(
         self, offsets: Mapping[TopicPartition, OffsetAndMetadata], max_wait_s: float, number: int
     ) -> None:
         try:

@@ -46,7 +46,7 @@ def decode(line: bytes | str, topic: str | None = None) -> JsonRecord:
         found = msgspec.json.decode(line, type=_JsonLine)
         name = topic or found.topic
         if not name:
-            raise ClientError(f"the line {_short(line)} has no topic")
+            raise ClientError(f"the line {_line_excerpt(line)} has no topic")
         return JsonRecord(
             name,
             _bytes(found.value),
@@ -56,7 +56,7 @@ def decode(line: bytes | str, topic: str | None = None) -> JsonRecord:
             tuple((key, _bytes(value)) for key, value in found.headers),
         )
     except (msgspec.DecodeError, binascii.Error) as error:
-        raise ClientError(f"the line {_short(line)} is not a record: {error}") from None
+        raise ClientError(f"the line {_line_excerpt(line)} is not a record: {error}") from None
 
 
 class _JsonLine(msgspec.Struct, forbid_unknown_fields=True):
@@ -69,7 +69,7 @@ class _JsonLine(msgspec.Struct, forbid_unknown_fields=True):
     headers: list[tuple[str, Any]] = []
 
 
-def _short(line: bytes | str) -> str:
+def _line_excerpt(line: bytes | str) -> str:
     return repr(line if len(line) <= 80 else line[:80])
 
 

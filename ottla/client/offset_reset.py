@@ -93,11 +93,11 @@ def planned(
             case Scenario.FILE:
                 assert offsets is not None
                 after = offsets[where]
-        moves.append(_within(Move(group_id, where, found.committed, after), found))
+        moves.append(_clamp_to_log(Move(group_id, where, found.committed, after), found))
     return moves
 
 
-def _within(move: Move, known: Known) -> Move:
+def _clamp_to_log(move: Move, known: Known) -> Move:
     """Limit an offset to the log's range."""
     if move.after < known.start:
         note = f"{move.after} is before the start; using {known.start}"

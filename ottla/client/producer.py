@@ -334,7 +334,7 @@ class Producer:
             self._background.check()
             self._settled.clear()
             await self._settled.wait()
-        self.unreported.tell()
+        self.unreported.raise_failures()
 
     @property
     def trouble(self) -> Exception | None:

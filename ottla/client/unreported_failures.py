@@ -26,7 +26,7 @@ class UnreportedFailures:
             self._next_line = 10 * self._count
             log.error("%s", self._words())
 
-    def tell(self) -> None:
+    def raise_failures(self) -> None:
         """Raise UndeliveredError if there were failures since the last call."""
         if self._count:
             error, cause = UndeliveredError(self._words()), self._first

@@ -95,7 +95,7 @@ class DeadLetterTable:
 
         Raises DatabaseError when something before `start` is not copied.
         """
-        await self._database.run(_take, group, start, entries, end)
+        await self._database.run(_copy_entries, group, start, entries, end)
 
     async def forget(self, group: str, position: int) -> None:
         """Delete the copy of a group's topic, unless its position has changed: another process has then deleted the
@@ -116,7 +116,7 @@ def _position(connection: Connection, group: str) -> int:
     return connection.scalar(found) or 0
 
 
-def _take(
+def _copy_entries(
     connection: Connection, group: str, start: int, entries: Sequence[DeadLetterRecord | DeadLetterDecision], end: int
 ) -> None:
     done = _locked_position(connection, group)

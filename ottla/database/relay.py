@@ -37,7 +37,7 @@ class Relay:
         """Send records until cancelled. Logs every error, and tries again."""
         running[self] = asyncio.get_running_loop()
         try:
-            await repeat_until_cancelled(f"the outbox in {self._database} cannot be sent", self._turn)
+            await repeat_until_cancelled(f"the outbox in {self._database} cannot be sent", self._relay_with_lease)
         finally:
             del running[self]
 
@@ -52,7 +52,7 @@ class Relay:
                 return
             await asyncio.sleep(PAUSE_S)
 
-    async def _turn(self) -> None:
+    async def _relay_with_lease(self) -> None:
         """Acquire the lease, and send records until it is lost."""
         loop = asyncio.get_running_loop()
         while True:

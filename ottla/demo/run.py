@@ -78,7 +78,7 @@ def demo(file: Path, console: Console, *, web: bool = False) -> bool:
 
     async def run(started: list[LocalNode]) -> bool:
         await cluster.up(started)
-        timeline.tell(f"{NODES} nodes have formed a quorum: {cluster.bootstrap}")
+        timeline.print_event(f"{NODES} nodes have formed a quorum: {cluster.bootstrap}")
         return await _stream(cluster, file, content, timeline)
 
     try:
@@ -109,9 +109,11 @@ async def _stream(cluster: LocalCluster, file: Path, content: Content, timeline:
     async with Admin(cluster.bootstrap) as admin:
         await admin.create_topic(TOPIC, partitions=1, replication_factor=NODES)
     watch = LeaderWatch(cluster, TOPIC, timeline)
-    await watch.look()
-    timeline.tell(f"topic {TOPIC!r} has {NODES} replicas; node {watch.leader} leads (leader epoch {watch.epoch})")
-    timeline.tell(f"streaming {file} in: {content.records} records, {content.size} bytes")
+    await watch.poll_cluster()
+    timeline.print_event(
+        f"topic {TOPIC!r} has {NODES} replicas; node {watch.leader} leads (leader epoch {watch.epoch})"
+    )
+    timeline.print_event(f"streaming {file} in: {content.records} records, {content.size} bytes")
     acks = Acks(kill_at=int(content.records * KILL_AT))
     async with (
         Producer(cluster.bootstrap, linger_ms=1) as producer,
@@ -123,13 +125,13 @@ async def _stream(cluster: LocalCluster, file: Path, content: Content, timeline:
         await acks.enough.wait()
         await _kill(cluster, watch, timeline)
         await sending
-        timeline.tell(
+        timeline.print_event(
             f"all {content.records} records are acknowledged; the longest gap between two was "
             f"{acks.longest_gap_ms()} ms"
         )
         consumed = await reading
     equal = consumed == content
-    timeline.tell(
+    timeline.print_event(
         f"consumed {consumed.size} bytes: "
         + ("equal to the file, byte for byte" if equal else f"NOT equal to the file's {content.size}"),
         style="bold green" if equal else "bold red",
@@ -141,14 +143,14 @@ async def _kill(cluster: LocalCluster, watch: LeaderWatch, timeline: Timeline) -
     victim = watch.leader
     killed_s = timeline.now_s()
     pid = cluster.kill(victim)
-    timeline.tell(f"kill -9 {pid}: node {victim}, the leader, is dead", at_s=killed_s, style="bold red")
+    timeline.print_event(f"kill -9 {pid}: node {victim}, the leader, is dead", at_s=killed_s, style="bold red")
     try:
         async with asyncio.timeout(READ_MAX_WAIT_S):
             await watch.until_moved(victim)
     except TimeoutError:
         raise LocalClusterError(f"no new leader {READ_MAX_WAIT_S:g} s after node {victim} was killed") from None
     assert watch.moved_s is not None
-    timeline.tell(f"failover took {(watch.moved_s - killed_s) * 1000:.0f} ms")
+    timeline.print_event(f"failover took {(watch.moved_s - killed_s) * 1000:.0f} ms")
 
 
 async def _send(producer: Producer, file: Path, count: int, acks: Acks, timeline: Timeline) -> None:

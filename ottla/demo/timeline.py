@@ -16,7 +16,7 @@ class Timeline:
         """Return the seconds since the start."""
         return time.perf_counter() - self._began_s
 
-    def tell(self, text: str, *, at_s: float | None = None, style: str = "") -> float:
+    def print_event(self, text: str, *, at_s: float | None = None, style: str = "") -> float:
         """Print a line, and return its time."""
         when_s = self.now_s() if at_s is None else at_s
         self._console.print(f"[dim]{when_s:8.3f} s[/dim]  {text}", style=style, highlight=False)

@@ -25,7 +25,7 @@ class LeaderWatch:
         self.noticed_s: float | None = None
         self.moved_s: float | None = None
 
-    async def look(self) -> None:
+    async def poll_cluster(self) -> None:
         """Query any node once. Keeps the last state if none responds."""
         for node in self._cluster.nodes:
             found = await _ask(node.grpc, self._topic)
@@ -43,11 +43,11 @@ class LeaderWatch:
                 if found is None:
                     continue
                 if self.noticed_s is None and any(broker.node_id == dead and broker.fenced for broker in found.brokers):
-                    self.noticed_s = self._timeline.tell(f"node {dead} is fenced: the controller has noticed")
+                    self.noticed_s = self._timeline.print_event(f"node {dead} is fenced: the controller has noticed")
                 partition = found.topics[0].partitions[0]
                 if partition.leader_id not in (-1, dead):
                     self.leader, self.epoch = partition.leader_id, partition.leader_epoch
-                    self.moved_s = self._timeline.tell(
+                    self.moved_s = self._timeline.print_event(
                         f"node {self.leader} leads now (leader epoch {self.epoch}, in sync {list(partition.isr)})",
                         style="green",
                     )

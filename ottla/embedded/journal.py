@@ -63,12 +63,12 @@ class Journal:
 
     def note(self, text: str) -> None:
         """Log an injected fault."""
-        self._keep(LogLine(real_time.perf_counter(), 0, "info", f"test: {text}"))
+        self._add_line(LogLine(real_time.perf_counter(), 0, "info", f"test: {text}"))
 
     def _write(self, node_id: int, level: str, event: EventDict) -> None:
-        self._keep(LogLine(real_time.perf_counter(), node_id, level, format_event(event)))
+        self._add_line(LogLine(real_time.perf_counter(), node_id, level, format_event(event)))
 
-    def _keep(self, line: LogLine) -> None:
+    def _add_line(self, line: LogLine) -> None:
         self._written += 1
         self._lines.append(line)
 

@@ -97,13 +97,13 @@ class EmbeddedNodes:
     @property
     def reachable(self) -> frozenset[int]:
         """Return the nodes that clients can use."""
-        return self._heard - self._full
+        return self._reachable_nodes - self._full
 
     @property
-    def _heard(self) -> frozenset[int]:
+    def _reachable_nodes(self) -> frozenset[int]:
         """Return the nodes that other nodes can reach, even if their disks are full."""
         running = {node for node, each in self._nodes.items() if each.node is not None}
-        return self._links.heard(running) - self._paused
+        return self._links.reachable_nodes(running) - self._paused
 
     @property
     def without_faults(self) -> frozenset[int]:
@@ -116,7 +116,7 @@ class EmbeddedNodes:
 
     async def state(self) -> ClusterState:
         """Return the cluster's state, as seen by its nodes."""
-        brokers = [broker for node in self._heard if (broker := self._broker(node))]
+        brokers = [broker for node in self._reachable_nodes if (broker := self._broker(node))]
         return state_of(brokers, self._full)
 
     async def kill(self, *nodes: int) -> None:

@@ -29,7 +29,7 @@ class ProcessJournal(Journal):
                 level = str(event.pop("level", ""))
                 found.append(LogLine(at_s, node_id, level, format_event(event)))
         for line in sorted(found):
-            self._keep(line)
+            self._add_line(line)
 
     def _new_events(self, node_id: int, file: Path) -> list[dict[str, Any]]:
         if not file.exists():

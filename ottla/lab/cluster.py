@@ -221,12 +221,12 @@ class Cluster:
     def leader_of(self, topic: str, partition: int = 0, *, key: bytes | str | None = None) -> int:
         """Return the node that leads a partition, or the partition of a key; -1 while there is no leader."""
         where = self._partition(topic, partition, key)
-        return self._saw(f"leader_of({where.topic}-{where.partition})", self._state(where).leader)
+        return self._observe(f"leader_of({where.topic}-{where.partition})", self._state(where).leader)
 
     def in_sync(self, topic: str) -> bool:
         """Return whether every partition of a topic has a leader, and all its replicas are in sync."""
         partitions = {each.partition: found for each, found in self._partitions().items() if each.topic == topic}
-        self._saw(f"partitions of {topic}", partitions)
+        self._observe(f"partitions of {topic}", partitions)
         return bool(partitions) and all(
             found.leader >= 0 and set(found.isr) == set(found.replicas) for found in partitions.values()
         )
@@ -238,7 +238,7 @@ class Cluster:
         found = (
             {} if facts is None else {each.where: each.committed for each in facts.partitions if each.committed >= 0}
         )
-        return self._saw(f"committed({group})", found)
+        return self._observe(f"committed({group})", found)
 
     def lag(self, group: str) -> int:
         """Return how many records a group has not committed yet, or -1 while that is unknown.
@@ -248,9 +248,9 @@ class Cluster:
         self.groups.add(group)
         facts = self._thread.run(self._clients.group(group))
         if facts is None or not facts.partitions or any(each.exists and each.end < 0 for each in facts.partitions):
-            return self._saw(f"lag({group})", -1)
+            return self._observe(f"lag({group})", -1)
         lags = {each.where: max(0, each.end - max(each.committed, each.start)) for each in facts.partitions}
-        self._saw(f"lag({group}) by partition", lags)
+        self._observe(f"lag({group}) by partition", lags)
         return sum(lags.values())
 
     def diagnosis(self) -> dict[str, list[str]]:
@@ -268,7 +268,7 @@ class Cluster:
                 raise OttlaError(
                     "the condition returned a coroutine, which is always true; write `await cluster.until(...)`"
                 )
-            waiting.saw(self._obstacle(found))
+            waiting.record_obstacle(self._obstacle(found))
             if waiting.over:
                 return
             real_time.sleep(waiting.pause_s)
@@ -281,7 +281,7 @@ class Cluster:
         while True:
             self._seen.clear()
             found = condition()
-            waiting.saw(self._obstacle(await found if inspect.isawaitable(found) else found))
+            waiting.record_obstacle(self._obstacle(await found if inspect.isawaitable(found) else found))
             if waiting.over:
                 return
             await self._thread.run_beside(asyncio.sleep(waiting.pause_s))
@@ -292,7 +292,7 @@ class Cluster:
         """Kill nodes at once. They start again at the end of the block."""
         victims = self._known(nodes)
         named = ", ".join(map(str, victims))
-        return self._happen(Kill(self._nodes, *victims), f"node {named} is killed")
+        return self._inject_fault(Kill(self._nodes, *victims), f"node {named} is killed")
 
     def kill_leader(self, topic: str, partition: int = 0, *, key: bytes | str | None = None) -> ActiveFault[Kill]:
         """Kill the leader of a partition. Another replica takes over."""
@@ -306,18 +306,18 @@ class Cluster:
     def pause(self, node: int) -> ActiveFault[Pause]:
         """Freeze a node but keep its connections open, as a long garbage collection or a frozen machine does."""
         (victim,) = self._known([node])
-        return self._happen(Pause(self._nodes, victim), f"node {victim} is paused")
+        return self._inject_fault(Pause(self._nodes, victim), f"node {victim} is paused")
 
     def isolate(self, node: int) -> ActiveFault[Isolate]:
         """Cut a node off from all other nodes. Clients can still reach it."""
         (victim,) = self._known([node])
-        return self._happen(Isolate(self._nodes, victim), f"node {victim} is cut off")
+        return self._inject_fault(Isolate(self._nodes, victim), f"node {victim} is cut off")
 
     def cut(self, one: int, other: int) -> ActiveFault[Cut]:
         """Cut the connection between two nodes."""
         if len(self._known([one, other])) < 2:
             raise OttlaError(f"node {one} cannot be cut from itself; name two nodes")
-        return self._happen(Cut(self._nodes, one, other), f"the link between nodes {one} and {other} is cut")
+        return self._inject_fault(Cut(self._nodes, one, other), f"the link between nodes {one} and {other} is cut")
 
     def slow(self, node: int, delay_ms: float) -> ActiveFault[Slow]:
         """Delay all traffic between a node and the other nodes."""
@@ -325,16 +325,16 @@ class Cluster:
         if delay_ms < 0:
             raise OttlaError(f"delay_ms={delay_ms:g} is not a delay; it cannot be less than 0")
         fault = Slow(self._nodes, victim, delay_ms / 1000)
-        return self._happen(fault, f"the traffic of node {victim} is delayed by {delay_ms:g} ms")
+        return self._inject_fault(fault, f"the traffic of node {victim} is delayed by {delay_ms:g} ms")
 
     def full_disk(self, node: int) -> ActiveFault[FullDisk]:
         """Fill the disk of a node, so that it cannot store more records."""
         (victim,) = self._known([node])
-        return self._happen(FullDisk(self._nodes, victim), f"the disk of node {victim} is full")
+        return self._inject_fault(FullDisk(self._nodes, victim), f"the disk of node {victim} is full")
 
     def power_cut(self) -> ActiveFault[PowerCut]:
         """Cut the power of all machines. Data that was not yet synced to disk is lost."""
-        return self._happen(PowerCut(self._nodes), "the power is cut")
+        return self._inject_fault(PowerCut(self._nodes), "the power is cut")
 
     def intercept(
         self,
@@ -358,7 +358,7 @@ class Cluster:
         waiting for records when the block begins may still get its normal response.
         """
         interception = Interception(api, Reply.of(error, delay_ms, drop), client_id, times)
-        return self._happen(Intercept(self._nodes, interception), str(interception))
+        return self._inject_fault(Intercept(self._nodes, interception), str(interception))
 
     def move_leader(self, topic: str, partition: int = 0, *, to: int | None = None) -> int:
         """Move the leadership of a partition to another in-sync replica, without a fault. Returns the new leader."""
@@ -373,11 +373,11 @@ class Cluster:
     @property
     def controller(self) -> int:
         """Return the id of the active controller, or -1 while there is none."""
-        return self._saw("controller", self._thread.run(self._nodes.state()).controller)
+        return self._observe("controller", self._thread.run(self._nodes.state()).controller)
 
     # Internals.
 
-    def _happen(self, fault: F, what: str) -> ActiveFault[F]:
+    def _inject_fault(self, fault: F, what: str) -> ActiveFault[F]:
         return ActiveFault(self._thread, self._nodes, fault, what)
 
     def _leader(self, topic: str, partition: int, key: bytes | str | None) -> int:
@@ -412,7 +412,7 @@ class Cluster:
                 raise OttlaError(f"there is no node {node!r}; there are {known}")
         return list(dict.fromkeys(wanted))
 
-    def _saw(self, what: str, value: T) -> T:
+    def _observe(self, what: str, value: T) -> T:
         self._seen[what] = value
         return value
 

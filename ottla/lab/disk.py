@@ -231,7 +231,7 @@ class SimDisk:
         for file in files:
             assert isinstance(file, SimFile)
             nodes.append((file.node, file.node.mark, file.node.folder.path_marks()))
-        await self._platter(f"sync {[file.path for file in files]}", [node for node, _, _ in nodes])
+        await self._durable_step(f"sync {[file.path for file in files]}", [node for node, _, _ in nodes])
         for node, mark, marks in nodes:
             node.saved(mark)
             for folder, names in marks:
@@ -240,7 +240,7 @@ class SimDisk:
     async def write_out(self, file: DiskFile) -> None:
         """Simulate writeback: it takes time and may fail, but makes nothing durable."""
         assert isinstance(file, SimFile)
-        await self._platter(f"write_out {file.path}", [file.node])
+        await self._durable_step(f"write_out {file.path}", [file.node])
 
     async def sync_folder(self, path: str) -> None:
         """Make the names in a directory durable, and those in the directories above it."""
@@ -248,7 +248,7 @@ class SimDisk:
         if not isinstance(folder, Folder):
             return
         marks = folder.path_marks()
-        await self._platter(f"sync_folder {path}", [])
+        await self._durable_step(f"sync_folder {path}", [])
         for ancestor, names in marks:
             ancestor.saved(names)
 
@@ -257,7 +257,7 @@ class SimDisk:
         self.check_write(path, len(data))
         content, early = bytes(data), self._rng.random() < 0.5
         if not early:
-            await self._platter(f"write_atomic {path}", [])
+            await self._durable_step(f"write_atomic {path}", [])
         folder, name = self._folder_of(path)
         node = FileNode(folder)
         node.replace(content)
@@ -265,13 +265,13 @@ class SimDisk:
         for ancestor, names in folder.path_marks():
             ancestor.saved(names)
         if early:
-            await self._platter(f"write_atomic {path}", [])
+            await self._durable_step(f"write_atomic {path}", [])
 
     async def remove(self, path: str) -> None:
         """Remove a file or directory durably, if it exists."""
         if self._root.find(path) is None:
             return
-        await self._platter(f"remove {path}", [])
+        await self._durable_step(f"remove {path}", [])
         folder, name = self._folder_of(path)
         if name in folder.entries:
             folder.unlink(name)
@@ -302,7 +302,7 @@ class SimDisk:
         """Return the capacity; 2**40 for a disk without one."""
         return 2**40 if self.capacity is None else self.capacity
 
-    async def _platter(self, step: str, nodes: Sequence[FileNode]) -> None:
+    async def _durable_step(self, step: str, nodes: Sequence[FileNode]) -> None:
         """Simulate one durable step. It takes time, may fail, and raises if the process died meanwhile."""
         life = self.life
         if self.on_step is not None:

@@ -109,17 +109,17 @@ class Folder:
 
     def link(self, name: str, node: "FileNode | Folder") -> None:
         """Create or replace a name."""
-        self._do(("link", name, node))
+        self._apply_operation(("link", name, node))
 
     def unlink(self, name: str) -> None:
         """Remove a name."""
-        self._do(("unlink", name, None))
+        self._apply_operation(("unlink", name, None))
 
     def rename(self, old: str, new: str) -> None:
         """Rename an entry, as one atomic change."""
-        self._do((f"rename {old}", new, self.entries[old]))
+        self._apply_operation((f"rename {old}", new, self.entries[old]))
 
-    def _do(self, op: NameOp) -> None:
+    def _apply_operation(self, op: NameOp) -> None:
         _apply_name(self.entries, op)
         self.pending.append(op)
 

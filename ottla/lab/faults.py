@@ -251,7 +251,7 @@ async def led_by_others(nodes: Nodes, victims: Sequence[int]) -> None:
         return f"node {state.partitions[led[0]].leader} leads {led[0][0]}-{led[0][1]}" if led else ""
 
     what = f"other nodes lead the partitions of node {', '.join(map(str, victims))}"
-    await _until(nodes, what, still_led)
+    await _wait_until(nodes, what, still_led)
 
 
 async def in_sync(nodes: Nodes, members: Sequence[int]) -> None:
@@ -274,16 +274,16 @@ async def in_sync(nodes: Nodes, members: Sequence[int]) -> None:
         return ""
 
     what = f"node {', '.join(map(str, members))} is in sync again"
-    await _until(nodes, what, behind, frozenset(members))
+    await _wait_until(nodes, what, behind, frozenset(members))
 
 
-async def _until(
+async def _wait_until(
     nodes: Nodes, what: str, obstacle: Callable[[ClusterState], str], needed: frozenset[int] = frozenset()
 ) -> None:
     """Wait until there is no obstacle. Give up early when a majority or one of the needed nodes is missing."""
     waiting = ConditionWait(what, MAX_WAIT_S)
     while has_majority(nodes) and nodes.without_faults >= needed:
-        waiting.saw(obstacle(await nodes.state()))
+        waiting.record_obstacle(obstacle(await nodes.state()))
         if waiting.over:
             return
         await asyncio.sleep(waiting.pause_s)

@@ -30,7 +30,7 @@ class Interceptions:
     def answering(self, node_id: int, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
         """Return the responder that a starting node's listener should use, and remember the listener."""
         self._listeners[node_id] = (listener, node)
-        return self._before(node)
+        return self._intercepted(node)
 
     def activate(self, interception: Interception) -> None:
         """Activate an interception. It takes precedence over older ones."""
@@ -44,9 +44,9 @@ class Interceptions:
 
     def _exchange(self) -> None:
         for listener, node in self._listeners.values():
-            listener.dispatcher = self._before(node)
+            listener.dispatcher = self._intercepted(node)
 
-    def _before(self, node: RequestResponder) -> RequestResponder:
+    def _intercepted(self, node: RequestResponder) -> RequestResponder:
         return Interceptor(node, self._live) if self._live else node
 
 

@@ -25,7 +25,7 @@ class LoopThread:
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str) -> None:
         """Start the thread, which owns the loop from now on."""
         self._loop = loop
-        self._loop.set_exception_handler(_tell)
+        self._loop.set_exception_handler(_report_error)
         self._ended = False
         self._process = os.getpid()
         self._thread = threading.Thread(target=self._live, name=name, daemon=True)
@@ -98,7 +98,7 @@ class LoopThread:
             self._loop.close()
 
 
-def _tell(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+def _report_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Report unhandled errors, except those of gRPC's poller in a process with several loops (grpc/grpc#25364)."""
     if not isinstance(context.get("exception"), BlockingIOError):
         loop.default_exception_handler(context)

@@ -175,7 +175,7 @@ class SimPeerNetwork:
         there = _Pipe(self._network, self.node_id, peer.node_id)
         back = _Pipe(self._network, peer.node_id, self.node_id)
         connection = asyncio.get_running_loop().create_task(_carry_both(there, back))
-        self._keep(connection)
+        self._track_task(connection)
         serving = other.spawn(other.serve_stream(method, _Side(self.node_id, self._address, back, there), connection))
         try:
             yield _Side(peer.node_id, peer.address, there, back)
@@ -212,10 +212,10 @@ class SimPeerNetwork:
         assert not self.dead, "nothing would ever end this work"
         loop = asyncio.get_running_loop()
         task: asyncio.Task[None] = loop.create_task(work, context=self._context.copy())  # type: ignore[arg-type]
-        self._keep(task)
+        self._track_task(task)
         return task
 
-    def _keep(self, task: "asyncio.Task[None]") -> None:
+    def _track_task(self, task: "asyncio.Task[None]") -> None:
         self._tasks[task] = None
         task.add_done_callback(self._forget)
 

@@ -80,7 +80,7 @@ def _refused(kind: type[M], asked: object, version: int, code: ErrorCode, *, by_
         elif field.kind == "string" and not field.array and version < field.nullable_since:
             values[field.name] = ""
     if not isinstance(asked, Request):
-        values.update(_about(fields, asked))
+        values.update(_identifying_fields(fields, asked))
     if not by_part and any(each.name == "error_code" for each in fields):
         values["error_code"] = code
         return kind(**values)
@@ -105,7 +105,7 @@ def _parts(asked: KafkaMessage, version: int) -> Sequence[object]:
     return found or ()
 
 
-def _about(fields: Sequence[Field], asked: object) -> Iterator[tuple[str, Any]]:
+def _identifying_fields(fields: Sequence[Field], asked: object) -> Iterator[tuple[str, Any]]:
     """Yield the fields that identify a part of the response, copied from the matching part of the request."""
     if not isinstance(asked, KafkaMessage):
         kind = "string" if isinstance(asked, str) else "int32"

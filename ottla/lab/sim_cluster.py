@@ -266,13 +266,15 @@ class SimCluster:
         return tuple(node.node_id for node in self.nodes)
 
     @property
-    def _heard(self) -> frozenset[int]:
+    def _reachable_nodes(self) -> frozenset[int]:
         """Return the live nodes that can reach another node, even if their disks are full."""
-        return self.network.links.heard(node.node_id for node in self.nodes if node.alive and not node.is_paused)
+        return self.network.links.reachable_nodes(
+            node.node_id for node in self.nodes if node.alive and not node.is_paused
+        )
 
     @property
     def reachable(self) -> frozenset[int]:
-        return frozenset(each for each in self._heard if self.node(each).disk.capacity is None)
+        return frozenset(each for each in self._reachable_nodes if self.node(each).disk.capacity is None)
 
     @property
     def without_faults(self) -> frozenset[int]:
@@ -282,7 +284,7 @@ class SimCluster:
         self.network.note(text)
 
     async def state(self) -> ClusterState:
-        return state_of([each for each in self.brokers() if each.node_id in self._heard])
+        return state_of([each for each in self.brokers() if each.node_id in self._reachable_nodes])
 
     async def kill(self, *nodes: int) -> None:
         for each in nodes:

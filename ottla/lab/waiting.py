@@ -26,7 +26,7 @@ class ConditionWait:
         self.over = False
         """Whether the last check found the condition met."""
 
-    def saw(self, obstacle: str) -> None:
+    def record_obstacle(self, obstacle: str) -> None:
         """Record the obstacle that a check found, or "" if there is none. Raises TimedOutError after the timeout."""
         __tracebackhide__ = True
         self.over = not obstacle

@@ -47,7 +47,7 @@ class Rest:
 
         Raises SchemaRegistryError for an invalid url.
         """
-        self.url, in_url = _apart(url)
+        self.url, in_url = _split_credentials(url)
         self._auth = auth or in_url
         self._tls = tls or httpx2.create_ssl_context()
         self._timeout_s = timeout_s
@@ -68,7 +68,7 @@ class Rest:
                     if number:
                         await asyncio.sleep(PAUSE_S * 2 ** (number - 1))
                     try:
-                        return self._read(path, await self._try(method, path, body), answer)
+                        return self._read(path, await self._attempt_request(method, path, body), answer)
                     except RefusedError as error:
                         if error.status not in PASSING:
                             raise
@@ -79,7 +79,7 @@ class Rest:
             last = f"{last} within {self._timeout_s:g} s"
         raise SchemaRegistryError(f"the schema registry at {self.url} is unavailable: {last}")
 
-    async def _try(self, method: str, path: str, body: bytes | None) -> bytes:
+    async def _attempt_request(self, method: str, path: str, body: bytes | None) -> bytes:
         async with (
             httpx2.AsyncClient(verify=self._tls, auth=self._auth, timeout=self._timeout_s / TRIES) as client,
             client.stream(method, self.url + path, content=body, headers=HEADERS) as answer,
@@ -112,7 +112,7 @@ class Rest:
         return f"the schema registry refused {self.url}{path} with {status}: {why}"
 
 
-def _apart(url: str) -> tuple[str, tuple[str, str] | None]:
+def _split_credentials(url: str) -> tuple[str, tuple[str, str] | None]:
     """Split a URL into an address without credentials, and the username and password."""
     try:
         parts = urlsplit(url)

@@ -137,7 +137,7 @@ class Dispatcher:
             [(each.offset, each.key if by_key else None, due_ms(each.headers) if delayed else 0) for each in records]
         )
         self.buffered.keep(records if needs_all else [each for each in records if engine.needs(each.offset)])
-        self._notice()
+        self._signal_change()
 
     def begin_call(self) -> HandlerCall | None:
         """Return the next call of a handler; None if every record has to wait: see `wait`."""
@@ -159,7 +159,7 @@ class Dispatcher:
         """Report that all records of `begin_batch` were handled."""
         self._engine.batch_succeeded(offsets)
         self.buffered.release(offsets)
-        self._notice()
+        self._signal_change()
 
     async def wait(self) -> None:
         """Wait until `begin_call` may have a new call."""
@@ -172,7 +172,7 @@ class Dispatcher:
         self._woken_ms = self._clock.now_ms()
         self._engine.advance_to(self._woken_ms)
 
-    def here(self, offset: int) -> Record | None:
+    def buffered_record(self, offset: int) -> Record | None:
         """Return a record that is to be handled, or None if it must be read with `fetch`."""
         return self.buffered.by_offset.get(offset)
 
@@ -225,18 +225,18 @@ class Dispatcher:
                 "handled before one of them is settled. A larger App(max_buffer_bytes=...) allows more large records",
                 stuck,
             )
-        self._notice()
+        self._signal_change()
 
     def returned(self, offset: int) -> None:
         """Report that a record was not handled, and that this does not count as an attempt."""
         self._engine.returned(offset)
-        self._notice()
+        self._signal_change()
 
     def abandoned(self, offset: int, *, alone: bool) -> None:
         """Report that a record's consumer ended without a result for it. alone: the consumer had no other record."""
         if self._engine.abandoned(offset, self._clock.now_ms(), alone=alone):
             self._writer.reasons[offset] = BROKEN_OFF
-        self._notice()
+        self._signal_change()
 
     def is_finished(self, offset: int) -> bool:
         """Return whether a record was fed and no longer needs to be handled."""
@@ -292,7 +292,7 @@ class Dispatcher:
         """
         await (await self._retry_log.send(RetryLogRecord(RetryRecordType.LEFT)))
 
-    def _notice(self) -> None:
+    def _signal_change(self) -> None:
         if self._engine.has_actions:
             self._writer.wake()
         self._changed.set()

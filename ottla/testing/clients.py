@@ -46,10 +46,10 @@ def enclose(item: pytest.Item) -> None:
     """Start and stop a coroutine's clients in its own event loop."""
     clients = item.stash.get(CLIENTS, None)
     if clients:
-        item.obj = _with(clients, item.obj)  # type: ignore[attr-defined]  # a Function
+        item.obj = _with_clients(clients, item.obj)  # type: ignore[attr-defined]  # a Function
 
 
-def _with(clients: list[Any], test: Callable[..., Any]) -> Callable[..., Any]:
+def _with_clients(clients: list[Any], test: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(test)
     async def enclosed(*arguments: Any, **fixtures: Any) -> None:
         if not _in_asyncio():

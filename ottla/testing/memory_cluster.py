@@ -289,7 +289,7 @@ class MemoryMember:
     ) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
         """Return the next records."""
         await self._look_for_topics()
-        found = self._take(max_records)
+        found = self._take_records(max_records)
         if not found:
             self.more.clear()
             try:
@@ -297,10 +297,10 @@ class MemoryMember:
                     await self.more.wait()
             except TimeoutError:
                 return []
-            found = self._take(max_records)
+            found = self._take_records(max_records)
         return found
 
-    def _take(self, most: int) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
+    def _take_records(self, most: int) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
         found: list[tuple[TopicPartition, Sequence[Record]]] = []
         for where, position in self._positions.items():
             if where not in self._paused:

@@ -161,7 +161,7 @@ class _Run:
         log = self._log
         return not self._compactor.is_over and log.cuts == self._cuts and set(self._left).issubset(log.segments)
 
-    async def _beside(self, steps: Steps[T]) -> T:
+    async def _run_in_background(self, steps: Steps[T]) -> T:
         """Run steps in the background. Returns the result if the log has not changed in the meantime."""
         result = await self._log.disk.in_background(steps, self._is_valid)
         if result is None or not self._is_valid():
@@ -175,7 +175,7 @@ class _Run:
         for segment in segments:
             if segment.end_offset > start:
                 with self._opened(segment) as source:
-                    if not await self._beside(note_keys(source, latest, unreadable)):
+                    if not await self._run_in_background(note_keys(source, latest, unreadable)):
                         break
         return latest
 
@@ -194,7 +194,7 @@ class _Run:
         log, unchanged = self._log, 0
         if len(group) == 1:
             with self._opened(group[0]) as source:
-                unchanged = await self._beside(unchanged_bytes(source, rules))
+                unchanged = await self._run_in_background(unchanged_bytes(source, rules))
             if unchanged == group[0].size:
                 return
         first, last = group[0].name, group[-1].name
@@ -204,7 +204,7 @@ class _Run:
             for segment in group:
                 with self._opened(segment) as source:
                     copying = Copying(source, unchanged, rules, fresh)
-                    while not await self._beside(copying.part()):
+                    while not await self._run_in_background(copying.part()):
                         await log.disk.write_out(fresh.file)
             await log.disk.sync([fresh.file])
             if not await self._compactor.maintenance.replace(group, fresh, self._is_valid):

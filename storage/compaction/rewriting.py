@@ -61,7 +61,7 @@ def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | No
     if not count:
         if not rules.must_keep(header):
             return None
-        return batch if not header.records_count else _shell(header)
+        return batch if not header.records_count else _empty_batch(header)
     if horizon is None and tombstones:
         horizon = rules.now_ms + rules.delete_retention_ms
         kept = yield from _counted_from(kept, header.base_timestamp - horizon)
@@ -72,7 +72,7 @@ def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | No
     return seal(header, compress(codec(header.compression), kept))
 
 
-def _shell(header: BatchHeader) -> bytes:
+def _empty_batch(header: BatchHeader) -> bytes:
     attributes = header.attributes & ~(COMPRESSION_MASK | DELETE_HORIZON_BIT) | Compression.NONE
     return seal(header._replace(attributes=attributes, records_count=0), b"")
 

@@ -106,14 +106,14 @@ class ProducerStates:
         entry = self._entries.get(header.producer_id)
         if entry is None:
             if header.base_sequence:
-                self._doubt(header)
+                self._check_unknown_producer(header)
             return None
         if header.producer_epoch != entry.epoch:
             _check_new_epoch(header, entry)
             return None
         return _check_sequence(header, entry)
 
-    def _doubt(self, header: BatchHeader) -> None:
+    def _check_unknown_producer(self, header: BatchHeader) -> None:
         """Refuse a batch of an unknown producer that does not begin at sequence 0, but only once.
 
         The topic may have been recreated, or the producer was silent for long. But after a failover, its previous

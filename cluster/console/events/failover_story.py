@@ -122,11 +122,11 @@ class FailoverAssembler:
 
     def latest_failovers(self, limit: int) -> list[FailoverStory]:
         """Return the latest failovers, newest first."""
-        return [self._story(each) for each in self._outages()[::-1][:limit]]
+        return [self._describe_outage(each) for each in self._outages()[::-1][:limit]]
 
     def failover_by_id(self, failover_id: str) -> FailoverStory | None:
         """Return one failover, if its events are still known."""
-        return next((self._story(each) for each in self._outages() if _id_of(each) == failover_id), None)
+        return next((self._describe_outage(each) for each in self._outages() if _id_of(each) == failover_id), None)
 
     def _outages(self) -> list[_Outage]:
         found: list[_Outage] = []
@@ -148,7 +148,7 @@ class FailoverAssembler:
                 ongoing.changes.append(event)
         return [each for each in found if each.first.time_ms > self._complete_after_ms]
 
-    def _story(self, outage: _Outage) -> FailoverStory:
+    def _describe_outage(self, outage: _Outage) -> FailoverStory:
         broker = outage.first.broker
         trigger, began_ms = self._beginning(outage)
         fencings = outage.before(self._by_broker["fencing", broker])

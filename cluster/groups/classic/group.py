@@ -149,7 +149,7 @@ class ClassicGroup(Roster):
         step = GroupStep()
         if self.state is ClassicGroupState.COMPLETING_REBALANCE:
             step = self._fail_syncs(RebalanceInProgressError("the group is rebalancing again"))
-            self.give(dict.fromkeys(self.members, b""))
+            self.set_assignments(dict.fromkeys(self.members, b""))
         was_empty = self.state is ClassicGroupState.EMPTY
         self._become(ClassicGroupState.PREPARING_REBALANCE, now.wall_ms)
         self.sync_deadline_ms = None
@@ -252,7 +252,7 @@ class ClassicGroup(Roster):
             if not current():
                 return GroupStep()
             self.assignment_is_being_kept = False
-            self.give(assignments)
+            self.set_assignments(assignments)
             self._become(ClassicGroupState.STABLE, now.wall_ms)
             return self._answer_syncs()
 
@@ -265,7 +265,7 @@ class ClassicGroup(Roster):
         record = self.record(assignments, now.wall_ms)
         return GroupStep(records=[record], kept=kept, lost=lost)
 
-    def give(self, assignments: Mapping[str, bytes]) -> None:
+    def set_assignments(self, assignments: Mapping[str, bytes]) -> None:
         """Set the members' assignments."""
         for member_id, assignment in assignments.items():
             if member_id in self.members:

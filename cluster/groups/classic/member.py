@@ -44,7 +44,7 @@ class ClassicMember(msgspec.Struct):
         """Return whether its session cannot expire because it waits for others to join. A new member's session can."""
         return self.joining is not None and not self.is_new
 
-    def heard(self, now_ms: int) -> None:
+    def renew_session(self, now_ms: int) -> None:
         """Renew the session."""
         self.session_deadline_ms = now_ms + self.session_timeout_ms
 
@@ -53,7 +53,7 @@ class ClassicMember(msgspec.Struct):
         self.protocols = tuple((each.name, each.metadata) for each in request.protocols)
         self.session_timeout_ms = request.session_timeout_ms
         self.rebalance_timeout_ms = rebalance_timeout_ms(request)
-        self.heard(now_ms)
+        self.renew_session(now_ms)
 
     def restart(self, member_id: str, caller: MemberClient) -> None:
         """Give the member the id and the client of its new process."""
@@ -73,7 +73,7 @@ class ClassicMember(msgspec.Struct):
         """Start a generation with this member. Returns its waiting request."""
         pending_reply, self.joining = self.joining, None
         self.is_new, self.must_sync = False, True
-        self.heard(now_ms)
+        self.renew_session(now_ms)
         return pending_reply
 
     def end_generation(self) -> None:
@@ -83,7 +83,7 @@ class ClassicMember(msgspec.Struct):
     def sync(self, now_ms: int) -> None:
         """Note that the member fetches its assignment."""
         self.must_sync = False
-        self.heard(now_ms)
+        self.renew_session(now_ms)
 
     def await_assignment(self, pending_reply: PendingReply[SyncGroupResponse]) -> GroupStep:
         """Wait for the assignment. An earlier waiting request of the same member is refused."""

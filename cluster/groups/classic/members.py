@@ -154,7 +154,7 @@ class ClassicMembers:
         )
         if same and settled:
             # The member did not receive the previous answer.
-            member.heard(now.now_ms)
+            member.renew_session(now.now_ms)
             return GroupStep().answer(pending_reply, group.joined(member))
         if group.state in (ClassicGroupState.EMPTY, ClassicGroupState.DEAD):
             raise _unknown(group, member.member_id)
@@ -212,7 +212,7 @@ class ClassicMembers:
         _check_generation(group, request.generation_id)
         if group.state in (ClassicGroupState.EMPTY, ClassicGroupState.DEAD):
             raise _unknown(group, member.member_id)
-        member.heard(now.now_ms)
+        member.renew_session(now.now_ms)
         if group.state is ClassicGroupState.PREPARING_REBALANCE:
             raise RebalanceInProgressError(f"group {group.group_id} is rebalancing")
         return GroupStep().answer(pending_reply, HeartbeatResponse())
@@ -270,9 +270,9 @@ class ClassicMembers:
         member = self._member(group, member_id, instance_id)
         _check_generation(group, generation)
         if group.state is ClassicGroupState.COMPLETING_REBALANCE:
-            member.heard(now.now_ms)
+            member.renew_session(now.now_ms)
             raise RebalanceInProgressError(f"group {group.group_id} is rebalancing")
-        member.heard(now.now_ms)
+        member.renew_session(now.now_ms)
 
     def _member(self, group: ClassicGroup, member_id: str, instance_id: str | None) -> ClassicMember:
         if group.state is ClassicGroupState.DEAD:

@@ -48,7 +48,7 @@ def _still_valid(member: MemberSubscription, partitions: Partitions) -> list[Ass
     )
 
 
-def _all(topics: Iterable[UUID], partitions: Partitions) -> list[AssignedPartition]:
+def _all_partitions(topics: Iterable[UUID], partitions: Partitions) -> list[AssignedPartition]:
     return [AssignedPartition(topic, number) for topic in sorted(topics) for number in range(partitions.get(topic, 0))]
 
 
@@ -56,7 +56,7 @@ def _equal(
     order: list[str], topics: frozenset[UUID], partitions: Partitions, kept: dict[str, list[AssignedPartition]]
 ) -> dict[str, Assignment]:
     """Assign when all members want the same topics: each keeps up to its share, and free partitions fill the gaps."""
-    everything = _all(topics, partitions)
+    everything = _all_partitions(topics, partitions)
     share, more = divmod(len(everything), len(order))
     # Members with the most partitions get the remainder, so that nothing moves because of it.
     by_load = sorted(order, key=lambda each: (-len(kept[each]), each))
@@ -101,9 +101,9 @@ class _Unequal:
         for each in order:
             for topic_id, partition in kept[each]:
                 if (number_of[topic_id], partition) not in self._taken:
-                    self._give(each, number_of[topic_id], partition)
+                    self._assign_partition(each, number_of[topic_id], partition)
 
-    def _give(self, member: str, topic: int, partition: int) -> None:
+    def _assign_partition(self, member: str, topic: int, partition: int) -> None:
         self._taken.add((topic, partition))
         self._has[member].setdefault(topic, []).append(partition)
         self._load[member] += 1
@@ -128,7 +128,7 @@ class _Unequal:
             for partition in range(self._counts[topic]):
                 if (topic, partition) not in self._taken:
                     emptiest = min(wanted_by, key=lambda each: (self._load[each], each))
-                    self._give(emptiest, topic, partition)
+                    self._assign_partition(emptiest, topic, partition)
 
     def _level(self) -> None:
         moved, settled = True, set[str]()
@@ -136,7 +136,7 @@ class _Unequal:
             moved = False
             for each in sorted(self._order, key=lambda each: (-self._load[each], each)):
                 while each not in settled:
-                    reached = self._relieve(each)
+                    reached = self._move_one_partition(each)
                     if reached is None:
                         moved = True
                         settled.clear()
@@ -145,7 +145,7 @@ class _Unequal:
                     settled.add(each)
                     settled.update(other for other in reached if self._load[other] <= self._load[each])
 
-    def _relieve(self, start: str) -> Collection[str] | None:
+    def _move_one_partition(self, start: str) -> Collection[str] | None:
         """Move one partition along the shortest path to a member with at least two fewer.
 
         Returns None if it did, otherwise all reachable members.

@@ -72,7 +72,7 @@ class ConsumerGroup:
         """Start serving after all records were loaded. Members get a full session timeout to send a heartbeat."""
         self.committed = self.current.copy()
         for member in self.current.members.values():
-            self.heard(member, now)
+            self.renew_session(member, now)
             if member.classic is None:
                 self._watch_revocation(member, now)
 
@@ -122,11 +122,11 @@ class ConsumerGroup:
             return False
         return member.state is not MemberState.UNREVOKED_PARTITIONS
 
-    def heard(self, member: ConsumerMember, now: Timestamps) -> None:
+    def renew_session(self, member: ConsumerMember, now: Timestamps) -> None:
         """Renew a member's session. Members with the classic protocol choose their own timeout."""
         classic = member.classic
         timeout_ms = self.times_of(member).session_timeout_ms if classic is None else classic.session_timeout_ms
-        self.sessions.heard(member.member_id, now.now_ms + timeout_ms)
+        self.sessions.renew_session(member.member_id, now.now_ms + timeout_ms)
 
     def times_of(self, member: ConsumerMember) -> ConsumerTimes:
         """Return the heartbeat interval and the session timeout of a member with this protocol."""

@@ -31,7 +31,7 @@ class ConsumerGroups:
         self._successor = successor
         self._members = ConsumerMembers(conditions, rng)
 
-    def _new(self, group_id: str) -> ConsumerGroup:
+    def _new_group(self, group_id: str) -> ConsumerGroup:
         return ConsumerGroup(group_id, self._conditions, self._successor)
 
     def load(self, key: ConsumerKey, value: ConsumerValue | None) -> None:
@@ -40,7 +40,7 @@ class ConsumerGroups:
         if group is None:
             if value is None:
                 return
-            group = self.groups[key.group] = self._new(key.group)
+            group = self.groups[key.group] = self._new_group(key.group)
         group.load(key, value)
 
     def loaded(self, now: Timestamps) -> None:
@@ -72,10 +72,10 @@ class ConsumerGroups:
             return self._members.heartbeat(group, request, caller, viewer, pending_reply, now)
         if request.member_epoch != JOINING:
             raise UnknownMemberIdError(f"there is no group {request.group_id}")
-        group = self._new(request.group_id)
+        group = self._new_group(request.group_id)
         group.emit(*before)
         for member in group.current.members.values():
-            group.heard(member, now)
+            group.renew_session(member, now)
         step = self._members.heartbeat(group, request, caller, viewer, pending_reply, now)
         self.groups[request.group_id] = group
         step.when_lost(lambda _: self._never_was(group, not_kept))

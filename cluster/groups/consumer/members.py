@@ -59,11 +59,11 @@ class ConsumerMembers:
             compiled(request.subscribed_topic_regex)
         member_id = request.member_id or str(UUID(int=self._rng.getrandbits(128), version=4))
         before = self._admit(group, member_id, request, caller)
-        wanted = _wanted(before, request, caller)
+        wanted = _updated_member(before, request, caller)
         group.note_rights(wanted, viewer)
         group.subscribe(before, wanted, now)
         after = self._move(group, member_id, request, now)
-        group.heard(after, now)
+        group.renew_session(after, now)
         return group.finish(GroupStep().answer(pending_reply, self._answer(group, request, before, after)))
 
     @staticmethod
@@ -150,7 +150,9 @@ class ConsumerMembers:
         return group.finish(GroupStep().answer(pending_reply, response))
 
 
-def _wanted(before: ConsumerMember, request: ConsumerGroupHeartbeatRequest, caller: MemberClient) -> ConsumerMember:
+def _updated_member(
+    before: ConsumerMember, request: ConsumerGroupHeartbeatRequest, caller: MemberClient
+) -> ConsumerMember:
     """Return the member updated from the request."""
     names, regex = request.subscribed_topic_names, request.subscribed_topic_regex
     return replace(

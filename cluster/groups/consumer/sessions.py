@@ -20,7 +20,7 @@ class Sessions:
     def _due_at(self, at_ms: int) -> None:
         self.first_ms = at_ms if self.first_ms is None else min(self.first_ms, at_ms)
 
-    def heard(self, member_id: str, until_ms: int) -> None:
+    def renew_session(self, member_id: str, until_ms: int) -> None:
         """Renew a member's session until `until_ms`."""
         self._heard_until_ms[member_id] = until_ms
         self._due_at(until_ms)

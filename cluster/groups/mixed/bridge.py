@@ -81,7 +81,7 @@ class ClassicBridge:
             member = group.hold_back(member)
         else:
             member = group.reconcile(member, owned)
-        group.heard(member, now)
+        group.renew_session(member, now)
         # The member must fetch its assignment in time.
         group.must_move(member, now)
         joined = JoinGroupResponse(
@@ -129,7 +129,7 @@ class ClassicBridge:
         if group.current.epoch > member.epoch and not must_revoke:
             raise self._join_again(group, member, now)
         group.sessions.has_moved(member.member_id)
-        group.heard(member, now)
+        group.renew_session(member, now)
         synced = SyncGroupResponse(
             protocol_type=PROTOCOL_TYPE,
             protocol_name=protocol,
@@ -147,7 +147,7 @@ class ClassicBridge:
         """Renew a member's session, and tell it if it must rejoin."""
         member = _member(group, request.member_id, request.group_instance_id)
         _check_generation(group, member, request.generation_id)
-        group.heard(member, now)
+        group.renew_session(member, now)
         # There is no leader that would notice topic changes.
         group.follow_topics(now, bump_epoch=False)
         if _has_to_join(group.current, member):

@@ -186,7 +186,7 @@ def _downgraded(group: ConsumerGroup, topics: TopicsSnapshot, now: Timestamps) -
         each.member_id: assignment_bytes(each.has, topics, classic.members[each.member_id].metadata(protocol))
         for each in state.members.values()
     }
-    classic.give(targets)
+    classic.set_assignments(targets)
     return classic, targets
 
 

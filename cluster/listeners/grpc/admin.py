@@ -136,7 +136,7 @@ class GrpcAdmin(GrpcAccess):
             await abort(context, InvalidRequestError(error))
         wanted = requests.ElectLeaders(
             unclean=request.type == pb.ELECTION_TYPE_UNCLEAN,
-            partitions=tuple(await map_in_pieces(request.partitions, _where)),
+            partitions=tuple(await map_in_pieces(request.partitions, _topic_partition)),
         )
         reply = await self._change(wanted, replies.LeadersElected, context)
         return pb.ElectLeadersResponse(partitions=await map_in_pieces(reply.partitions, _elected))
@@ -280,7 +280,7 @@ def _deleted(found: replies.DeletedTopic) -> pb.DeletedTopic:
     return pb.DeletedTopic(name=found.name, error=of_refusal(found.refusal))
 
 
-def _where(wanted: common_pb2.TopicPartition) -> tuple[str, int]:
+def _topic_partition(wanted: common_pb2.TopicPartition) -> tuple[str, int]:
     return wanted.topic, wanted.partition
 
 

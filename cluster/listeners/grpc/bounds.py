@@ -123,7 +123,7 @@ def _stream(method: Callable[[object, Any], Awaitable[None]]) -> Callable[[objec
     async def call(requests: object, context: Context) -> None:
         careful = ValidatingContext(context)
         await method(requests, careful)
-        await careful.tell()
+        await careful.abort_if_refused()
 
     return call
 

@@ -126,7 +126,7 @@ class _Unpacking:
                 raise
             except OttlaError as error:
                 if not message.records:
-                    self._tell(error, header)
+                    self._report_bad_batch(error, header)
                 return
             if not whole:
                 return
@@ -159,7 +159,7 @@ class _Unpacking:
         unpacked = decompress(codec(header.compression), packed)
         return _BatchRemainder(header, (), decode_records(header, unpacked), len(unpacked))
 
-    def _tell(self, error: OttlaError, header: BatchHeader) -> None:
+    def _report_bad_batch(self, error: OttlaError, header: BatchHeader) -> None:
         asked = self._asked
         self._message.next_offset = header.next_offset
         refusal = InvalidRecordError(

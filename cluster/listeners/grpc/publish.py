@@ -67,40 +67,40 @@ class GrpcPublish:
         self._requests = requests
 
     async def one(self, caller: Caller, request: pb.PublishRequest, time_left_s: float | None) -> pb.PublishResponse:
-        """Publish one request. Raises the errors of `parcels`, the permanent errors of the leaders, and
+        """Publish one request. Raises the errors of `publishes`, the permanent errors of the leaders, and
         PublishNotConfirmedError if the client may retry.
         """
         began_ns = perf_counter_ns()
-        parcels = await self.parcels(caller, request)
+        publishes = await self.encode_batches(caller, request)
         max_wait_s = _max_wait_s(time_left_s)
-        if len(parcels) == 1:
-            found = [await self._send(caller, parcels[0], max_wait_s)]
+        if len(publishes) == 1:
+            found = [await self._send(caller, publishes[0], max_wait_s)]
         else:
             async with asyncio.TaskGroup() as tasks:
-                sent = [tasks.create_task(self._send(caller, parcel, max_wait_s)) for parcel in parcels]
+                sent = [tasks.create_task(self._send(caller, parcel, max_wait_s)) for parcel in publishes]
             found = [task.result() for task in sent]
         refusals = [each.error for each in found if each.error is not None]
         if refusals:
             # A fatal error takes precedence: the client should not learn of it only after a retry.
             raise min(refusals, key=lambda error: error.retriable)
         offsets = [each.offsets[0] for each in found]
-        return self.answer(parcels, offsets, began_ns)
+        return self.answer(publishes, offsets, began_ns)
 
     async def _send(self, caller: Caller, parcel: PartitionPublish, max_wait_s: float) -> Published:
         return await self.send(caller, (parcel,), max_wait_s)
 
-    async def send(self, caller: Caller, parcels: Sequence[PartitionPublish], max_wait_s: float) -> Published:
+    async def send(self, caller: Caller, publishes: Sequence[PartitionPublish], max_wait_s: float) -> Published:
         """Publish batches of one partition, all with a due time or all without. Returns the result of
         `PublishService.publish`.
         """
-        topic, partition = parcels[0].topic, parcels[0].partition
-        delayed = [DelayedRequest(each.batch, each.partitions, each.due) for each in parcels if each.due is not None]
+        topic, partition = publishes[0].topic, publishes[0].partition
+        delayed = [DelayedRequest(each.batch, each.partitions, each.due) for each in publishes if each.due is not None]
         if delayed:
             return await self._delays.keep(topic, partition, delayed, max_wait_s)
-        batches = [each.batch for each in parcels]
+        batches = [each.batch for each in publishes]
         return await self._handler.publish(caller, topic, partition, batches, max_wait_s)
 
-    async def parcels(self, caller: Caller, request: pb.PublishRequest) -> list[PartitionPublish]:
+    async def encode_batches(self, caller: Caller, request: pb.PublishRequest) -> list[PartitionPublish]:
         """Encode a request's records, one batch per partition. Raises AuthorizationError, UnknownTopicError,
         InvalidRequestError and BatchTooLargeError; for delayed records also the errors of `DelayService.check`.
         """
@@ -119,13 +119,15 @@ class GrpcPublish:
                 await self._delays.check(each.topic, each.batch, due)
         return found
 
-    def answer(self, parcels: Sequence[PartitionPublish], offsets: Sequence[int], began_ns: int) -> pb.PublishResponse:
+    def answer(
+        self, publishes: Sequence[PartitionPublish], offsets: Sequence[int], began_ns: int
+    ) -> pb.PublishResponse:
         """Return the response. offsets: that of each batch's first record, or -1. began_ns: when the request arrived,
         from `perf_counter_ns`.
         """
-        count = sum(len(each.positions) for each in parcels)
+        count = sum(len(each.positions) for each in publishes)
         records = [pb.PublishedRecord()] * count
-        for parcel, first in zip(parcels, offsets, strict=True):
+        for parcel, first in zip(publishes, offsets, strict=True):
             for index, position in enumerate(parcel.positions):
                 offset = first + index if first >= 0 else -1
                 records[position] = pb.PublishedRecord(partition=parcel.partition, offset=offset)

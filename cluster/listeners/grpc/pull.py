@@ -56,15 +56,15 @@ class GrpcPull:
         if request.topics:
             rights = ConsumerRights(self._authorizer, self._admin, caller, "Pull", request.group)
             await check_topics(self._admin, rights, request.topics, "")
-        wait_ms = _within("max_wait_ms", request.max_wait_ms, USUAL_WAIT_MS, WAIT_MS_MAX)
-        deadline_ms = _within("ack_deadline_ms", request.ack_deadline_ms, USUAL_DEADLINE_MS, DEADLINE_MS_MAX)
+        wait_ms = _checked_option("max_wait_ms", request.max_wait_ms, USUAL_WAIT_MS, WAIT_MS_MAX)
+        deadline_ms = _checked_option("ack_deadline_ms", request.ack_deadline_ms, USUAL_DEADLINE_MS, DEADLINE_MS_MAX)
         take = Receive(
             caller,
             request.group,
             self._pulls.new_id(),
             tuple(dict.fromkeys(request.topics)),
-            _within("max_records", request.max_records, USUAL_RECORDS, RECORDS_MAX),
-            _within("max_response_bytes", request.max_response_bytes, USUAL_RESPONSE_BYTES, RESPONSE_BYTES_MAX),
+            _checked_option("max_records", request.max_records, USUAL_RECORDS, RECORDS_MAX),
+            _checked_option("max_response_bytes", request.max_response_bytes, USUAL_RESPONSE_BYTES, RESPONSE_BYTES_MAX),
             wait_ms,
             deadline_ms,
         )
@@ -98,7 +98,7 @@ class GrpcPull:
         return pb.AcknowledgeResponse(ack_lost=lost)
 
 
-def _within(name: str, value: int, usual: int, most: int) -> int:
+def _checked_option(name: str, value: int, usual: int, most: int) -> int:
     if not 0 <= value <= most:
         raise InvalidRequestError(f"{name} is {value}: use 1 to {most}, or 0 for the default of {usual}")
     return value or usual

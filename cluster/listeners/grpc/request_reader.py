@@ -82,7 +82,7 @@ class ValidatingContext:
             return grpc.aio.EOF
         return message
 
-    async def tell(self) -> None:
+    async def abort_if_refused(self) -> None:
         """End the call with the reason if a request was refused."""
         if self.refusal is not None:
             await abort(self._context, self.refusal)

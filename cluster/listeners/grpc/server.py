@@ -110,7 +110,7 @@ class GrpcListener:
         names = (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
         add_reflection: Any = reflection_pb2_grpc.add_ServerReflectionServicer_to_server
         add_reflection(reflection.aio.ReflectionServicer(names), server)
-        await self._say(health_pb2.HealthCheckResponse.NOT_SERVING)
+        await self._set_health(health_pb2.HealthCheckResponse.NOT_SERVING)
         await self._server.start()
         if self._relay is not None:
             await self._relay.start_relay()
@@ -118,7 +118,7 @@ class GrpcListener:
     async def serving(self, ready: bool) -> None:
         """Set whether this node serves clients from now on."""
         status = health_pb2.HealthCheckResponse
-        await self._say(status.SERVING if ready else status.NOT_SERVING)
+        await self._set_health(status.SERVING if ready else status.NOT_SERVING)
 
     async def stopping(self) -> None:
         """Report NOT_SERVING before a shutdown, so that clients use other nodes."""
@@ -133,6 +133,6 @@ class GrpcListener:
         else:
             await self._relay.stop_relay(self._server)
 
-    async def _say(self, status: int) -> None:
+    async def _set_health(self, status: int) -> None:
         for name in ("", *SERVICES):
             await self._health.set(name, status)

@@ -79,7 +79,7 @@ class _FetchStream:
         self._asked = False
         self._loop = asyncio.get_running_loop()
         self._spoke_s = self._loop.time()
-        self._reminder = self._loop.call_later(KEEPALIVE_S, self._remind)
+        self._reminder = self._loop.call_later(KEEPALIVE_S, self._check_idle)
         self.refusal: InvalidRequestError | RecordExceedsFetchLimitError | None = None
         """The error that ends the call: an invalid request, or a record that is too large for the client."""
 
@@ -89,15 +89,15 @@ class _FetchStream:
             message: object = await self._context.read()
             if not isinstance(message, pb.StreamFetchRequest):
                 break
-            await self._try(self._take, message)
+            await self._apply_or_refuse(self._apply_request, message)
         self._no_more_credit = True
         self._ask()
 
     async def take_first(self, first: pb.StreamFetchRequest) -> None:
         """Process the first request, which also has the options for the stream."""
-        await self._try(self._apply_first_request, first)
+        await self._apply_or_refuse(self._apply_first_request, first)
 
-    async def _try(
+    async def _apply_or_refuse(
         self, take: Callable[[pb.StreamFetchRequest], Awaitable[None]], message: pb.StreamFetchRequest
     ) -> None:
         try:
@@ -114,9 +114,9 @@ class _FetchStream:
         self._form = first.form
         self._max_bytes = min(first.max_bytes or self._max_bytes, self._fetch.max_response_bytes)
         self._record_bytes = max(first.max_bytes, USUAL_MESSAGE_BYTES)
-        await self._take(first)
+        await self._apply_request(first)
 
-    async def _take(self, message: pb.StreamFetchRequest) -> None:
+    async def _apply_request(self, message: pb.StreamFetchRequest) -> None:
         check_entries(message)
         check_not_negative("credit_bytes", message.credit_bytes)
         self._credit = min(self._credit + message.credit_bytes, MAX_CREDIT_BYTES)
@@ -179,13 +179,13 @@ class _FetchStream:
         self._spoke_s = self._loop.time()
         if self._subscriptions.over:
             self._reminder.cancel()
-            self._reminder = self._loop.call_later(LINGER_S, self._remind)
+            self._reminder = self._loop.call_later(LINGER_S, self._check_idle)
 
     @property
     def _quiet_s(self) -> float:
         return self._loop.time() - self._spoke_s
 
-    def _remind(self) -> None:
+    def _check_idle(self) -> None:
         """Check for idleness. Each call has one timer that restarts itself, so thousands of idle calls cost almost
         nothing.
         """
@@ -193,7 +193,7 @@ class _FetchStream:
         if left_s <= 0:
             self._ask()
             left_s = KEEPALIVE_S
-        self._reminder = self._loop.call_later(left_s, self._remind)
+        self._reminder = self._loop.call_later(left_s, self._check_idle)
 
     async def _next_response(self) -> pb.StreamFetchResponse:
         """Return the next response. It contains each partition at most once: a second read would return a whole batch

@@ -26,7 +26,7 @@ Context = grpc.aio.ServicerContext[pb.StreamPublishRequest, pb.StreamPublishResp
 class _PendingPublish(NamedTuple):
     """A request that waits for its answer. refusal: the error if the request was refused before anything was sent."""
 
-    parcels: list[PartitionPublish]
+    publishes: list[PartitionPublish]
     outcomes: list[Outcome]
     size: int
     began_ns: int
@@ -85,10 +85,10 @@ class _PublishStream:
         if not message.HasField("publish"):
             return _PendingPublish([], [], size, began_ns)
         try:
-            parcels = await self._publish.parcels(self._caller, message.publish)
+            publishes = await self._publish.encode_batches(self._caller, message.publish)
         except OttlaError as error:
             return _PendingPublish([], [], size, began_ns, error)
-        return _PendingPublish(parcels, [self._sender(each).put(each) for each in parcels], size, began_ns)
+        return _PendingPublish(publishes, [self._sender(each).put(each) for each in publishes], size, began_ns)
 
     def _sender(self, parcel: PartitionPublish) -> OrderedSender[PartitionPublish]:
         # Delayed and immediate records are sent separately.
@@ -111,7 +111,7 @@ class _PublishStream:
                 offsets.append(found)
             response = pb.StreamPublishResponse()
             if offsets:
-                answer = self._publish.answer(waiting.parcels, offsets, waiting.began_ns)
+                answer = self._publish.answer(waiting.publishes, offsets, waiting.began_ns)
                 response.published.CopyFrom(answer)
             await self._context.write(response)
             self._in_flight.release(waiting.size)

@@ -30,7 +30,7 @@ def read_json(kind: type[M], body: Body) -> M:
     """Decode a message. Raises InvalidRequestError with the position, also for unknown fields."""
     try:
         # `json.loads` would also accept bytes in UTF-16, which the size check does not understand.
-        found = json.loads(str(body, "utf-8"), object_pairs_hook=_once)
+        found = json.loads(str(body, "utf-8"), object_pairs_hook=_unique_fields)
     except (ValueError, RecursionError) as error:
         raise InvalidRequestError(f"the body is not valid JSON: {_shown(str(error))}") from None
     message = kind()
@@ -38,7 +38,7 @@ def read_json(kind: type[M], body: Body) -> M:
     return message
 
 
-def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
     if len(found) < len(pairs):
         raise ValueError(f"duplicate field among {_shown(', '.join(found))}")

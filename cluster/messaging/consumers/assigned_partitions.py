@@ -89,7 +89,7 @@ class AssignedPartitions:
 
     # Called by the group member.
 
-    def certain(self) -> None:
+    def membership_confirmed(self) -> None:
         """Resume deliveries, because the coordinator has confirmed that the partitions were not reassigned."""
         self._consumer_changed.set()
 
@@ -132,7 +132,7 @@ class AssignedPartitions:
         """Run a worker. If its retry log cannot be created, try again, so that other partitions are not affected."""
         while True:
             try:
-                await self._node.side_topics.make_retry_log(worker.source.group, worker.source.topic)
+                await self._node.side_topics.create_retry_log(worker.source.group, worker.source.topic)
                 break
             except OttlaError as error:
                 self._node.lines.write(

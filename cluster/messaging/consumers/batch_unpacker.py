@@ -38,7 +38,7 @@ class BatchUnpacker:
         while len(found) < AT_ONCE and not (found and opened >= BATCHES_AT_ONCE):
             # A reader that continues in the middle of a batch skips the records before its offset.
             await yield_budget.pause()
-            taken = self._take(AT_ONCE - len(found))
+            taken = self._take_records(AT_ONCE - len(found))
             found += (each for each in taken if each.offset >= self._offset)
             if taken:
                 continue
@@ -49,14 +49,14 @@ class BatchUnpacker:
             opened += 1
         return found
 
-    def _take(self, most: int) -> list[Record]:
+    def _take_records(self, most: int) -> list[Record]:
         """Return records of the open batch, or none at its end."""
         taken: list[Record] = []
         try:
             for each in islice(self._records, most):
                 taken.append(each)  # noqa: PERF402 - records before an unreadable one are kept
         except UNREADABLE as error:
-            self._tell(error)
+            self._log_skipped(error)
             self._records = iter(())
         return taken
 
@@ -70,9 +70,9 @@ class BatchUnpacker:
             else:
                 self._records = await run_in_cpu_thread(decode_batch, self._batches, position)
         except UNREADABLE as error:
-            self._tell(error)
+            self._log_skipped(error)
 
-    def _tell(self, error: Exception) -> None:
+    def _log_skipped(self, error: Exception) -> None:
         assert self._header is not None
         # Every consumer that reads the batch reports it, so `lines` limits the repetitions.
         self._lines.write(

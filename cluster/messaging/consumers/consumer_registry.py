@@ -13,7 +13,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.errors import ErrorCode, OttlaError
 from ottla.node_log import get_logger
 
-log = get_logger("deliveries")
+log = get_logger("consumers")
 
 GRACE_S = 1.0
 USUAL_BYTES = 128 << 20
@@ -61,9 +61,9 @@ class ConsumerRegistry:
         if self._tasks is None:
             work.close()
             raise NotServingError("this node is not ready for consumers: try another one")
-        self._tasks.create_task(self._alone(work, name))
+        self._tasks.create_task(self._log_failure(work, name))
 
-    async def _alone(self, work: Coroutine[Any, Any, None], name: str) -> None:
+    async def _log_failure(self, work: Coroutine[Any, Any, None], name: str) -> None:
         try:
             await work
         except Exception:

@@ -22,7 +22,7 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.node_log import get_logger
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 
-log = get_logger("deliveries")
+log = get_logger("consumers")
 
 ASK_MAX_WAIT_S = 30.0
 LEAVE_MAX_WAIT_S = 5.0
@@ -34,7 +34,7 @@ FENCED = (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.
 class AssignmentListener(Protocol):
     """Reads the partitions assigned to the member."""
 
-    def certain(self) -> None:
+    def membership_confirmed(self) -> None:
         """Resume after the coordinator has confirmed the membership in a new service epoch."""
         ...
 
@@ -98,16 +98,16 @@ class HostedGroupMember:
 
     async def run_heartbeats(self, owner: AssignmentListener) -> None:
         """Run until cancelled or until the coordinator refuses the member (`refusal`)."""
-        await without_cycles(self._run(owner))
+        await without_cycles(self._heartbeat_loop(owner))
 
-    async def _run(self, owner: AssignmentListener) -> None:
+    async def _heartbeat_loop(self, owner: AssignmentListener) -> None:
         membership = self._membership
         async with asyncio.TaskGroup() as tasks:
             while self.refusal is None:
                 service_epoch = await self._service_epoch.begun()
                 request = membership.request()
                 try:
-                    answer = await self._tell(request)
+                    answer = await self._send_heartbeat(request)
                 except OttlaError as error:
                     if error.code not in FENCED:
                         self.refusal = error
@@ -118,7 +118,7 @@ class HostedGroupMember:
                 change = membership.answered(request, answer)
                 if service_epoch != self._confirmed_in:
                     self._confirmed_in = service_epoch
-                    owner.certain()
+                    owner.membership_confirmed()
                 if change.begin:
                     owner.start_reading(change.begin)
                 if change.end:
@@ -132,7 +132,7 @@ class HostedGroupMember:
                             await self._woken.wait()
                 self._woken.clear()
 
-    async def _tell(self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse:
+    async def _send_heartbeat(self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse:
         joins = request.member_epoch == JOINING
         async with self._join_limiter.turn() if joins else nullcontext():
             return await self._groups.heartbeat(

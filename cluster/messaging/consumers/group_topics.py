@@ -16,7 +16,7 @@ from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
 from ottla.retries.ports import Logs
 
-log = get_logger("deliveries")
+log = get_logger("consumers")
 
 CONFIGS = {"retention.ms": "-1", "retention.bytes": "-1", "cleanup.policy": "delete"}
 """Records that wait are never deleted by time or size."""
@@ -30,40 +30,37 @@ class GroupTopics:
         self._admin = admin
         self._turn = asyncio.Lock()
 
-    async def make_retry_log(self, group: str, topic: str) -> None:
+    async def create_retry_log(self, group: str, topic: str) -> None:
         """Create a retry log with as many partitions as the topic.
 
         Raises UnknownTopicError and the controller's refusals.
         """
         async with self._turn:
-            await self._make_retry_log(group, topic)
-
-    async def _make_retry_log(self, group: str, topic: str) -> None:
-        model = self._admin.image.topics_by_name.get(topic)
-        if model is None:
-            raise UnknownTopicError(f"there is no topic {topic!r} any more")
-        name, partitions = topic_names.retry_log(group, topic), len(model.partitions)
-        found = self._admin.image.topics_by_name.get(name)
-        if found is None:
-            await self._make(name, partitions)
+            model = self._admin.image.topics_by_name.get(topic)
+            if model is None:
+                raise UnknownTopicError(f"there is no topic {topic!r} any more")
+            name, partitions = topic_names.retry_log(group, topic), len(model.partitions)
             found = self._admin.image.topics_by_name.get(name)
-        if found is not None and len(found.partitions) < partitions:
-            log.warning(
-                "a topic has more partitions now: keys have moved, and newer records may overtake waiting ones",
-                topic=topic,
-                retry_log=name,
-            )
-            request = CreatePartitions(topic=name, total_count=partitions)
-            await self._admin.change(THIS_BROKER, request, CREATE_S)
+            if found is None:
+                await self._create_topic(name, partitions)
+                found = self._admin.image.topics_by_name.get(name)
+            if found is not None and len(found.partitions) < partitions:
+                log.warning(
+                    "a topic has more partitions now: keys have moved, and newer records may overtake waiting ones",
+                    topic=topic,
+                    retry_log=name,
+                )
+                request = CreatePartitions(topic=name, total_count=partitions)
+                await self._admin.change(THIS_BROKER, request, CREATE_S)
 
-    async def make_dead_letters(self, group: str) -> None:
+    async def create_dead_letter_topic(self, group: str) -> None:
         """Create a dead-letter topic with one partition. Raises the controller's refusals."""
         name = topic_names.dead_letters(group)
         async with self._turn:
             if name not in self._admin.image.topics_by_name:
-                await self._make(name, 1)
+                await self._create_topic(name, 1)
 
-    async def _make(self, name: str, partitions: int) -> None:
+    async def _create_topic(self, name: str, partitions: int) -> None:
         wanted = NewTopic(name=name, partitions=partitions, configs=CONFIGS)
         reply = await self._admin.change(THIS_BROKER, CreateTopics(topics=(wanted,)), CREATE_S)
         assert isinstance(reply, TopicsCreated), reply
@@ -84,5 +81,5 @@ class GroupDeadLetterTopic(DeadLetterTopic):
         self, source: SourcePartition, record: Record, reason: FailureReason, topic_id: str
     ) -> Awaitable[int]:
         """Create the topic if necessary, then append the record to it."""
-        await self._topics.make_dead_letters(self._group)
+        await self._topics.create_dead_letter_topic(self._group)
         return await super().send_to_dead_letters(source, record, reason, topic_id)

@@ -16,7 +16,7 @@ from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.ports import LogReader, RecordGoneError
 from ottla.retries.record_lookup import size_of
 
-log = get_logger("deliveries")
+log = get_logger("consumers")
 
 PARTITION_BYTES = 8 << 20
 """The memory for the records of one partition in one consumer."""
@@ -109,7 +109,7 @@ class RecordMemory:
 class ReadyPartitions(Protocol):
     """Collects partitions that have records to deliver."""
 
-    def is_ready(self, in_flight: "InFlightRecords", /) -> None:
+    def mark_ready(self, in_flight: "InFlightRecords", /) -> None:
         """Add a partition that may have records."""
         ...
 
@@ -156,7 +156,7 @@ class InFlightRecords:
         self._count()
         self._moved.set()
         if not self._closed:
-            self._queue.is_ready(self)
+            self._queue.mark_ready(self)
 
     def next(self) -> DeliveredRecord | None:
         """Return the next record that may be delivered."""
@@ -170,7 +170,7 @@ class InFlightRecords:
                     self._found_nothing = True
                     self._moved.set()
                 return None
-            here = self.dispatcher.here(found.offset)
+            here = self.dispatcher.buffered_record(found.offset)
             if here is not None:
                 return self._delivery(found, here)
             task = asyncio.get_running_loop().create_task(self._fetch(found))
@@ -199,7 +199,7 @@ class InFlightRecords:
             self.dispatcher.succeeded(run.offset)
         else:
             self._fetched.append((run, record))
-        self._queue.is_ready(self)
+        self._queue.mark_ready(self)
 
     def is_in_flight(self, delivery: DeliveredRecord) -> bool:
         """Return whether the record is still in flight to this client."""

@@ -14,7 +14,7 @@ from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.node_log import get_logger
 
-log = get_logger("deliveries")
+log = get_logger("consumers")
 
 TIMEOUT_S = 2.0
 SWEEP_INTERVAL_S = 5.0
@@ -51,7 +51,7 @@ class MemberNotifier:
         self._deliveries = deliveries
         self._nodes = peers.register(NOTIFY_MEMBERS, self)
 
-    def tell(self, notification: Mapping[int, Sequence[str]]) -> None:
+    def wake_members(self, notification: Mapping[int, Sequence[str]]) -> None:
         """Wake members. notification: by node, the ids of members that should send a heartbeat."""
         for node_id, member_ids in notification.items():
             with suppress(NotServingError):

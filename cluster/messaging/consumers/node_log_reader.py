@@ -14,7 +14,7 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.node_log import get_logger
 from ottla.records.record import Record
 
-log = get_logger("deliveries")
+log = get_logger("consumers")
 
 READ_BYTES = 256 << 10
 WAIT_S = 5.0
@@ -51,7 +51,7 @@ class NodeLogReader:
                 ask = GetOffsetRange(self._topic, self._partition)
                 self._next = (await self._node.leaders.ask(ask)).start
             try:
-                batches, following = await self._some(self._next)
+                batches, following = await self._read_batches(self._next)
             except OttlaError as error:
                 if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
                     raise
@@ -66,7 +66,7 @@ class NodeLogReader:
     def close(self) -> None:
         """Do nothing: a reader holds no resources."""
 
-    async def _some(self, offset: int) -> tuple[memoryview | bytes, int]:
+    async def _read_batches(self, offset: int) -> tuple[memoryview | bytes, int]:
         while (replica := self._own_replica()) is not None:
             request = FetchPosition(self._topic, self._partition, offset, -1, READ_BYTES)
             found = self._node.fetch.read(THIS_BROKER, request, READ_BYTES, reader=ANY_REPLICA)

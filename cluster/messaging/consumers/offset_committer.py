@@ -15,7 +15,7 @@ from ottla.node_log import get_logger
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import PartitionWorker
 
-log = get_logger("deliveries")
+log = get_logger("consumers")
 
 PAUSE_FACTOR, PAUSE_MAX_S = 3, 0.1
 """The pause after a commit, as a multiple of its duration: a busy cluster gets fewer, larger commits."""
@@ -53,10 +53,9 @@ class OffsetCommitter:
         self._acked: list[str] = []
         self._lost: list[str] = []
 
-    def change(self) -> None:
-        """Schedule a commit because positions may have changed, and wake the client's stream."""
+    def schedule_commit(self) -> None:
+        """Schedule a commit because positions may have changed."""
         self._changed.set()
-        self._consumer_changed.set()
 
     @property
     def have_changed(self) -> bool:
@@ -67,7 +66,7 @@ class OffsetCommitter:
         """Report an acknowledgement as soon as a committed position covers it."""
         self._uncommitted.setdefault(partition, []).append(ack_id)
 
-    def lose(self, ack_id: str) -> None:
+    def add_late_ack(self, ack_id: str) -> None:
         """Report an acknowledgement that came too late."""
         self._lost.append(ack_id)
 
@@ -89,13 +88,13 @@ class OffsetCommitter:
         """Return whether `take_outcomes` would return anything."""
         return bool(self._acked or self._lost)
 
-    async def committed(self, topic: str, partition: int) -> tuple[int, str] | None:
+    async def fetch_committed(self, topic: str, partition: int) -> tuple[int, str] | None:
         """Return the group's committed position and its metadata."""
         who = MemberRef(self._group, "", -1)
         (found,) = await self._groups.positions(self._caller, who, [(topic, partition)], MAX_WAIT_S)
         return None if found.offset < 0 else (found.offset, found.metadata)
 
-    async def keep(self, topic: str, partition: int, position: tuple[int, str]) -> None:
+    async def commit_now(self, topic: str, partition: int, position: tuple[int, str]) -> None:
         """Commit one position at once. Raises OttlaError when another member owns the partition."""
         async with self._committing:
             (code,) = await self._commit([PartitionOffset(topic, partition, *position)])

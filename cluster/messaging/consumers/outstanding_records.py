@@ -79,11 +79,15 @@ class OutstandingRecords:
         self._ready.pop(closed, None)
         closed.release()
 
-    def is_ready(self, partition: InFlightRecords) -> None:
+    def mark_ready(self, partition: InFlightRecords) -> None:
         """Add a partition that may have a record to deliver."""
         self._ready[partition] = None
         # Records that went to the retry log or the dead letters have moved the committed offset, too.
-        self._commits.change()
+        self._commit_and_wake_stream()
+
+    def _commit_and_wake_stream(self) -> None:
+        self._commits.schedule_commit()
+        self._consumer_changed.set()
 
     # Deliveries.
 
@@ -153,21 +157,21 @@ class OutstandingRecords:
             if partition is not None and partition.acknowledge(ack_id.offset, ack_id.attempt):
                 self._commits.add_ack(partition.dispatcher, text)
             else:
-                self._commits.lose(text)
-        self._commits.change()
+                self._commits.add_late_ack(text)
+        self._commit_and_wake_stream()
 
     def refuse(self, text: str, after_ms: int, *, reject: bool) -> None:
         """Deliver a record again after a delay, or make it a dead letter. Raises InvalidRequestError."""
         ack_id = parse_ack_id(text)
         partition = self._partitions.get(ack_id.reading)
         if partition is None or not partition.refuse(ack_id.offset, ack_id.attempt, after_ms, reject=reject):
-            self._commits.lose(text)
-        self._commits.change()
+            self._commits.add_late_ack(text)
+        self._commit_and_wake_stream()
 
     def refuse_too_large(self, record: DeliveredRecord, reason: str) -> None:
         """Count a record that exceeds the client's maximum size as a failed delivery."""
         self._partitions[record.ack_id.partition(".")[0]].refuse_too_large(record, reason)
-        self._commits.change()
+        self._commit_and_wake_stream()
 
     def return_unprocessed(self, text: str) -> None:
         """Return a record that the client never received. This does not count as a delivery."""
@@ -175,7 +179,7 @@ class OutstandingRecords:
         partition = self._partitions.get(ack_id.reading)
         if partition is not None:
             partition.return_unprocessed(ack_id.offset, ack_id.attempt)
-            self._commits.change()
+            self._commit_and_wake_stream()
 
     def abandon(self) -> None:
         """Count all records of a disconnected client as delivered, because it did not acknowledge or refuse them."""

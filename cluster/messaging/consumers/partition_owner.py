@@ -44,7 +44,7 @@ class NodePartitionOwner:
     async def start_position(self) -> tuple[tuple[int, str], bool]:
         """Return the position to start from, and whether the group has committed it."""
         _, topic, partition = self._source
-        found = await self._commits.committed(topic, partition)
+        found = await self._commits.fetch_committed(topic, partition)
         end = await self._logs.end(topic, partition)
         if found is not None and found[0] <= end:
             return found, True
@@ -58,7 +58,7 @@ class NodePartitionOwner:
 
     async def commit(self, position: tuple[int, str]) -> None:
         """Commit a position of the group. Raises OttlaError when another member owns the partition."""
-        await self._commits.keep(self._source.topic, self._source.partition, position)
+        await self._commits.commit_now(self._source.topic, self._source.partition, position)
 
     def open(self, dispatcher: Dispatcher, offset: int) -> Executor:
         """Start reading from an offset on and delivering the records."""

@@ -33,7 +33,7 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.node_log import get_logger
 
-log = get_logger("deliveries")
+log = get_logger("consumers")
 
 ATTEMPT_S = 5.0
 """How long one attempt waits for records. If the coordinator does not answer, another one may have replaced it."""

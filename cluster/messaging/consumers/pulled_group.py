@@ -169,7 +169,7 @@ class PulledGroup:
         while not consumer.has_ended:
             consumer.changed.clear()
             self._more.set()
-            self._tell()
+            self._resolve_acks()
             if consumer.is_leaving:
                 # No client will acknowledge them.
                 while self._too_large:
@@ -187,7 +187,7 @@ class PulledGroup:
                     await consumer.changed.wait()
             except TimeoutError:
                 continue
-        self._tell()
+        self._resolve_acks()
 
     def hand_over(self, max_wait_s: float) -> None:
         """Lease nothing more because the group has another coordinator.
@@ -207,7 +207,7 @@ class PulledGroup:
                 future.set_result(False)
         self.closed.set()
 
-    def _tell(self) -> None:
+    def _resolve_acks(self) -> None:
         acked, lost = self._consumer.commits.take_outcomes()
         for ack_ids, is_kept in ((acked, True), (lost, False)):
             for each in ack_ids:

@@ -73,7 +73,7 @@ class DelayLeader:
         try:
             shard = self.runtime.shard(str(where))
             self._require_room()
-            keeps = [_keep(where, sent, each) for each in sent.delays]
+            keeps = [_store_request(where, sent, each) for each in sent.delays]
         except OttlaError as error:
             return CommittedBatches([], Refusal.of(error))
         try:
@@ -97,7 +97,7 @@ class DelayLeader:
             )
 
 
-def _keep(where: DelayTarget, sent: DelayedBatches, delay: DelayedBatch) -> StoreDelay:
+def _store_request(where: DelayTarget, sent: DelayedBatches, delay: DelayedBatch) -> StoreDelay:
     name = DelayKey(where, parse_header(delay.batch).producer_id)
     kept = DelayValue(delay.due_ms, sent.topic_id, delay.partitions, delay.batch)
     return StoreDelay(name, kept, delay.delay_ms)

@@ -42,12 +42,12 @@ class DueRecordSender:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 alarm.clear()
-                wait_s = await self._look(tasks)
+                wait_s = await self._start_deliveries(tasks)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(wait_s):
                         await alarm.wait()
 
-    async def _look(self, tasks: asyncio.TaskGroup) -> float | None:
+    async def _start_deliveries(self, tasks: asyncio.TaskGroup) -> float | None:
         """Start deliveries. Returns the seconds until the next check, or None to wait for the alarm."""
         first_ms = None
         for shard in self._leader.runtime.shards():
@@ -62,13 +62,15 @@ class DueRecordSender:
                     first_ms = next_ms if first_ms is None else min(first_ms, next_ms)
                     break
                 for each in machine.due(now_ms, DUE_PER_STEP):
-                    self._give(tasks, shard, each)
+                    self._queue_delivery(tasks, shard, each)
                 await yield_to_loop()
         if first_ms is None:
             return None
         return min(max(first_ms - self._clock.wall_ms(), 0) / 1000, LOOK_AGAIN_S)
 
-    def _give(self, tasks: asyncio.TaskGroup, shard: CoordinatorShard[DelayStateMachine], due: PendingDelivery) -> None:
+    def _queue_delivery(
+        self, tasks: asyncio.TaskGroup, shard: CoordinatorShard[DelayStateMachine], due: PendingDelivery
+    ) -> None:
         where = DelayKey.parse(due.name).where
         key = shard, str(where)
         lane = self._lanes.get(key)

@@ -68,10 +68,10 @@ class EarlierAppends:
             requests = array("Q", asked.requests)
         except ValueError as error:
             raise InvalidRequestError(f"these are not producer ids: {error}") from error
-        found = await self._look(DelayTarget(asked.topic, asked.partition), asked.since_ms, requests)
+        found = await self._search_log(DelayTarget(asked.topic, asked.partition), asked.since_ms, requests)
         return FoundAppends(array("Q", found).tobytes())
 
-    async def _look(self, where: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
+    async def _search_log(self, where: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
         partition = self._partitions.serve(*where)
         epoch = partition.leader().leader_epoch
         wanted, found, last = set(requests), set[int](), -1

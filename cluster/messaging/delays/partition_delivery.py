@@ -75,7 +75,7 @@ class PartitionDelivery:
                         moved = await self._send()
                     except OttlaError as error:
                         if not self._has_warned:
-                            self._tell("delayed records have to wait", str(error))
+                            self._log_warning("delayed records have to wait", str(error))
                         self._has_warned = True
             if moved:
                 self._has_warned = False
@@ -212,13 +212,13 @@ class PartitionDelivery:
     def _mark_delivered(self, delivered: Sequence[PendingDelivery]) -> None:
         if delivered:
             names = [each.name for each in delivered]
-            self._shard.tell(FinishDelay(str(self._where), names))
+            self._shard.submit_event(FinishDelay(str(self._where), names))
 
     def _drop(self, first: PendingDelivery, reason: str) -> None:
-        self._tell("delayed records dropped", reason)
+        self._log_warning("delayed records dropped", reason)
         self._done([first])
 
-    def _tell(self, event: str, reason: str) -> None:
+    def _log_warning(self, event: str, reason: str) -> None:
         self._way.lines.write(
             logging.WARNING, event, topic=self._where.topic, partition=self._where.partition, reason=reason
         )

@@ -74,11 +74,11 @@ class OrderedSender(Generic[ParcelT]):
             sent = self._next()
             found = await self._way.send(self._caller, [parcel for parcel, _ in sent], MAX_WAIT_S)
             for (_, outcome), offset in zip(sent, found.offsets, strict=False):
-                _tell(outcome, offset)
+                _set_outcome(outcome, offset)
             if found.error is not None:
                 self.refusal = found.error
                 for _, outcome in (*sent[len(found.offsets) :], *self._waiting):
-                    _tell(outcome, found.error)
+                    _set_outcome(outcome, found.error)
                 self._waiting.clear()
         self._sending = None
 
@@ -108,7 +108,7 @@ class AppendedOffset:
         return found
 
 
-def _tell(outcome: Outcome, found: int | OttlaError) -> None:
+def _set_outcome(outcome: Outcome, found: int | OttlaError) -> None:
     """Set the result, unless the client has left and no longer waits."""
     if not outcome.done():
         outcome.set_result(found)

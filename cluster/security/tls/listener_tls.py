@@ -61,7 +61,7 @@ class ListenerTls:
         self._is_grpc = is_grpc
         self._failure = ""
         try:
-            self._use(self._load(settings, settings.pem_sources().read_pems()))
+            self._use_certificates(self._load(settings, settings.pem_sources().read_pems()))
         except CertificateError as error:
             raise ConfigurationError(f"listener {name}: {error}") from None
 
@@ -130,7 +130,7 @@ class ListenerTls:
         self._failure = ""
         self.counters.is_outdated = False
         if loaded is not None:
-            self._use(loaded)
+            self._use_certificates(loaded)
             self.counters.reloads += 1
             expires = f"{loaded.material.chain[0].not_valid_after_utc:%Y-%m-%d}"
             log.info("certificates reloaded", listener=self.name, expires=expires)
@@ -171,7 +171,7 @@ class ListenerTls:
         material.load_into(context)
         return LoadedTls(settings, texts, material, context, mapper, {})
 
-    def _use(self, loaded: LoadedTls) -> None:
+    def _use_certificates(self, loaded: LoadedTls) -> None:
         self._loaded: LoadedTls = loaded
         now_s = real_time.time()
         for kind, certificates in (("certificate", loaded.material.chain), ("ca", loaded.material.trusted)):

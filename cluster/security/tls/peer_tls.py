@@ -89,13 +89,13 @@ class PeerTls(ListenerTls):
             ) from None
         return loaded
 
-    def _use(self, loaded: LoadedTls) -> None:
+    def _use_certificates(self, loaded: LoadedTls) -> None:
         own = peer_name_in(alternative_names(loaded.material.chain[0]))
         assert own is not None
         self._cluster = own.cluster
         self.client_context = _client_context(loaded.material)
         """The context for the next connection to a peer."""
-        super()._use(loaded)
+        super()._use_certificates(loaded)
 
 
 def _mutual(settings: TlsSettings) -> TlsSettings:

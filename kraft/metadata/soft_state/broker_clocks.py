@@ -34,7 +34,7 @@ class BrokerClocks:
         # node -> (its wall clock minus our monotonic clock, when it was reported)
         self._heard: dict[int, tuple[int, int]] = {}
 
-    def heard(self, node_id: int, wall_ms: int, now_ms: int) -> None:
+    def record_clock(self, node_id: int, wall_ms: int, now_ms: int) -> None:
         """Note the wall clock of a broker's heartbeat; -1 means that it is unknown."""
         if wall_ms >= 0:
             self._heard[node_id] = wall_ms - now_ms, now_ms

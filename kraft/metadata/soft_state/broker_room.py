@@ -22,7 +22,7 @@ class FullBrokers:
         """The brokers without disk space."""
         return self._full
 
-    def heard(self, node_id: int, *, full: bool) -> bool:
+    def record_disk_state(self, node_id: int, *, full: bool) -> bool:
         """Note a broker's own report. Returns whether it is a change."""
         if full is (node_id in self._full):
             return False

@@ -24,7 +24,9 @@ def check_topics(topics: Sequence[object]) -> None:
 
 def check_filter(function: object) -> None:
     """Raise AppError unless a filter returns its result when it is called."""
-    is_plain = callable(function) and not is_generator(function) and not _is(inspect.iscoroutinefunction, function)
+    is_plain = (
+        callable(function) and not is_generator(function) and not _test_callable(inspect.iscoroutinefunction, function)
+    )
     solution = "a plain function that returns True or False; an async handler can `raise Drop` instead"
     check_option("listen(filter)", function, solution, is_valid=function is None or is_plain)
 
@@ -42,9 +44,9 @@ def check_app(auto_offset_reset: object, drain_s: float, middleware: object, lif
 
 def is_generator(function: object) -> bool:
     """Return whether a call only creates a generator, and does not run the function's code."""
-    return _is(inspect.isgeneratorfunction, function) or _is(inspect.isasyncgenfunction, function)
+    return _test_callable(inspect.isgeneratorfunction, function) or _test_callable(inspect.isasyncgenfunction, function)
 
 
-def _is(kind: Callable[[object], bool], function: object) -> bool:
+def _test_callable(kind: Callable[[object], bool], function: object) -> bool:
     """Apply a test of `inspect` to a function or a callable object."""
     return kind(function) or (callable(function) and kind(type(function).__call__))

@@ -126,7 +126,7 @@ class ProcessTarget:
                 *command, stdin=PIPE, stdout=PIPE, stderr=log, process_group=0
             )
         self._processes[node] = process
-        _tell(process, b"".join(self._commands.values()))
+        _write_stdin(process, b"".join(self._commands.values()))
         self._started.put_nowait((node, process))
 
     def has_joined(self, node: int) -> bool:
@@ -158,7 +158,7 @@ class ProcessTarget:
         if not impairments:
             del self._commands[fault]
         for process in self._processes.values():
-            _tell(process, line)
+            _write_stdin(process, line)
 
     def hits(self, fault: int) -> int:
         return self._hits[fault]
@@ -190,7 +190,7 @@ class ProcessTarget:
         return self._nodes[node].folder / f"node{node}"
 
 
-def _tell(process: Process, lines: bytes) -> None:
+def _write_stdin(process: Process, lines: bytes) -> None:
     assert process.stdin is not None
     if not process.stdin.is_closing():
         process.stdin.write(lines)

@@ -65,7 +65,7 @@ def list_(
     from ottla.cli.handlers import dead_letters_output
     from ottla.dead_letters.dead_letters import DeadLetters
 
-    wanted = _wanted(topic, key, exception, since) | ({"status": None} if all_ else {})
+    wanted = _filter_arguments(topic, key, exception, since) | ({"status": None} if all_ else {})
 
     async def work() -> "list[DeadLetterEntry]":
         async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
@@ -157,7 +157,7 @@ def redrive(
 
     Examples: ottla dead-letters redrive billing 12 15; ottla dead-letters redrive billing --exception Timeout
     """
-    wanted = _wanted(topic, key, exception, since)
+    wanted = _filter_arguments(topic, key, exception, since)
     if every:
         if number or json:
             raise typer.BadParameter("--every cannot be combined with numbers or --json")
@@ -167,7 +167,7 @@ def redrive(
         common.run(_again_and_again(group, bootstrap, wanted, every_s))
         return
     count = common.run(_decide(DeadLetterVerdict.REDRIVEN, group, bootstrap, number, wanted, yes=yes))
-    common.report(json, {"redriven": count}, f"{_many(count)} of group {group} redriven")
+    common.report(json, {"redriven": count}, f"{_count_text(count)} of group {group} redriven")
 
 
 @app.command()
@@ -186,9 +186,9 @@ def discard(
 
     Example: ottla dead-letters discard billing --topic orders --since 2026-11-23
     """
-    wanted = _wanted(topic, key, exception, since)
+    wanted = _filter_arguments(topic, key, exception, since)
     count = common.run(_decide(DeadLetterVerdict.DISCARDED, group, bootstrap, number, wanted, yes=yes))
-    common.report(json, {"discarded": count}, f"{_many(count)} of group {group} discarded")
+    common.report(json, {"discarded": count}, f"{_count_text(count)} of group {group} discarded")
 
 
 async def _decide(
@@ -226,7 +226,7 @@ async def _named(dead_letters: "OpenDeadLetters", numbers: Sequence[int]) -> "li
 def _ask(verdict: DeadLetterVerdict, group: str, found: "Sequence[DeadLetterEntry]") -> None:
     topics = ", ".join(sorted({each.origin.topic for each in found}))
     what = "will be processed again" if verdict is DeadLetterVerdict.REDRIVEN else "are discarded"
-    typer.echo(f"{_many(len(found))} of group {group}, from {topics}, {what}.", err=True)
+    typer.echo(f"{_count_text(len(found))} of group {group}, from {topics}, {what}.", err=True)
     if not sys.stdin.isatty():
         common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):
@@ -247,13 +247,13 @@ async def _again_and_again(group: str, bootstrap: str, wanted: Mapping[str, Any]
             except OttlaError as error:
                 typer.echo(f"ottla: {error}", err=True)
             else:
-                typer.echo(f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {_many(count)} redriven")
+                typer.echo(f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {_count_text(count)} redriven")
             with suppress(TimeoutError):
                 async with asyncio.timeout(every_s):
                     await stopped.wait()
 
 
-def _wanted(topic: str, key: str, exception: str, since: str) -> dict[str, Any]:
+def _filter_arguments(topic: str, key: str, exception: str, since: str) -> dict[str, Any]:
     """Return the filter arguments of `OpenDeadLetters.find`, without those that were not given."""
     found: dict[str, Any] = {"topic": topic, "key": key, "exception": exception}
     if since:
@@ -267,5 +267,5 @@ def _time(text: str) -> datetime:
     return datetime.fromtimestamp(milliseconds(text, "--since") / 1000, UTC)
 
 
-def _many(count: int) -> str:
+def _count_text(count: int) -> str:
     return f"{count} dead letter{'s' * (count != 1)}"

@@ -30,7 +30,7 @@ def load(target: str) -> App:
         if error.name is None or not f"{name}.".startswith(f"{error.name}."):
             raise
         raise NoAppError(f"there is no module {error.name} in {Path.cwd()}") from None
-    return _named(module, attribute) if attribute else _only(module)
+    return _named(module, attribute) if attribute else _only_app(module)
 
 
 def _named(module: ModuleType, attribute: str) -> App:
@@ -42,7 +42,7 @@ def _named(module: ModuleType, attribute: str) -> App:
     raise NoAppError(f"{module.__name__}:{attribute} {what}; apps of this module: {apps}")
 
 
-def _only(module: ModuleType) -> App:
+def _only_app(module: ModuleType) -> App:
     apps = _apps(module)
     if len(apps) == 1:
         return next(iter(apps.values()))

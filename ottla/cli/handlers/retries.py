@@ -101,7 +101,7 @@ def retry_now(
             return len(found)
 
     count = common.run(work())
-    common.report(json, {"retried": count}, f"{_many(count)} of group {group} retried now, if an app is running")
+    common.report(json, {"retried": count}, f"{_count_text(count)} of group {group} retried now, if an app is running")
 
 
 @app.command(name="give-up")
@@ -129,7 +129,9 @@ def give_up(
             return len(found)
 
     count = common.run(work())
-    common.report(json, {"given_up": count}, f"{_many(count)} of group {group} given up: see `ottla dead-letters list`")
+    common.report(
+        json, {"given_up": count}, f"{_count_text(count)} of group {group} given up: see `ottla dead-letters list`"
+    )
 
 
 async def _find(
@@ -158,12 +160,12 @@ async def _find(
 
 
 def _confirm(group: str, count: int) -> None:
-    typer.echo(f"{_many(count)} of group {group} will be dead letters.", err=True)
+    typer.echo(f"{_count_text(count)} of group {group} will be dead letters.", err=True)
     if not sys.stdin.isatty():
         common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):
         common.fail("nothing was changed")
 
 
-def _many(count: int) -> str:
+def _count_text(count: int) -> str:
     return f"{count} record{'s' * (count != 1)}"

@@ -198,7 +198,7 @@ class WorkerPool:
         clock, deaths = asyncio.get_running_loop(), 0
         while not self._stopping.is_set():
             began_s = clock.time()
-            code = await self._one()
+            code = await self._run_worker()
             if self._stopping.is_set():
                 return
             # Once the app has loaded, the cause may be temporary: a database that the module needs, or a handler.
@@ -211,7 +211,7 @@ class WorkerPool:
             typer.echo(f"ottla: a process has ended ({_cause(code)}); restarting in {pause_s:g} s", err=True)
             await self._pause(pause_s)
 
-    async def _one(self) -> int:
+    async def _run_worker(self) -> int:
         worker = await WorkerProcess.start(self._target)
         self._workers.add(worker)
         if self._stopping.is_set():

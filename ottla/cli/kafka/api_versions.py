@@ -40,10 +40,10 @@ def kafka_broker_api_versions(context: typer.Context) -> None:
     """List the API versions that the brokers support."""
     made = parser("kafka-broker-api-versions", "List the API versions that the brokers support.")
     asked = made.parse_args(context.args)
-    common.run(_tell(asked))
+    common.run(_print_versions(asked))
 
 
-async def _tell(asked: argparse.Namespace) -> None:
+async def _print_versions(asked: argparse.Namespace) -> None:
     COMMAND_CONFIG.set(client_config(asked))
     for broker in await _brokers(asked.bootstrap_server):
         address = f"{broker.host}:{broker.port}"

@@ -71,12 +71,12 @@ async def _produce(listeners: str, asked: argparse.Namespace, settings: Any) -> 
             key, value, headers = _parsed(line.rstrip(b"\r\n"), said)
             pending.append(await producer.send(asked.topic, value, key=key, headers=headers))
             if asked.sync or len(pending) >= PENDING_MAX:
-                await _all(pending)
-        await _all(pending)
+                await _wait_for_all(pending)
+        await _wait_for_all(pending)
     return 0
 
 
-async def _all(pending: list[Any]) -> None:
+async def _wait_for_all(pending: list[Any]) -> None:
     for each in pending:
         await each
     pending.clear()

@@ -41,7 +41,7 @@ def kafka_consumer_groups(context: typer.Context) -> None:
     work = _list if asked.list else _describe if asked.describe else _delete if asked.delete else _delete_offsets
     if asked.reset_offsets:
         try:
-            wanted = _wanted(asked)
+            wanted = _requested_reset(asked)
         except typer.BadParameter as error:
             made.error(f"{error.param_hint or '--reset-offsets'}: {error.message}")
         _reset(asked, wanted)
@@ -211,7 +211,7 @@ def _reset(asked: argparse.Namespace, wanted: Any) -> None:
     )
 
 
-def _wanted(asked: argparse.Namespace) -> Any:
+def _requested_reset(asked: argparse.Namespace) -> Any:
     from ottla.cli.reset_offsets import WantedReset
 
     return WantedReset.of(

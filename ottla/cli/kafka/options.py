@@ -100,10 +100,10 @@ def perform(asked: argparse.Namespace, work: Callable[[str], Coroutine[Any, Any,
     """Find the gRPC addresses, run the work, and exit with its result."""
     from ottla.cli.kafka.bootstrap import grpc_listeners
 
-    async def both() -> int:
+    async def configure_and_work() -> int:
         COMMAND_CONFIG.set(client_config(asked))
         return await work(await grpc_listeners(asked.bootstrap_server))
 
-    code = common.run(both())
+    code = common.run(configure_and_work())
     if code:
         raise typer.Exit(code)

@@ -71,7 +71,7 @@ def _topics_file(path: str) -> list[str]:
         raise argparse.ArgumentTypeError(f"{path} cannot be read: {error}") from error
 
 
-def _wanted(asked: argparse.Namespace) -> dict[Partition, list[int]]:
+def _target_replicas(asked: argparse.Namespace) -> dict[Partition, list[int]]:
     return {
         (each["topic"], each["partition"]): [int(one) for one in each.get("replicas", ())]
         for each in asked.reassignment_json_file
@@ -95,7 +95,7 @@ def _as_file(replicas: dict[Partition, list[int]]) -> str:
 
 
 async def _execute(admin: Any, asked: argparse.Namespace) -> int:
-    moves = _wanted(asked)
+    moves = _target_replicas(asked)
     now = await _replicas(admin, {topic for topic, _ in moves})
     before = {where: now[where] for where in moves if where in now}
     typer.echo(f"Current partition replica assignment\n\n{_as_file(before)}\n")
@@ -114,7 +114,7 @@ async def _execute(admin: Any, asked: argparse.Namespace) -> int:
 
 
 async def _verify(admin: Any, asked: argparse.Namespace) -> int:
-    moves = _wanted(asked)
+    moves = _target_replicas(asked)
     under_way = {(each.topic, each.partition) for each in await admin.reassignments()}
     now = await _replicas(admin, {topic for topic, _ in moves})
     typer.echo("Status of partition reassignment:")
@@ -151,7 +151,7 @@ async def _list(admin: Any, _: argparse.Namespace) -> int:
 
 async def _cancel(admin: Any, asked: argparse.Namespace) -> int:
     under_way = {(each.topic, each.partition) for each in await admin.reassignments()}
-    chosen = [where for where in _wanted(asked) if where in under_way]
+    chosen = [where for where in _target_replicas(asked) if where in under_way]
     if not chosen:
         typer.echo("None of the specified partition reassignments are active.")
         return 0

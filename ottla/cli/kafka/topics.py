@@ -103,7 +103,7 @@ def _topic_id(topic: Any) -> str:
 async def _describe(admin: Any, topic: Any, asked: argparse.Namespace) -> None:
     configs = {each.name: each for each in await admin.topic_configs(topic.name)}
     minimum = int(configs["min.insync.replicas"].value)
-    shown = [each for each in topic.partitions if _wanted(each, asked, minimum)]
+    shown = [each for each in topic.partitions if _matches_filters(each, asked, minimum)]
     filtered = (
         asked.under_replicated_partitions
         or asked.unavailable_partitions
@@ -136,7 +136,7 @@ def _is_set(entry: Any) -> bool:
     return entry.source in (pb.CONFIG_SOURCE_TOPIC, pb.CONFIG_SOURCE_BROKER, pb.CONFIG_SOURCE_CLUSTER)
 
 
-def _wanted(partition: Any, asked: argparse.Namespace, minimum: int) -> bool:
+def _matches_filters(partition: Any, asked: argparse.Namespace, minimum: int) -> bool:
     in_sync = len(partition.isr)
     wanted = True
     if asked.under_replicated_partitions:

@@ -22,7 +22,7 @@ def add_client_config_option(group: Any) -> None:
             command.params.append(option)
 
 
-def _use(context: typer.Context, path: str | None) -> None:
+def _set_variable(context: typer.Context, path: str | None) -> None:
     """Set the variable while the command runs: its clients read it, also those in child processes."""
     before = os.environ.get(ENVIRONMENT_VARIABLE)
 
@@ -43,7 +43,7 @@ def _template(
         typer.Option(
             "--client-config",
             metavar="FILE",
-            callback=_use,
+            callback=_set_variable,
             expose_value=False,
             help=f"A TOML file with the addresses, the CA and the login. Default: {ENVIRONMENT_VARIABLE}.",
         ),

@@ -132,4 +132,4 @@ def main() -> None:
     try:
         app()
     except Exception as error:  # noqa: BLE001 - the last resort
-        sys.exit(common.said(error))
+        sys.exit(common.report_error(error))

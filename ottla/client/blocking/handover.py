@@ -37,8 +37,8 @@ class _Handed(NamedTuple):
 
 
 class Handover:
-    """Queues records for the producer. `send` and `hurry` are thread-safe; `flush` and `stop` run in the producer's
-    loop.
+    """Queues records for the producer. `send` and `process_now` are thread-safe; `flush` and `stop` run in the
+    producer's loop.
     """
 
     def __init__(self, producer: Producer, loop: asyncio.AbstractEventLoop) -> None:
@@ -94,10 +94,10 @@ class Handover:
             self._held_bytes += size + RECORD_OVERHEAD + FUTURE_BYTES
             wake, self._awake = not self._awake, True
         if wake:
-            self._loop.call_soon_threadsafe(self._take)
+            self._loop.call_soon_threadsafe(self._process_queue)
         return future
 
-    def hurry(self) -> None:
+    def process_now(self) -> None:
         """Process the queue at once, because a caller waits."""
         if self._queue:
             self._loop.call_soon_threadsafe(self._take_some)
@@ -144,17 +144,17 @@ class Handover:
         except RuntimeError:
             return False
 
-    def _take(self) -> None:
+    def _process_queue(self) -> None:
         took = self._take_some()
         if self._queue:
-            self._loop.call_soon(self._take)
+            self._loop.call_soon(self._process_queue)
         elif took:
-            self._loop.call_later(LOOK_AGAIN_S, self._take)
+            self._loop.call_later(LOOK_AGAIN_S, self._process_queue)
         else:
             with self._room:
                 self._awake = bool(self._queue)
             if self._awake:
-                self._loop.call_soon(self._take)
+                self._loop.call_soon(self._process_queue)
 
     def _take_some(self) -> int:
         taken = 0

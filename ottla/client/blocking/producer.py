@@ -123,7 +123,7 @@ class Producer:
             deliver_at=deliver_at,
             delay=delay,
         )
-        self._records.hurry()
+        self._records.process_now()
         return sent.result()
 
     def partitions_for(self, topic: str) -> int:

@@ -90,9 +90,9 @@ class SentRecord(Future[RecordMetadata]):
 
     def settle(self) -> None:
         """Set the known outcome."""
-        self._tell(self)
+        self._complete_future(self)
 
-    def _tell(self, future: Future[RecordMetadata]) -> None:
+    def _complete_future(self, future: Future[RecordMetadata]) -> None:
         error: BaseException | None = self._error
         if self._delivery is not None:
             error = self._delivery.exception()
@@ -104,6 +104,6 @@ class SentRecord(Future[RecordMetadata]):
 
     def _find_outcome(self, whole: Future[RecordMetadata]) -> None:
         if self._error is not None or (self._delivery is not None and self._delivery.done()):
-            self._tell(whole)
+            self._complete_future(whole)
         elif self._delivery is not None:
             self._home.add(self, self._delivery.batch)

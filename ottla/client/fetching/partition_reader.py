@@ -104,7 +104,7 @@ class PartitionReader:
             self._unsubscribe(gone, self.positions.pop(gone))
         for where in wanted:
             if where not in self.positions:
-                self.positions[where] = self._at(start)
+                self.positions[where] = self._read_position(start)
         self._lost.set()
 
     def seek(self, where: TopicPartition, start: Start) -> None:
@@ -112,7 +112,7 @@ class PartitionReader:
         position = self.assigned(where)
         self._unsubscribe(where, position)
         paused = position.paused
-        self.positions[where] = self._at(start)
+        self.positions[where] = self._read_position(start)
         self.positions[where].paused = paused
         self._lost.set()
 
@@ -240,7 +240,7 @@ class PartitionReader:
             pause_s = min(pause_s * 1.5, REFRESH_PAUSE_MAX_S)
 
     @staticmethod
-    def _at(start: Start) -> ReadPosition:
+    def _read_position(start: Start) -> ReadPosition:
         if isinstance(start, int):
             return ReadPosition(start)
         if start == "committed":

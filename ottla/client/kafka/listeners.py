@@ -39,7 +39,7 @@ async def grpc_address(listener: BrokerConnection, brokers: Sequence[MetadataRes
     for result in answer.results:
         values = {each.name: each.value or "" for each in result.configs}
         if values.get(GRPC):
-            return beside(addresses[result.resource_name], values.get(KAFKA, ""), values[GRPC])
+            return matching_grpc_address(addresses[result.resource_name], values.get(KAFKA, ""), values[GRPC])
     if any(each.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED for each in answer.results):
         raise NoBrokerError(
             "finding the gRPC address through a Kafka listener needs the right DESCRIBE_CONFIGS on the cluster: give "
@@ -48,7 +48,7 @@ async def grpc_address(listener: BrokerConnection, brokers: Sequence[MetadataRes
     return ""
 
 
-def beside(address: str, kafka: str, grpc: str) -> str:
+def matching_grpc_address(address: str, kafka: str, grpc: str) -> str:
     """Return the gRPC listener whose name has the same ending as that of the Kafka listener, or the first: KAFKA_HOST
     and GRPC_HOST serve the same clients. kafka, grpc: `NAME://host:port,...`.
     """

@@ -78,9 +78,9 @@ class TopicTail:
         for record in records:
             await self._yield_budget.pause()
             if await self._matcher.is_match(record):
-                self._keep(record)
+                self._add_match(record)
 
-    def _keep(self, record: ConsumerRecord) -> None:
+    def _add_match(self, record: ConsumerRecord) -> None:
         heapq.heappush(self._matches, (record.timestamp_ms, next(self._arrivals), record))
         self._kept_bytes += memory_of(record)
         while len(self._matches) > SHOWN_MAX or (self._kept_bytes > KEPT_BYTES_MAX and len(self._matches) > 1):

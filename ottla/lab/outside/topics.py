@@ -60,10 +60,10 @@ class OutsideTopics:
         self._made.add(name)
         waiting = ConditionWait(f"every broker knows topic {name}", CHANGE_S)
         while not waiting.over:
-            waiting.saw(await self._ignorant(name))
+            waiting.record_obstacle(await self._stale_broker(name))
             await asyncio.sleep(0 if waiting.over else waiting.pause_s)
 
-    async def _ignorant(self, topic: str) -> str:
+    async def _stale_broker(self, topic: str) -> str:
         """Name a broker that does not know a topic or its leaders yet, and would refuse requests for it."""
         for broker in (await self._brokers.metadata([])).brokers:
             known = states(await self._brokers.metadata_of(broker.node_id, [topic]))

@@ -70,7 +70,7 @@ class HandlerHealth:
 
     def succeeded(self, key: Hashable, began_ms: int) -> None:
         """Note that a call has returned that began at this time."""
-        self._note(key, Outcome(began_ms, succeeded=True))
+        self._record_outcome(key, Outcome(began_ms, succeeded=True))
         self._failed_in_a_row.clear()
         self._successes_wanted -= 1
         if self.is_outage:
@@ -85,7 +85,7 @@ class HandlerHealth:
         """Note that a call has raised an exception."""
         if not self._timeout_ms:
             return
-        self._note(key, Outcome(began_ms, succeeded=False))
+        self._record_outcome(key, Outcome(began_ms, succeeded=False))
         self._failed_in_a_row.add(key)
         self._probes += 1
         self.successes = 0
@@ -129,7 +129,7 @@ class HandlerHealth:
         self._given_up_ms = now_ms
         return True
 
-    def _note(self, key: Hashable, outcome: Outcome) -> None:
+    def _record_outcome(self, key: Hashable, outcome: Outcome) -> None:
         before = self._last.pop(key, None)
         self._failing += (not outcome.succeeded) - (before is not None and not before.succeeded)
         self._last[key] = outcome

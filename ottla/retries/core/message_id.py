@@ -23,7 +23,7 @@ def message_id(position: RecordOrigin, headers: Sequence[Header]) -> str:
     """
     # A retry topic's record may become a dead letter, and a dead-letter topic may have retry topics.
     for prefix in (RETRY_ORIGIN, DEAD_LETTER_ORIGIN, RETRY_ORIGIN):
-        position = _before(position, headers, prefix)
+        position = _previous_position(position, headers, prefix)
     outbox_id = next((value for name, value in reversed(headers) if name == OUTBOX_ID), None)
     if outbox_id:
         name = outbox_id.decode() if READABLE.fullmatch(outbox_id) else sha256(outbox_id).hexdigest()
@@ -32,7 +32,7 @@ def message_id(position: RecordOrigin, headers: Sequence[Header]) -> str:
     return f"{topic}/{partition}/{offset}/{timestamp_ms}/{topic_id}"
 
 
-def _before(position: RecordOrigin, headers: Sequence[Header], prefix: str) -> RecordOrigin:
+def _previous_position(position: RecordOrigin, headers: Sequence[Header], prefix: str) -> RecordOrigin:
     """Return where a copy was before. Programs that forward a record often keep its headers, so they count only in
     topics for copies.
     """

@@ -78,14 +78,14 @@ class RetryTopicStep(NamedTuple):
             ("kafka_original-timestamp", struct.pack(">q", origin.timestamp_ms)),
             ("kafka_original-consumer-group", origin.group.encode()),
             ("kafka_original-topic-id", origin.topic_id.encode()),
-            (ORIGINAL_TIMESTAMP, _big(origin.timestamp_ms)),
+            (ORIGINAL_TIMESTAMP, _java_big_integer(origin.timestamp_ms)),
         ]
         last = [
             ("kafka_exception-fqcn", reason.exception.encode()),
             ("kafka_exception-message", reason.message.encode()),
             ("kafka_exception-stacktrace", reason.trace.encode()),
             (ATTEMPTS, struct.pack(">i", self.number + 2)),
-            (DUE, _big(due_ms)),
+            (DUE, _java_big_integer(due_ms)),
         ]
         # In the main topic, such headers are those of another record that was forwarded there.
         first_names = {name for name, _ in first} if self.number == 0 else set()
@@ -101,6 +101,6 @@ def due_ms(headers: Sequence[Header]) -> int:
     return int.from_bytes(due, "big", signed=True) if due and len(due) <= 8 else 0
 
 
-def _big(number: int) -> bytes:
+def _java_big_integer(number: int) -> bytes:
     """Encode a number like Java's BigInteger.toByteArray."""
     return number.to_bytes(number.bit_length() // 8 + 1, "big", signed=True)

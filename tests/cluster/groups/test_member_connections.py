@@ -24,9 +24,9 @@ def absent(lab: Lab, member_id: str, interval_ms: int | None = None) -> None:
 
 def test_a_reconnected_member_is_unaffected_when_its_old_connection_breaks() -> None:
     connections = MemberConnections()
-    connections.heard("old", "g", "m")
-    connections.heard("old", "g", "n")
-    connections.heard("new", "g", "m")
+    connections.record_request("old", "g", "m")
+    connections.record_request("old", "g", "n")
+    connections.record_request("new", "g", "m")
     assert connections.broke("old") == [Disconnection("g", "n", None)]
     assert connections.broke("new") == [Disconnection("g", "m", None)]
     assert connections.broke("new") == []
@@ -34,7 +34,7 @@ def test_a_reconnected_member_is_unaffected_when_its_old_connection_breaks() -> 
 
 def test_a_member_that_left_is_not_reported_as_disconnected() -> None:
     connections = MemberConnections()
-    connections.heard("a", "g", "m")
+    connections.record_request("a", "g", "m")
     connections.left("g", "m")
     connections.left("g", "nobody")
     assert connections.broke("a") == []
@@ -44,20 +44,20 @@ def test_the_longest_heartbeat_gap_is_used_after_enough_samples() -> None:
     connections = MemberConnections()
     for number in range(GAPS_MIN):
         for member_id in ("m", "n"):
-            connections.heard("a", "g", member_id, 1000 * number)
+            connections.record_request("a", "g", member_id, 1000 * number)
     # It joins, and says nothing meanwhile.
-    connections.heard("a", "g", "m")
-    connections.heard("a", "g", "m", 90_000)
-    connections.heard("a", "g", "m", 93_000)
+    connections.record_request("a", "g", "m")
+    connections.record_request("a", "g", "m", 90_000)
+    connections.record_request("a", "g", "m", 93_000)
     assert connections.broke("a") == [Disconnection("g", "m", 3000), Disconnection("g", "n", None)]
 
 
 def test_the_state_per_connection_is_bounded() -> None:
     connections = MemberConnections()
     for number in range(MEMBERS_MAX + 5):
-        connections.heard("a", "g", str(number))
-    connections.heard("b", "g", "x" * ID_BYTES_MAX)
-    connections.heard("b", "g", "")
+        connections.record_request("a", "g", str(number))
+    connections.record_request("b", "g", "x" * ID_BYTES_MAX)
+    connections.record_request("b", "g", "")
     assert len(connections.broke("a")) == MEMBERS_MAX
     assert connections.broke("b") == []
 

@@ -53,7 +53,7 @@ def test_members_are_notified_of_revocations_and_free_partitions() -> None:
         calls.watch_member("m2")
         assert await calls.called() == {"m1"}, "m2 cannot do anything yet"
         answer = harness.beat("m1", 1, all_of(t=2))
-        calls.members.heard(harness.coordinator, G, "m1")
+        calls.members.heartbeat_answered(harness.coordinator, G, "m1")
         harness.beat("m1", answer.member_epoch, parts(("t", 0)))
         calls.changed()
         assert await calls.called() == {"m2"}
@@ -73,7 +73,7 @@ def test_a_member_is_notified_once_until_its_next_heartbeat() -> None:
         await asyncio.sleep(0)
         assert not calls.called_now()
         # Its heartbeat was decided upon before the change.
-        calls.members.heard(calls.harness.coordinator, G, "m1")
+        calls.members.heartbeat_answered(calls.harness.coordinator, G, "m1")
         assert await calls.called() == {"m1"}
 
     simulate(work())

@@ -73,7 +73,7 @@ class ListenerUnderTest:
         self.offsets = KafkaGroupOffsets(handler, self)
         self.admin = KafkaGroupAdmin(handler, None, self)  # type: ignore[arg-type]
 
-    def heard(self, _group_id: str, _member_id: str) -> None:
+    def heartbeat_answered(self, _group_id: str, _member_id: str) -> None:
         """Connections are not tried here."""
 
     @property

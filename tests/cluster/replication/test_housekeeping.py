@@ -34,7 +34,7 @@ def keeper(*partitions: Partition, now_ms: int = NOW_MS) -> tuple[Housekeeping, 
 
 async def look_after(harness: Housekeeping) -> None:
     """All that is done now and then, once."""
-    await harness.tidy()
+    await harness.apply_retention()
     await harness.compact()
 
 
@@ -175,5 +175,5 @@ def test_request_ids_are_bounded_across_all_partitions(monkeypatch: pytest.Monke
             data = batch(b"x", producer_id=request_ids.id_of(f"{number}"), producer_epoch=0, base_sequence=0)
             partition.append_as_leader(data, acks_all=True, now_wall_ms=NOW_MS, now_ms=0)
     harness, _ = keeper(*partitions)
-    simulate(harness.tidy())
+    simulate(harness.apply_retention())
     assert [each.log.requests for each in partitions] == [10, 10, 10]

@@ -98,7 +98,7 @@ def test_a_stale_proposal_is_retried_until_newer_metadata_arrives(code: ErrorCod
         await asyncio.sleep(REST_S)
         assert [each.doubtful for each in controller.asked] == [False, True]
         controller.answers = [code]
-        proposals._again([(partition, controller.asked[0])])
+        proposals._requeue([(partition, controller.asked[0])])
         await until(lambda: len(controller.asked) == 3, 1.0, "another refusal")
         state.metadata_changed(partition_epoch=2, replicas=(1, 2), isr=(1, 2), now_ms=0)
         await asyncio.sleep(2 * REST_S)

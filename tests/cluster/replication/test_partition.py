@@ -255,7 +255,7 @@ def test_a_full_disk_is_no_reason_to_go_offline() -> None:
     full.fail_writes = 0
     assert guard.full
     assert partition.read_to_high_watermark(0, 1 << 20).next_offset == 1
-    guard.look()
+    guard.check_free_space()
     assert put(partition, batch()).base_offset == 1
 
 

@@ -31,7 +31,7 @@ class FailingApp:
         """Wait until the handler has processed exactly these orders, in this order."""
         wait = ConditionWait(f"the handler has processed {expected}", LIMIT_S)
         while (found := self.handled()) != expected:
-            wait.saw(str(found))
+            wait.record_obstacle(str(found))
             time.sleep(wait.pause_s)
 
     def repair(self) -> None:

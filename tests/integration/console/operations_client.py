@@ -68,7 +68,7 @@ class OperationsClient:
     def get_when(self, path: str, holds: Callable[[Any], object]) -> Any:
         wait = ConditionWait(f"GET {path} has the expected content", LIMIT_S)
         while (answer := self.ask("GET", path)).status != 200 or not holds(answer.body):
-            wait.saw(str(answer.body))
+            wait.record_obstacle(str(answer.body))
             time.sleep(wait.pause_s)
         return answer.body
 

@@ -79,7 +79,7 @@ class SecureConsole:
     ) -> ApiAnswer:
         wait = ConditionWait(f"node {node_id} answers {method} {path} with {status}", LIMIT_S)
         while (answer := self.ask(node_id, method, path, headers, body)).status != status:
-            wait.saw(str(answer.body))
+            wait.record_obstacle(str(answer.body))
             time.sleep(wait.pause_s)
         return answer
 

@@ -67,7 +67,7 @@ def test_the_demo_opens_its_failover_and_top_outlives_its_cluster(tmp_path: Path
         wait = ConditionWait("the console shows the failover", LIMIT_S)
         while not count_failovers(url):
             time.sleep(wait.pause_s)
-            wait.saw("none")
+            wait.record_obstacle("none")
         with in_terminal(tmp_path, "top", "--url", url) as top:
             top.read_until("All 3 nodes serve")
             demo.process.send_signal(signal.SIGINT)

@@ -62,7 +62,7 @@ def test_the_api_needs_a_login_and_pages_do_not(console: SecureConsole) -> None:
     file = console.cluster.folder / "node1" / "audit" / "audit.log"
     wait = ConditionWait("the audit log, which is written in the background, has the logins", LIMIT_S)
     while '"mechanism":"console"' not in (audit := file.read_text()):
-        wait.saw(audit[-500:] or "an empty file")
+        wait.record_obstacle(audit[-500:] or "an empty file")
         time.sleep(wait.pause_s)
     assert PASSWORD not in audit
 

@@ -93,7 +93,7 @@ def all_nodes_run(console: SecureConsole) -> None:
 def until(console: SecureConsole, login: Mapping[str, str], path: str, holds: Callable[[Any], object]) -> Any:
     wait = ConditionWait(f"{path} has the expected content", LIMIT_S)
     while (answer := console.ask(2, "GET", f"/api/v1{path}", login)).status != 200 or not holds(answer.body):
-        wait.saw(str(answer.body))
+        wait.record_obstacle(str(answer.body))
         time.sleep(wait.pause_s)
     return answer.body
 
@@ -158,7 +158,7 @@ def test_top_prints_the_overview(console: SecureConsole) -> None:
     # After a stall of the host, the quorum has no leader for a moment.
     wait = ConditionWait("`ottla top` names the quorum's leader", LIMIT_S)
     while "quorum: node" not in (lines := run_command(console, "top", "--once")):
-        wait.saw(lines)
+        wait.record_obstacle(lines)
     assert all(each in lines for each in ("serving", "ack p99")), lines
 
 

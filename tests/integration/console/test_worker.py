@@ -177,7 +177,7 @@ def test_a_worker_has_no_files_of_its_node_and_ends_when_the_node_is_killed(cons
         console.cluster.kill(2)
     wait = ConditionWait("the worker has ended", LIMIT_S)
     while is_running(worker):
-        wait.saw("it runs")
+        wait.record_obstacle("it runs")
         time.sleep(wait.pause_s)
 
 

@@ -110,5 +110,5 @@ class LoginNode:
             events = map(json.loads, self.audit_text().split("\n")[:-1])
             if found := [each for each in events if fields.items() <= each.items()]:
                 return found
-            wait.saw("no such event")
+            wait.record_obstacle("no such event")
             time.sleep(wait.pause_s)

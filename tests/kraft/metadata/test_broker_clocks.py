@@ -27,7 +27,7 @@ def test_clocks_are_compared_with_the_median(clocks: list[int], median: int, off
     """The heartbeats arrive at different times, and the comparison takes place later."""
     known = BrokerClocks()
     for number, clock in enumerate(clocks):
-        known.heard(number + 1, NOON_MS + clock + 100 * number, 100 * number)
+        known.record_clock(number + 1, NOON_MS + clock + 100 * number, 100 * number)
     found = known.compare(range(1, len(clocks) + 1), 5000)
     assert found.median_ms == (UNKNOWN if median == UNKNOWN else NOON_MS + median + 5000)
     assert (found.off_ms, found.alone) == (off, False)
@@ -36,9 +36,9 @@ def test_clocks_are_compared_with_the_median(clocks: list[int], median: int, off
 def test_fenced_and_unknown_brokers_are_ignored() -> None:
     known = BrokerClocks()
     assert known.compare([1], 0) == (UNKNOWN, {}, True)
-    known.heard(1, NOON_MS, 0)
-    known.heard(2, NOON_MS + 9 * D, 0)
-    known.heard(3, UNKNOWN, 0)
+    known.record_clock(1, NOON_MS, 0)
+    known.record_clock(2, NOON_MS + 9 * D, 0)
+    known.record_clock(3, UNKNOWN, 0)
     assert known.compare([1, 3], 0) == (UNKNOWN, {}, False)
     assert known.compare([1], 0) == (UNKNOWN, {}, True)
     assert len(known.compare([1, 2], 0).off_ms) == 2

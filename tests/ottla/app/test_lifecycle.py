@@ -285,7 +285,7 @@ def test_the_thread_of_a_lost_partition_ends_the_process_only_while_it_runs(stil
         release.set()
         waiting = ConditionWait("the thread has ended", LIMIT_S)
         while not waiting.over:
-            waiting.saw("it runs" if has_running_threads() else "")
+            waiting.record_obstacle("it runs" if has_running_threads() else "")
             await asyncio.sleep(waiting.pause_s)
         await app.stop()
 

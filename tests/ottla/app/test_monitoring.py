@@ -163,8 +163,8 @@ def test_the_sum_of_all_processes_does_not_decrease_when_one_ends(monkeypatch: p
 
     async def work() -> AppReport:
         pool = WorkerPool("billing:app", 2)
-        await pool._one()
-        await pool._one()
+        await pool._run_worker()
+        await pool._run_worker()
         return await pool.report()
 
     monkeypatch.setattr(WorkerProcess, "start", start)

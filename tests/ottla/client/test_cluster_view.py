@@ -46,7 +46,7 @@ def test_stale_metadata_is_used_when_all_nodes_are_cut_off() -> None:
 def met(bootstrap: str | None) -> list[str]:
     """Whom a view asks that has heard of a cluster at 127.0.0.1:9090."""
     view = ClusterView(bootstrap)
-    view._take(pb.GetMetadataResponse(brokers=[pb.Broker(node_id=1, host="127.0.0.1", port=9090)]))
+    view._apply_metadata(pb.GetMetadataResponse(brokers=[pb.Broker(node_id=1, host="127.0.0.1", port=9090)]))
     return view._by_trust()
 
 

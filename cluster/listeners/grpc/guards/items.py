@@ -46,7 +46,7 @@ async def _init_producer_id(access: RequestAccess, request: Any, handler: CallHa
     return await handler(request)
 
 
-def _keep(repeated: Any, items: Iterable[Any]) -> None:
+def _keep_items(repeated: Any, items: Iterable[Any]) -> None:
     """Replace the items of a repeated field with some of them. Removed messages stay valid."""
     kept = list(items)
     if len(kept) < len(repeated):
@@ -59,7 +59,7 @@ async def _take_denied(
 ) -> list[tuple[Any, AuthorizationError]]:
     """Remove the denied items from a repeated field, and return them with their errors."""
     allowed, denied = await access.split_items(repeated, resource_of)
-    _keep(repeated, allowed)
+    _keep_items(repeated, allowed)
     return denied
 
 
@@ -119,7 +119,7 @@ async def _get_metadata(access: RequestAccess, request: admin_pb2.GetMetadataReq
         request = admin_pb2.GetMetadataRequest(topics=["", *allowed])
     response: admin_pb2.GetMetadataResponse = await handler(request)
     if not request.topics:
-        _keep(response.topics, await access.visible_items(response.topics, lambda each: (TOPIC, each.name)))
+        _keep_items(response.topics, await access.visible_items(response.topics, lambda each: (TOPIC, each.name)))
     configs, yield_budget = access.as_request("DescribeConfigs"), YieldBudget()
     for topic in response.topics:
         await yield_budget.pause()
@@ -150,7 +150,7 @@ async def _heartbeat(
     if error is not None:
         return groups_pb2.ConsumerGroupHeartbeatResponse(error=to_proto(error))
     response: groups_pb2.ConsumerGroupHeartbeatResponse = await handler(request)
-    _keep(response.assignment, await access.visible_items(response.assignment, _topic_of))
+    _keep_items(response.assignment, await access.visible_items(response.assignment, _topic_of))
     return response
 
 
@@ -174,7 +174,7 @@ async def _fetch_offsets(access: RequestAccess, request: groups_pb2.FetchOffsets
         return groups_pb2.FetchOffsetsResponse(error=to_proto(error))
     response: groups_pb2.FetchOffsetsResponse = await handler(request)
     if request.all:
-        _keep(response.offsets, await access.visible_items(response.offsets, _topic_of))
+        _keep_items(response.offsets, await access.visible_items(response.offsets, _topic_of))
     return response
 
 
@@ -182,7 +182,7 @@ async def _list_groups(access: RequestAccess, request: groups_pb2.ListGroupsRequ
     sees_all = access.has_right(*THE_CLUSTER)
     response: groups_pb2.ListGroupsResponse = await handler(request)
     if not sees_all:
-        _keep(response.groups, await access.visible_items(response.groups, lambda each: (GROUP, each.group_id)))
+        _keep_items(response.groups, await access.visible_items(response.groups, lambda each: (GROUP, each.group_id)))
     return response
 
 

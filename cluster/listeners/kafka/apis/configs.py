@@ -91,11 +91,11 @@ class KafkaConfigs:
 
     async def alter(self, client: Client, request: whole.AlterConfigsRequest) -> whole.AlterConfigsResponse:
         """Answer AlterConfigs: keys that are missing in the request are unset."""
-        changes = ((each, partial(self._whole, each.configs)) for each in request.resources)
+        changes = ((each, partial(self._replacing_change, each.configs)) for each in request.resources)
         responses = await self._alter_all(client, changes, request.validate_only, whole.AlterConfigsResourceResponse)
         return whole.AlterConfigsResponse(responses=responses)
 
-    def _whole(self, wanted: Sequence[whole.AlterableConfig], resource: ConfigResource) -> ConfigChange:
+    def _replacing_change(self, wanted: Sequence[whole.AlterableConfig], resource: ConfigResource) -> ConfigChange:
         values = {each.name: each.value for each in wanted if each.value is not None}
         now = self._admin.image.config(resource)
         return ConfigChange(resource=resource, set=values, unset=tuple(key for key in now if key not in values))

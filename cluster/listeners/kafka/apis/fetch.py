@@ -122,7 +122,7 @@ class KafkaFetch:
         self, request: FetchRequest, principal: str
     ) -> tuple[FetchSession | None, Sequence[tuple[PartitionKey, WantedPartition]]]:
         """Return the partitions to read and their session. Raises session errors and WireError."""
-        wanted = await collect_in_pieces(_wanted(request.topics))
+        wanted = await collect_in_pieces(_requested_partitions(request.topics))
         if len(wanted) > PARTITIONS_MAX:
             raise WireError(f"a Fetch of {len(wanted)} partitions; the maximum is {PARTITIONS_MAX}")
         session_id = self._sessions.own_id(request.session_id, principal)
@@ -183,7 +183,7 @@ def _must_send(session: FetchSession, key: PartitionKey, found: PartitionFetched
     return session.must_send(key, now, len(found.records)) or found.preferred_read_replica >= 0
 
 
-def _wanted(topics: Iterable[FetchTopic]) -> Iterable[tuple[PartitionKey, WantedPartition]]:
+def _requested_partitions(topics: Iterable[FetchTopic]) -> Iterable[tuple[PartitionKey, WantedPartition]]:
     for topic in topics:
         for each in topic.partitions:
             yield (

@@ -32,9 +32,9 @@ class KafkaGroups:
         for who in self._connections.broke(connection):
             self._groups.absent(who)
 
-    def _heard(self, client: Client, group_id: str, member_id: str, beat_ms: int | None = None) -> None:
+    def _track_connection(self, client: Client, group_id: str, member_id: str, beat_ms: int | None = None) -> None:
         if client.connection is not None:
-            self._connections.heard(client.connection, group_id, member_id, beat_ms)
+            self._connections.record_request(client.connection, group_id, member_id, beat_ms)
             if client.connection.gone:
                 # The connection closed while the request was being processed.
                 self.broke(client.connection)
@@ -47,7 +47,7 @@ class KafkaGroups:
             knows_member_id_required=client.api_version >= MEMBER_ID_REQUIRED_FROM,
         )
         # A waiting member can only be identified if it already has an id.
-        self._heard(client, request.group_id, request.member_id)
+        self._track_connection(client, request.group_id, request.member_id)
         try:
             response = await self._groups.join(client.caller, request, member)
         except OttlaError as error:
@@ -55,12 +55,12 @@ class KafkaGroups:
         if response.protocol_name is None and client.api_version < PROTOCOL_MAY_BE_NULL_FROM:
             response.protocol_name = ""
         if response.error_code in (ErrorCode.NONE, ErrorCode.MEMBER_ID_REQUIRED):
-            self._heard(client, request.group_id, response.member_id)
+            self._track_connection(client, request.group_id, response.member_id)
         return response
 
     async def sync(self, client: Client, request: SyncGroupRequest) -> SyncGroupResponse:
         """Answer SyncGroup."""
-        self._heard(client, request.group_id, request.member_id)
+        self._track_connection(client, request.group_id, request.member_id)
         try:
             return await self._groups.sync(client.caller, request)
         except CoordinatorLoadInProgressError:
@@ -71,7 +71,7 @@ class KafkaGroups:
 
     async def heartbeat(self, client: Client, request: HeartbeatRequest) -> HeartbeatResponse:
         """Answer Heartbeat."""
-        self._heard(client, request.group_id, request.member_id, self._now_ms())
+        self._track_connection(client, request.group_id, request.member_id, self._now_ms())
         try:
             return await self._groups.heartbeat(client.caller, request)
         except CoordinatorLoadInProgressError:
@@ -109,5 +109,5 @@ class KafkaGroups:
         if request.member_epoch < 0:
             self._connections.left(request.group_id, member_id)
         else:
-            self._heard(client, request.group_id, member_id)
+            self._track_connection(client, request.group_id, member_id)
         return response

@@ -25,7 +25,7 @@ from ottla.wire.messages.unregister_broker import UnregisterBrokerResponse
 from ottla.wire.schema import Request, Response
 
 
-def _whole(refuse: Callable[[Any, AuthorizationError], Awaitable[Response]]) -> KafkaGuard:
+def _request_guard(refuse: Callable[[Any, AuthorizationError], Awaitable[Response]]) -> KafkaGuard:
     """Return a guard that allows or refuses the whole request."""
 
     async def guard(guarded: GuardedRequest, request: Request) -> Response:
@@ -43,7 +43,7 @@ def _one_error(response_type: type[Response]) -> KafkaGuard:
         fields = error_fields(error).items()
         return response_type(**{name: value for name, value in fields if name in response_type.__struct_fields__})
 
-    return _whole(refuse)
+    return _request_guard(refuse)
 
 
 async def _create_acls(request: create_acls.CreateAclsRequest, error: AuthorizationError) -> Response:
@@ -127,11 +127,11 @@ GUARDS: Mapping[str, KafkaGuard] = {
     "ListConfigResources": _one_error(ListConfigResourcesResponse),
     "ListPartitionReassignments": _one_error(ListPartitionReassignmentsResponse),
     "UnregisterBroker": _one_error(UnregisterBrokerResponse),
-    "AlterClientQuotas": _whole(_alter_quotas),
-    "AlterUserScramCredentials": _whole(_alter_credentials),
-    "CreateAcls": _whole(_create_acls),
-    "DeleteAcls": _whole(_delete_acls),
-    "ElectLeaders": _whole(_elect_leaders),
+    "AlterClientQuotas": _request_guard(_alter_quotas),
+    "AlterUserScramCredentials": _request_guard(_alter_credentials),
+    "CreateAcls": _request_guard(_create_acls),
+    "DeleteAcls": _request_guard(_delete_acls),
+    "ElectLeaders": _request_guard(_elect_leaders),
     "InitProducerId": _init_producer_id,
     "DescribeTransactions": _describe_transactions,
     "ListTransactions": _list_transactions,

@@ -49,7 +49,7 @@ class Owner:
     def __init__(self) -> None:
         self.times = 0
 
-    def certain(self) -> None:
+    def membership_confirmed(self) -> None:
         self.times += 1
 
 
